@@ -27,6 +27,7 @@ use orc_image::pack::look;
 use orc_image::unpack::attributes::set_xattrs;
 use orc_image::unpack::stream::read_full;
 use orc_linux::root::Root;
+use orc_linux::userns;
 
 use crate::chmod::Chmod;
 use crate::entry::{Entry, Kind, Meta, Version};
@@ -298,7 +299,7 @@ impl<'a> Copier<'a> {
     fn describe(&self, parent: &OwnedFd, name: &OsStr, entry: &Entry) -> Result<()> {
         let flags = AtFlags::SYMLINK_NOFOLLOW;
         let (user, group) = self.ids(&entry.meta);
-        rustix::fs::chownat(parent, name, Some(user), Some(group), flags)?;
+        rustix::fs::chownat(parent, name, user, group, flags)?;
         rustix::fs::utimensat(parent, name, &times(&entry.meta), flags)?;
         Ok(())
     }
@@ -306,14 +307,14 @@ impl<'a> Copier<'a> {
     /// Owner first: changing it drops set-id bits and capabilities.
     fn own(&self, file: impl AsFd, meta: &Meta, is_directory: bool) -> Result<()> {
         let (user, group) = self.ids(meta);
-        rustix::fs::fchown(file.as_fd(), Some(user), Some(group)).context(|| "set ownership")?;
+        rustix::fs::fchown(file.as_fd(), user, group).context(|| "set ownership")?;
         let mode = Mode::from_raw_mode(self.mode(meta, is_directory));
         rustix::fs::fchmod(file.as_fd(), mode).context(|| "set permissions")
     }
 
-    fn ids(&self, meta: &Meta) -> (Uid, Gid) {
+    fn ids(&self, meta: &Meta) -> (Option<Uid>, Option<Gid>) {
         let (user, group) = self.owner.unwrap_or((meta.uid, meta.gid));
-        (Uid::from_raw(user), Gid::from_raw(group))
+        (userns::owner(user), userns::group(group))
     }
 
     fn mode(&self, meta: &Meta, is_directory: bool) -> u32 {

@@ -102,6 +102,7 @@ impl CopyOptions {
         let into = Files {
             directory: "".into(),
             keeps_kinds: true,
+            ids: None,
             owner: match self.archive && rustix::process::geteuid().is_root() {
                 true => None,
                 false => Some(ourselves()),
@@ -192,6 +193,7 @@ fn packed(parent: OwnedFd, name: &str, called: &str) -> Stream<Bytes> {
         parent,
         name: name.into(),
         called: called.into(),
+        ids: None,
     };
     tar_stream(|out| files::send(source, out))
 }

@@ -19,8 +19,8 @@ use orc_host::container::{
     ContainerSpec, LATE_BINDS_LABEL, LogConfig, NamespaceMode, NetworkMode, RestartPolicy,
     RestartTiming, Ulimit,
 };
-use orc_host::device_request::NVIDIA_RUNTIME;
 use orc_host::image::Healthcheck;
+use orc_host::isolation::SecurityModules;
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::system_mounts::SystemMounts;
 use orc_host::volume::VolumeSpec;
@@ -94,6 +94,7 @@ fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result
         cgroup_parent: service.cgroup_parent.clone(),
         ..own
     };
+    spec.security_modules.relabel = mounts::relabel(service);
     let written = RunFlags {
         attach: [false, true, true],
         volumes: &mounts::short_forms(project, service),
@@ -147,7 +148,14 @@ pub(crate) fn program(project: &Project, service: &Service) -> Result<ContainerS
         runtime: service
             .runtime
             .clone()
-            .filter(|name| name == NVIDIA_RUNTIME),
+            .filter(|name| !matches!(name.as_str(), "" | "orc")),
+        // Loading has warned of the other modes.
+        userns: service
+            .userns_mode
+            .as_deref()
+            .and_then(|mode| mode.parse().ok())
+            .unwrap_or_default(),
+        security_modules: security_modules(service)?,
         device_rules: service.device_cgroup_rules.clone(),
         shm_bytes: service.shm_size.and_then(resources::positive),
         oom_score_adj: service.oom_score_adj,
@@ -450,6 +458,13 @@ fn system_mounts(service: &Service) -> SystemMounts {
         readonly_paths: unconfined,
         ..SystemMounts::default()
     }
+}
+
+fn security_modules(service: &Service) -> Result<SecurityModules> {
+    Ok(
+        orc_spec::flags::limits::security_options(&service.security_opt, &|_| Ok(String::new()))?
+            .modules,
+    )
 }
 
 fn has_option(service: &Service, wanted: &[&str]) -> bool {

@@ -29,6 +29,7 @@ use crate::container::cell::Cell;
 use crate::container::registry::Registry;
 use crate::image::pulls::Pulls;
 use crate::network::networks::Networks;
+use crate::options::{HostChecks, IsolationOptions};
 use crate::sandbox::sandboxes::Sandboxes;
 use crate::state::records::NetworkRecord;
 use crate::state::store::Store;
@@ -99,6 +100,10 @@ pub(crate) struct Core {
     pub log_defaults: LogConfig,
     /// The directories with CDI specs.
     pub cdi_spec_dirs: Vec<PathBuf>,
+    /// The settings of security modules and runtimes.
+    pub isolation: IsolationOptions,
+    /// Further checks for `orc doctor`.
+    pub host_checks: HostChecks,
     /// The last readings of runs that have ended, until they are taken.
     pub final_readings: Mutex<VecDeque<Reading>>,
     /// What is to be done later, by the engine's own loop.

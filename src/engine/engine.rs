@@ -33,6 +33,7 @@ use crate::core::{Core, ExitAction, blocking, whole};
 use crate::image::pulls::Pulls;
 use crate::network::networks::Networks;
 use crate::network::{cluster, connect, overlays};
+use crate::options::{HostChecks, IsolationOptions};
 use crate::sandbox::sandboxes::Sandboxes;
 use crate::state::recover::recover;
 use crate::state::store::Store;
@@ -72,6 +73,10 @@ pub struct Options {
     pub log: LogConfig,
     /// The directories with CDI specs; later ones take precedence.
     pub cdi_spec_dirs: Vec<PathBuf>,
+    /// The settings of security modules and runtimes.
+    pub isolation: IsolationOptions,
+    /// Further checks for `orc doctor`.
+    pub host_checks: HostChecks,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
 }
@@ -94,6 +99,8 @@ impl Options {
             build_cache_limit: None,
             log: LogConfig::default(),
             cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
+            isolation: IsolationOptions::default(),
+            host_checks: Box::new(Vec::new),
             clock: Arc::new(SystemClock),
         }
     }
@@ -183,6 +190,8 @@ impl Engine {
             cgroup_parent: options.cgroup_parent,
             log_defaults: options.log,
             cdi_spec_dirs: options.cdi_spec_dirs,
+            isolation: options.isolation,
+            host_checks: options.host_checks,
             clock: options.clock,
             tails: tails.clone(),
             builds: RunningBuilds::default(),

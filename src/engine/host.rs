@@ -236,18 +236,12 @@ impl orc_host::Containers for Engine {
     }
 
     async fn top(&self, name: &str) -> Result<Top> {
-        let cell = self.core.find(name)?;
-        cell.running()?;
-        let group = self.core.runtime.cgroup(&self.core.cgroup_of(cell.id()))?;
-        let now = self.core.now();
-        blocking(move || top::top(&group.processes()?, now)).await
+        let (pids, now) = (top::processes(&self.core, name).await?, self.core.now());
+        blocking(move || top::top(&pids, now)).await
     }
 
     async fn top_with(&self, name: &str, arguments: &str) -> Result<Top> {
-        let cell = self.core.find(name)?;
-        cell.running()?;
-        let group = self.core.runtime.cgroup(&self.core.cgroup_of(cell.id()))?;
-        let pids = blocking(move || group.processes()).await?;
+        let pids = top::processes(&self.core, name).await?;
         crate::container::ps::list(&pids, arguments).await
     }
 

@@ -14,7 +14,9 @@ mod engine;
 mod format_tests;
 mod host;
 mod image;
+mod isolation;
 mod network;
+mod options;
 mod sandbox;
 mod state;
 mod stdio;
@@ -24,5 +26,6 @@ mod volume;
 
 pub use crate::container::readings::LogState;
 pub use crate::engine::{Engine, Options};
+pub use crate::options::{HostChecks, IsolationOptions};
 pub use crate::stdio::log_config::check_log_config;
 pub use crate::system::doctor::check_machine;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::block_io::BlockIo;
 use crate::device_request::DeviceRequest;
 use crate::image::Healthcheck;
+use crate::isolation::{SecurityModules, UserNamespace};
 use crate::label::has_labels;
 use crate::network::{Endpoint, EndpointSpec, Port, PortBinding, PublishedPort};
 use crate::stream::TerminalSize;
@@ -129,6 +130,12 @@ pub struct ContainerSpec {
     /// Changes to the default mounts below `/proc`, `/sys` and `/dev`.
     #[serde(skip_serializing_if = "SystemMounts::is_default")]
     pub system_mounts: SystemMounts,
+    /// Its AppArmor profile and SELinux labels.
+    #[serde(skip_serializing_if = "SecurityModules::is_default")]
+    pub security_modules: SecurityModules,
+    /// Whose users it has. The user namespace of its sandbox takes precedence.
+    #[serde(skip_serializing_if = "UserNamespace::is_host")]
+    pub userns: UserNamespace,
     /// How much of the machine it may use.
     pub resources: Resources,
     /// Limits of setrlimit(2).
@@ -140,7 +147,7 @@ pub struct ContainerSpec {
     /// GPUs and CDI devices, resolved at each start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub device_requests: Vec<DeviceRequest>,
-    /// Only [`crate::device_request::NVIDIA_RUNTIME`]; `None` is the built-in runtime.
+    /// The name of an OCI runtime in the daemon's configuration, or of the built-in one, which is the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runtime: Option<String>,
     /// Device numbers it may use beside those of its devices, in the words of the kernel's device

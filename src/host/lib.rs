@@ -22,6 +22,7 @@ pub mod fake;
 pub mod image;
 pub mod image_build;
 pub mod ingress;
+pub mod isolation;
 pub mod label;
 pub mod network;
 pub mod origin;

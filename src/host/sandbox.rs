@@ -51,6 +51,9 @@ pub struct SandboxSpec {
     pub sysctls: BTreeMap<String, String>,
     /// Its containers see each other's processes, unless they name another PID namespace. None of them has number 1.
     pub shares_processes: bool,
+    /// Its containers share a user namespace, as that of `--userns auto`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub user_namespace: bool,
     /// Size of the `/dev/shm` that its containers share; 64 MiB by default.
     pub shm_bytes: Option<u64>,
 }

@@ -1,5 +1,7 @@
 //! Facts about one machine.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// What machine and which orc this is.
@@ -37,6 +39,12 @@ pub struct Info {
     /// The directories with CDI specs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cdi_spec_dirs: Vec<String>,
+    /// What confines containers besides seccomp: `apparmor`, `selinux` and `rootless`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub security: Vec<String>,
+    /// The paths of the configured OCI runtimes, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub runtimes: BTreeMap<String, String>,
     /// Containers by state.
     pub running: usize,
     /// Frozen containers.

@@ -8,7 +8,6 @@ use orc_base::id::hex;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use crate::json::{fields, items};
 use crate::object::Object;
 
 /// The annotation of a mirror pod, with a hash of the manifest.
@@ -60,27 +59,20 @@ fn reference(value: &Value) -> Option<&str> {
     }
 }
 
-/// Refuses a pod that asks for isolation which no node provides, so that it never runs without it.
+/// The annotation in which admission tells nodes the handler of a pod's RuntimeClass. Users cannot change it.
+pub const RUNTIME_HANDLER: &str = "orc.dev/runtime-handler";
+
+/// Refuses a pod that no node can run as it asks.
 pub fn check_isolation(pod: &Object) -> Result<(), String> {
     let spec = pod.get(&["spec"]);
-    let containers = ["initContainers", "containers"].map(|list| items(spec, list));
-    let mut specs = containers.into_iter().flatten().chain([spec]);
-    let annotated = fields(pod.get(&["metadata"]), "annotations").any(|(key, profile)| {
-        key.starts_with("container.apparmor.security.beta.kubernetes.io/")
-            && profile
-                .as_str()
-                .is_some_and(|name| name.starts_with("localhost/"))
-    });
-    let why = if spec["hostUsers"] == false {
-        "spec.hostUsers: user namespaces are not supported"
-    } else if spec["os"]["name"] == "windows" {
-        "spec.os.name: all nodes run Linux"
-    } else if annotated
-        || specs.any(|spec| spec["securityContext"]["appArmorProfile"]["type"] == "Localhost")
-    {
-        "securityContext.appArmorProfile: AppArmor profiles are not supported"
-    } else {
-        return Ok(());
-    };
-    Err(why.to_owned())
+    if spec["os"]["name"] == "windows" {
+        return Err("spec.os.name: all nodes run Linux".into());
+    }
+    let mut shared = ["hostNetwork", "hostPID", "hostIPC"].into_iter();
+    match shared.find(|field| spec["hostUsers"] == false && spec[field] == true) {
+        Some(field) => Err(format!(
+            "spec.{field}: Forbidden: when `hostUsers` is false"
+        )),
+        None => Ok(()),
+    }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::stats::Stats;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Access, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal};
 
@@ -30,6 +30,7 @@ mod layout;
 mod limits;
 mod nested;
 mod placement;
+mod processors;
 mod stats;
 
 pub use crate::cgroup::layout::Layout;
@@ -37,6 +38,8 @@ pub(crate) use crate::cgroup::layout::unescape;
 
 /// Controllers of the second version that limit something here.
 const LIMITING: [&str; 5] = ["cpu", "cpuset", "io", "memory", "pids"];
+/// The end of the errors about what a rootless daemon lacks.
+pub const NOT_DELEGATED: &str = "delegated to this user: rootless limits need cgroup v2 and a systemd user session that delegates the controller (`Delegate=` in user@.service)";
 /// How often creating a group is retried when its parent disappears.
 const CREATE_RETRIES: usize = 8;
 /// How often a removal is tried while processes are dying, and how long between.
@@ -114,7 +117,8 @@ impl Cgroup {
         for write in limits::writes(&self.layout, resources, block_devices)? {
             warnings.extend(self.limit(&write)?);
         }
-        if let Some(rules) = devices {
+        // A user namespace can neither create devices nor load a filter.
+        if let Some(rules) = devices.filter(|_| !self.layout.is_delegated) {
             self.filter_devices(rules)?;
         }
         Ok(warnings)
@@ -295,6 +299,17 @@ impl Cgroup {
         v1.chain(v2).collect()
     }
 
+    /// The view that the container can manage without being able to change its limits.
+    pub(crate) fn delegable_view(&self) -> Result<PathBuf> {
+        let v2 = self.layout.unified().filter(|_| self.layout.nsdelegate);
+        let tree = self.layout.v1_tree_of("name=systemd").or(v2).ok_or_else(|| {
+            Error::unsupported(
+                "systemd needs a cgroup of its own: that takes cgroup2 mounted with `nsdelegate` (and delegation, without root), or `--security-opt writable-cgroups`",
+            )
+        })?;
+        Ok(tree.mount.join(&self.path))
+    }
+
     fn claimed(&self) -> Option<&Tree> {
         self.layout.unified().or(self.layout.v1().next())
     }
@@ -309,6 +324,9 @@ impl Cgroup {
         }
         match self.layout.unified() {
             Some(tree) => self.write(tree, "cgroup.freeze", if frozen { "1" } else { "0" }),
+            None if self.layout.is_delegated => Err(Error::unsupported(format!(
+                "cannot pause the container: no cgroup is {NOT_DELEGATED}"
+            ))),
             None => Err(Error::unsupported(
                 "cannot pause the container: the cgroup freezer is not available on this host",
             )),
@@ -445,7 +463,8 @@ fn pass_down(directory: &Path, tree: &Tree) -> Result<()> {
         .iter()
         .filter(|name| lists(&available, name) && !lists(&enabled, name));
     let wanted: Vec<String> = missing.map(|name| format!("+{name}")).collect();
-    if wanted.is_empty() {
+    // What is above a delegated cgroup is not ours to change.
+    if wanted.is_empty() || rustix::fs::access(&file, Access::WRITE_OK) == Err(Errno::ACCESS) {
         return Ok(());
     }
     write_file(&file, &wanted.join(" ")).context(|| {

@@ -12,18 +12,21 @@ use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
 use rustix::fs::{Mode, OFlags};
 
+use crate::capability::Capability;
 use crate::cgroup::Cgroup;
 use crate::handshake::{Channel, ChildMessage};
 use crate::hooks::HookRunner;
+use crate::lsm::Label;
 use crate::program::Program;
-use crate::rootfs::build::{Site, build};
+use crate::rootfs::build::{Owner, Site, build};
 use crate::rootfs::target::{PROC_MAGIC, magic};
 use crate::seccomp::Filter;
-use crate::spec::{ContainerSpec, ExecSpec, HookStage, Namespace, ProcessSpec};
+use crate::spec::{ContainerSpec, ExecSpec, HookStage, Isolation, Namespace, ProcessSpec};
 use crate::stdio::ProgramSide;
 use crate::sys::linux::{self, Alone};
 use crate::terminal::Terminal;
-use crate::{confine, disposition, init, namespaces, rootfs, stdio, user};
+use crate::users::Users;
+use crate::{confine, disposition, init, namespaces, proc_limits, rootfs, stdio, user};
 
 /// The first descriptor that a program does not inherit.
 const FIRST_OTHER: RawFd = 3;
@@ -43,8 +46,10 @@ impl Child<'_> {
         spec: &ContainerSpec,
         cgroup: &Cgroup,
         hooks: Option<&HookRunner>,
+        limits: Option<&OwnedFd>,
     ) -> Result<Infallible> {
         rustix::process::setsid().context(|| "setsid")?;
+        let opened = Opened::new(&spec.process.isolation)?;
         namespaces::join_at_start(&spec.namespaces)?;
         if spec.namespaces.net == Namespace::New {
             linux::raise_loopback().context(|| "bring up the loopback interface")?;
@@ -57,15 +62,28 @@ impl Child<'_> {
             cgroup,
             channel: self.channel,
             hooks,
+            owner: Owner {
+                users: &opened.users,
+                label: spec.mount_label.as_deref(),
+            },
+            limits,
         };
         let built = build(&rootfs::plan(spec)?, &site)?;
         if !spec.rootfs.volatile {
             self.channel.hand_root(built.root.as_fd())?;
         }
         let (proc, terminal) = (|| Ok(built.proc), built.terminal.as_ref());
-        let prepared = self.prepare(&built.root, proc, &spec.process, terminal)?;
-        namespaces::enter_cgroup(self.alone, &spec.namespaces, cgroup_namespace.as_ref())?;
-        self.confine(&spec.process, &prepared)?;
+        let prepared = self.prepare(&built.root, proc, &spec.process, terminal, &opened.users)?;
+        namespaces::enter_with_users(
+            self.alone,
+            &spec.namespaces,
+            cgroup_namespace.as_ref(),
+            &opened.users,
+            spec.process
+                .capabilities
+                .contains(Capability::parse("SYS_ADMIN")?),
+        )?;
+        self.confine(&spec.process, &prepared, &opened)?;
         if let Some(hooks) = hooks {
             hooks.run_inside(self.alone, HookStage::StartContainer)?;
         }
@@ -90,6 +108,10 @@ impl Child<'_> {
     ) -> Result<Infallible> {
         rustix::process::setsid().context(|| "setsid")?;
         cgroup.enter(self.alone)?;
+        let opened = Opened::new(&spec.process.isolation)?;
+        if opened.limits.is_some() {
+            cgroup.pin_self()?;
+        }
         namespaces::join_container_rest(container)?;
         let root = Root::open(Path::new("/"))?;
         let terminal = match spec.stdio.terminal {
@@ -102,8 +124,15 @@ impl Child<'_> {
         };
         root.create_dir_all(cwd(&spec.process), 0o755)
             .context(|| format!("create directory {}", spec.process.cwd))?;
-        let prepared = self.prepare(&root, || own_proc(&root), &spec.process, terminal.as_ref())?;
-        self.confine(&spec.process, &prepared)?;
+        let prepared = self.prepare(
+            &root,
+            || own_proc(&root),
+            &spec.process,
+            terminal.as_ref(),
+            &opened.users,
+        )?;
+        opened.users.enter(self.alone)?;
+        self.confine(&spec.process, &prepared, &opened)?;
         self.execute(&prepared.program)
     }
 
@@ -114,11 +143,12 @@ impl Child<'_> {
         proc: impl FnOnce() -> Result<Root>,
         process: &ProcessSpec,
         terminal: Option<&OwnedFd>,
+        users: &Users<'_>,
     ) -> Result<Prepared> {
-        let identity = user::resolve(root, &process.user, &process.groups)?;
+        let identity = users.fit(user::resolve(root, &process.user, &process.groups)?)?;
         let program = Program::new(&process.args, &process.env, &identity.home)?;
         enter_directory(root, cwd(process))?;
-        stdio::connect(self.stdio, terminal, identity.uid)?;
+        stdio::connect(self.stdio, terminal, users.uid(identity.uid)?)?;
         for warning in process.limits.apply(proc)? {
             self.channel.warn(&warning)?;
         }
@@ -131,7 +161,17 @@ impl Child<'_> {
         })
     }
 
-    fn confine(&self, process: &ProcessSpec, prepared: &Prepared) -> Result<()> {
+    fn confine(
+        &self,
+        process: &ProcessSpec,
+        prepared: &Prepared,
+        opened: &Opened<'_>,
+    ) -> Result<()> {
+        opened.labels.iter().try_for_each(Label::apply)?;
+        opened
+            .limits
+            .iter()
+            .try_for_each(proc_limits::Client::redirect_sysinfo)?;
         let filter = prepared.filter.as_ref();
         let warning = confine::confine(process, &prepared.identity, filter)?;
         warning.map_or(Ok(()), |warning| self.channel.warn(&warning))
@@ -142,6 +182,27 @@ impl Child<'_> {
         self.channel.tell(&ChildMessage::Executing)?;
         disposition::restore()?;
         Err(program.execute())
+    }
+}
+
+/// What a process needs from the host for its [`Isolation`].
+struct Opened<'a> {
+    labels: Vec<Label>,
+    limits: Option<proc_limits::Client>,
+    users: Users<'a>,
+}
+
+impl<'a> Opened<'a> {
+    fn new(isolation: &'a Isolation) -> Result<Self> {
+        let limits = isolation
+            .proc_limits
+            .as_deref()
+            .map(proc_limits::Client::connect);
+        Ok(Self {
+            labels: Label::open_all(isolation)?,
+            limits: limits.transpose()?,
+            users: Users::open(isolation.users.as_ref())?,
+        })
     }
 }
 

@@ -94,7 +94,11 @@ fn become_user(identity: &Identity) -> Result<()> {
         .collect();
     let (uid, gid) = (Uid::from_raw(identity.uid), Gid::from_raw(identity.gid));
     let change = || {
-        rustix::thread::set_thread_groups(&groups)?;
+        match rustix::thread::set_thread_groups(&groups) {
+            // A user namespace without subordinate IDs forbids it.
+            Err(Errno::PERM) if orc_linux::userns::is_nested() => {}
+            other => other?,
+        }
         rustix::thread::set_thread_res_gid(gid, gid, gid)?;
         rustix::thread::set_thread_res_uid(uid, uid, uid)
     };

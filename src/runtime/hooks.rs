@@ -16,13 +16,11 @@ use serde_json::json;
 use crate::init::exit_code;
 use crate::spec::{ContainerSpec, Hook, HookStage, Hooks, Namespace, Namespaces};
 use crate::sys::linux::{self, Alone};
-use crate::{disposition, namespaces, signal};
+use crate::{disposition, namespaces, oci, signal};
 
 const OCI_VERSION: &str = "1.2.0";
 /// For a hook without a timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-/// For a hook without an environment.
-const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// How much of the end of a failed hook's output is in the error.
 const SHOWN_OUTPUT: usize = 400;
 
@@ -34,10 +32,14 @@ pub(crate) struct HookRunner {
 }
 
 impl HookRunner {
-    /// `None` for a container without hooks.
+    /// `None` for a container without hooks. Another runtime runs them itself, and is only told to clean up.
     pub(crate) fn of(spec: &ContainerSpec) -> Option<Self> {
+        let delete = spec
+            .runtime
+            .as_ref()
+            .map(|runtime| oci::delete(runtime, spec));
         Some(Self {
-            hooks: spec.hooks.clone()?,
+            hooks: delete.or_else(|| spec.hooks.clone())?,
             id: spec.id.clone(),
         })
     }
@@ -148,10 +150,7 @@ fn execute(hook: &Hook, input: &OwnedFd, output: &OwnedFd) -> Result<Infallible>
         }
         items.iter().map(|item| c_string(item)).collect()
     };
-    let (args, env) = (
-        list(&hook.args, &hook.path)?,
-        list(&hook.env, DEFAULT_PATH)?,
-    );
+    let (args, env) = (list(&hook.args, &hook.path)?, list(&hook.env, oci::PATH)?);
     rustix::stdio::dup2_stdin(input)?;
     rustix::stdio::dup2_stdout(output)?;
     rustix::stdio::dup2_stderr(output)?;

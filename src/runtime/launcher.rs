@@ -13,6 +13,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use orc_base::{Context, Result};
+use orc_linux::userns::is_nested;
 use rustix::fs::CWD;
 use rustix::io::Errno;
 use rustix::mount::OpenTreeFlags;
@@ -31,19 +32,21 @@ const BUSY_PAUSE: Duration = Duration::from_millis(2);
 pub(crate) struct Launcher {
     socket: Option<OwnedFd>,
     child: Child,
+    cgroup_parent: String,
     /// Where it and its shims run, if not in the daemon's cgroup.
     pub(crate) cgroup: Option<Cgroup>,
 }
 
 impl Launcher {
     /// Starts a launcher of this program, or of the one at `exe`.
-    pub(crate) fn spawn(exe: Option<&Path>) -> Result<Self> {
+    pub(crate) fn spawn(cgroup_parent: &str, exe: Option<&Path>) -> Result<Self> {
         let program = readonly_program(exe)?;
         let (ours, theirs) = wire::pair()?;
         let child = Command::new(format!("/proc/self/fd/{}", program.as_raw_fd()))
             .arg0("orc")
             .arg("launcher")
             .env_clear()
+            .envs(is_nested().then_some((process::CGROUP_PARENT, cgroup_parent)))
             .current_dir("/")
             .stdin(Stdio::from(theirs))
             .stdout(Stdio::null())
@@ -53,6 +56,7 @@ impl Launcher {
         Ok(Self {
             socket: Some(ours),
             child,
+            cgroup_parent: cgroup_parent.to_owned(),
             cgroup: None,
         })
     }
@@ -67,7 +71,7 @@ impl Launcher {
         match self.send(fds) {
             Err(Errno::PIPE | Errno::CONNRESET) => {
                 tracing::warn!("the launcher exited unexpectedly; restarting it");
-                let mut next = Self::spawn(exe)?;
+                let mut next = Self::spawn(&self.cgroup_parent, exe)?;
                 if let Some(cgroup) = &self.cgroup {
                     next.move_to(cgroup.clone())?;
                 }

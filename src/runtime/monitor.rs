@@ -26,6 +26,7 @@ const LOST_WAIT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Monitor {
     pid: i32,
+    state: StateDir,
     pidfd: Arc<OwnedFd>,
     terminal: Option<OwnedFd>,
     stdin: Mutex<Option<OwnedFd>>,
@@ -58,12 +59,13 @@ impl Monitor {
         let watcher = tokio::spawn(watch(
             Arc::clone(&control),
             Arc::clone(&pidfd),
-            state,
+            state.clone(),
             sender,
             Arc::clone(&lost),
         ));
         Ok(Self {
             pid,
+            state,
             pidfd,
             terminal,
             stdin: Mutex::new(stdin),
@@ -145,6 +147,10 @@ impl Monitor {
     }
 
     /// A descriptor of the first process for someone else.
+    pub(crate) fn state_dir(&self) -> &std::path::Path {
+        self.state.path()
+    }
+
     pub(crate) fn pidfd(&self) -> &OwnedFd {
         &self.pidfd
     }

@@ -1,10 +1,11 @@
 //! Makes and joins namespaces. Which process does which step matters: a PID namespace holds the
 //! children of who enters it, the others hold the caller.
 
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use orc_base::{Context, Error, Result};
+use orc_linux::userns::is_nested;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::thread::{
@@ -14,9 +15,27 @@ use rustix::thread::{
 
 use crate::spec::{Namespace, Namespaces};
 use crate::sys::linux::{self, Alone};
+use crate::users::Users;
 
 /// `NSFS_MAGIC`
 const NSFS_MAGIC: u32 = 0x6e73_6673;
+
+/// The namespaces that a container may share with the host: the flag, its file, and the file that setns(2) changes.
+const JOINED: [(ThreadNameSpaceType, &str, &str); 5] = [
+    (ThreadNameSpaceType::NETWORK, "net", "net"),
+    (
+        ThreadNameSpaceType::INTER_PROCESS_COMMUNICATION,
+        "ipc",
+        "ipc",
+    ),
+    (
+        ThreadNameSpaceType::HOST_NAME_AND_NIS_DOMAIN_NAME,
+        "uts",
+        "uts",
+    ),
+    (ThreadNameSpaceType::CONTROL_GROUP, "cgroup", "cgroup"),
+    (ThreadNameSpaceType::PROCESS_ID, "pid", "pid_for_children"),
+];
 
 /// What the container's first process is cloned into. Its cgroup namespace comes later: it shows the
 /// groups that the process is in when it is made.
@@ -73,20 +92,28 @@ pub(crate) fn open_cgroup(namespaces: &Namespaces) -> Result<Option<OwnedFd>> {
     }
 }
 
-/// In the child, once it is in its control groups.
-pub(crate) fn enter_cgroup(
+/// In the child, once it is in its control groups and has its root. A user namespace of its own becomes the owner
+/// of the cgroup namespace. With `is_admin`, it also gets copies of the mount and UTS namespaces, so that
+/// `CAP_SYS_ADMIN` counts there. The kernel locks the mounts of such a copy, for a [`crate::view::View`] too.
+pub(crate) fn enter_with_users(
     alone: &Alone,
     namespaces: &Namespaces,
-    other: Option<&OwnedFd>,
+    cgroup: Option<&OwnedFd>,
+    users: &Users<'_>,
+    is_admin: bool,
 ) -> Result<()> {
-    match (&namespaces.cgroup, other) {
-        (Namespace::New, _) => {
-            linux::unshare(alone, UnshareFlags::NEWCGROUP).context(|| "create a cgroup namespace")
-        }
-        (_, Some(other)) => enter(other.as_fd(), LinkNameSpaceType::ControlGroup)
-            .context(|| "join a cgroup namespace"),
-        (_, None) => Ok(()),
+    if let Some(other) = cgroup {
+        enter(other.as_fd(), LinkNameSpaceType::ControlGroup)
+            .context(|| "join a cgroup namespace")?;
     }
+    users.enter(alone)?;
+    let mut new = UnshareFlags::empty();
+    new.set(UnshareFlags::NEWCGROUP, namespaces.cgroup == Namespace::New);
+    if users.is_own() && is_admin {
+        new |= UnshareFlags::NEWNS;
+        new.set(UnshareFlags::NEWUTS, namespaces.uts == Namespace::New);
+    }
+    linux::unshare(alone, new).context(|| "create the container's namespaces")
 }
 
 /// In the monitor of an exec: its children are in the container's PID namespace.
@@ -106,7 +133,38 @@ pub(crate) fn join_container_rest(container: BorrowedFd<'_>) -> Result<()> {
     )
 }
 
-fn join_container(container: BorrowedFd<'_>, kinds: ThreadNameSpaceType) -> Result<()> {
+/// The process of a pidfd.
+pub(crate) fn pid_of(pidfd: BorrowedFd<'_>) -> Result<u32> {
+    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd()))?;
+    // -1 once the process has exited.
+    info.lines()
+        .find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok())
+        .ok_or_else(|| Error::conflict("the container is not running"))
+}
+
+/// Whether this process would stay where it is. In a user namespace, it may not even join the host's again.
+fn is_current(namespace: BorrowedFd<'_>) -> bool {
+    let identity = |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).ok().map(|stat| stat.st_ino);
+    is_nested()
+        && JOINED.iter().any(|(_, _, own)| {
+            let own = open(Path::new(&format!("/proc/self/ns/{own}")));
+            own.is_ok_and(|own| identity(own.as_fd()) == identity(namespace))
+        })
+}
+
+fn join_container(container: BorrowedFd<'_>, mut kinds: ThreadNameSpaceType) -> Result<()> {
+    if is_nested() {
+        let pid = pid_of(container)?;
+        for (kind, name, _) in JOINED {
+            let theirs = open(Path::new(&format!("/proc/{pid}/ns/{name}")));
+            if theirs.is_ok_and(|theirs| is_current(theirs.as_fd())) {
+                kinds -= kind;
+            }
+        }
+    }
+    if kinds.is_empty() {
+        return Ok(());
+    }
     match move_into_thread_name_spaces(container, kinds) {
         Err(Errno::SRCH) => Err(Error::conflict("the container is not running")),
         other => other.context(|| "join the container's namespaces"),
@@ -121,6 +179,9 @@ fn join(path: &Path, kind: LinkNameSpaceType, name: &str) -> Result<()> {
 
 /// The kernel refuses a namespace of another kind.
 fn enter(fd: BorrowedFd<'_>, kind: LinkNameSpaceType) -> Result<()> {
+    if is_current(fd) {
+        return Ok(());
+    }
     Ok(move_into_link_name_space(fd, Some(kind))?)
 }
 

@@ -16,6 +16,8 @@ use crate::spec::{
 };
 
 pub(crate) mod build;
+mod cgroups;
+mod host;
 pub(crate) mod mount;
 pub(crate) mod overlay;
 mod source;
@@ -56,6 +58,10 @@ pub(crate) enum Step {
     },
     /// Put copies of files into memory.
     Copies(Vec<Copied>),
+    /// Open the files that show the container's limits.
+    OpenLimits,
+    /// Mount them over the kernel's.
+    Limits,
     /// Stack the layers.
     Overlay(Rootfs),
     Proc,
@@ -87,6 +93,8 @@ pub(crate) enum Step {
     Cgroups {
         own: bool,
         readonly: bool,
+        /// Whether the view that has no limits is writable all the same.
+        delegated: bool,
     },
     /// Attach what was opened under this number.
     Bind {
@@ -146,6 +154,8 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     opens(&spec.mounts, &mut steps);
     steps.push(Step::Isolate);
     images_and_copies(&spec.mounts, &mut steps);
+    let shows_limits = spec.process.isolation.proc_limits.is_some();
+    steps.extend(shows_limits.then_some(Step::OpenLimits));
     steps.push(Step::Overlay(spec.rootfs.clone()));
     steps.push(Step::Proc);
     for (key, value) in &spec.sysctls {
@@ -162,7 +172,9 @@ pub(crate) fn plan(spec: &ContainerSpec) -> Result<Vec<Step>> {
     steps.push(Step::Cgroups {
         own: spec.namespaces.cgroup != Namespace::Host,
         readonly: !spec.privileged && !spec.writable_cgroups,
+        delegated: spec.delegates_cgroup,
     });
+    steps.extend(shows_limits.then_some(Step::Limits));
     mounts(&spec.mounts, &mut steps);
     steps.extend(spec.mount_flags.iter().cloned().map(Step::Restrict));
     if spec.hooks.is_some() {
@@ -203,6 +215,16 @@ pub(crate) fn plan_files(rootfs: &Rootfs, binds: &[Mount]) -> Vec<Step> {
     if rootfs.readonly {
         steps.push(Step::ReadonlyRoot);
     }
+    steps
+}
+
+/// The steps that open the sources of all mounts, and stack the layers, for another runtime.
+pub(crate) fn plan_sources(spec: &ContainerSpec) -> Vec<Step> {
+    let mut steps = Vec::new();
+    opens(&spec.mounts, &mut steps);
+    steps.push(Step::Isolate);
+    images_and_copies(&spec.mounts, &mut steps);
+    steps.push(Step::Overlay(spec.rootfs.clone()));
     steps
 }
 
@@ -435,6 +457,8 @@ impl fmt::Display for Step {
                 write!(f, "mount {} layers on / (overlay", rootfs.lowers.len())?;
                 write!(f, ", upperdir {})", rootfs.upper.display())
             }
+            Self::OpenLimits => f.write_str("open the files that show the limits"),
+            Self::Limits => f.write_str("show the limits in /proc"),
             Self::Proc => f.write_str("mount proc on /proc"),
             Self::Sysctl { path, value } => write!(f, "set sysctl {} to `{value}`", path.display()),
             Self::Sys { readonly } => write!(f, "mount sysfs on /sys ({})", access(readonly)),
@@ -459,7 +483,7 @@ impl fmt::Display for Step {
             Self::Queues => f.write_str("mount mqueue on /dev/mqueue"),
             Self::Console { .. } => f.write_str("set up the terminal on /dev/console"),
             Self::EnterCgroups => f.write_str("join the cgroups"),
-            Self::Cgroups { own, readonly } => {
+            Self::Cgroups { own, readonly, .. } => {
                 let whose = if *own {
                     "the container's"
                 } else {

@@ -69,11 +69,14 @@ struct Started {
 impl Runtime {
     /// Starts the launcher.
     pub fn launch(config: Config) -> Result<Self> {
-        let layout = Layout::detect()?;
+        let layout = Layout::below(&config.cgroup_parent)?;
         Cgroup::new(&layout, &format!("{}/name", config.cgroup_parent))
             .context(|| format!("use `{}` as the cgroup parent", config.cgroup_parent))?;
         Ok(Self {
-            launcher: Mutex::new(Launcher::spawn(config.exe.as_deref())?),
+            launcher: Mutex::new(Launcher::spawn(
+                &config.cgroup_parent,
+                config.exe.as_deref(),
+            )?),
             config,
             layout,
         })
@@ -117,7 +120,9 @@ impl Runtime {
     pub async fn exec(&self, target: &Monitor, spec: &ExecSpec) -> Result<Exec> {
         crate::check::exec(spec)?;
         let container = target.pidfd().as_fd();
-        let started = self.submit(OrderRef::Exec(spec), &[container]).await?;
+        let started = self
+            .submit(OrderRef::Exec(spec, target.state_dir()), &[container])
+            .await?;
         Exec::new(started.control, started.pid, started.stdio, started.fds)
     }
 
@@ -152,6 +157,25 @@ impl Runtime {
     /// The control group of a container, to pause it or to see what it uses.
     pub fn cgroup(&self, path: &str) -> Result<Cgroup> {
         Cgroup::new(&self.layout, path)
+    }
+
+    /// The processes of a running container. Without a cgroup, they are those of its mount namespace.
+    pub fn processes(&self, cgroup: &str, monitor: &Monitor) -> Result<Vec<i32>> {
+        if self.layout.trees().next().is_some() {
+            return self.cgroup(cgroup)?.processes();
+        }
+        let namespace = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+        let own = namespace(&monitor.pid());
+        let entries = std::fs::read_dir("/proc")?.flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        Ok(pids
+            .filter(|pid| own.is_some() && namespace(pid) == own)
+            .collect())
+    }
+
+    /// The cgroup hierarchies that containers are in.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
     }
 
     /// Removes the parent of all groups from every hierarchy when nothing is left in it.

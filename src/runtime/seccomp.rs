@@ -17,13 +17,16 @@ use crate::capability::Set;
 use crate::sys::linux::Instruction;
 
 mod abi;
+mod oci;
 mod profile;
 mod program;
 mod table;
 
 use crate::seccomp::abi::{ABIS, Abi};
+pub(crate) use crate::seccomp::oci::default_for_bundle;
 use crate::seccomp::program::{
-    DENIED, MISSING, RETURN, by_abi, instruction, jump, load, ranges, tree,
+    ARCHITECTURE, DENIED, JUMP_EQUAL, MISSING, NUMBER, RETURN, by_abi, instruction, jump, load,
+    ranges, tree,
 };
 
 /// The low half of the first argument: the kernel reads no more of it for the calls tested here.
@@ -47,6 +50,18 @@ enum Verdict {
 /// Refuses a profile that could not be installed.
 pub fn check_profile(text: &str) -> Result<()> {
     Filter::of_profile(text, Set::DEFAULT).map(drop)
+}
+
+/// A filter that passes the native sysinfo(2) to its listener, and allows all else.
+pub(crate) fn notify_of_sysinfo() -> [Instruction; 6] {
+    [
+        load(ARCHITECTURE),
+        jump(JUMP_EQUAL, ABIS[0].audit, 0, 3),
+        load(NUMBER),
+        jump(JUMP_EQUAL, libc::SYS_sysinfo as u32, 0, 1),
+        instruction(RETURN, 0, 0, libc::SECCOMP_RET_USER_NOTIF),
+        end(Verdict::Allow),
+    ]
 }
 
 /// A program for seccomp(2).

@@ -7,7 +7,7 @@
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Id, Result};
 use rustix::thread::UnshareFlags;
 
 use crate::cgroup::{Cgroup, devices};
@@ -16,17 +16,18 @@ use crate::handshake::ParentMessage;
 use crate::hooks::HookRunner;
 use crate::log::LogWriter;
 use crate::log::ship::Shipper;
-use crate::namespaces;
+use crate::oci::Delegate;
 use crate::rootfs::overlay::KeptMount;
 use crate::shim::output::Output;
 use crate::shim::watch::Watch;
 use crate::spawn::{Born, Spawn};
-use crate::spec::{ContainerSpec, ExecSpec, HookStage};
+use crate::spec::{ContainerSpec, ExecSpec, HookStage, OciRuntime};
 use crate::state::{Run, StateDir};
-use crate::stdio;
+use crate::stdio::{self, ProgramSide};
 use crate::sys::linux::{self, Alone};
 use crate::task::{Common, Task};
 use crate::wire::{self, Order, Report, Trouble};
+use crate::{namespaces, proc_limits};
 
 mod output;
 mod watch;
@@ -45,7 +46,9 @@ pub(crate) fn run(alone: &Alone, common: &Common, task: Task) -> ! {
     };
     let started = settle().and_then(|children| match (wire::unpack(order)?, container) {
         (Order::Start(spec), None) => start.container(&spec, children),
-        (Order::Exec(spec), Some(target)) => start.exec(&spec, target.as_fd(), children),
+        (Order::Exec(spec, state), Some(target)) => {
+            start.exec(&spec, &StateDir::new(&state), target.as_fd(), children)
+        }
         _ => Err(Error::internal("incomplete shim request")),
     });
     match started {
@@ -107,65 +110,42 @@ impl Start<'_> {
         state.clear()?;
         state.save_run(&Run {
             cgroup: spec.cgroup.clone(),
+            runtime: spec
+                .runtime
+                .clone()
+                .map(|runtime| (runtime, spec.id.clone())),
         })?;
         let log = spec.log.as_ref().map(LogWriter::open).transpose()?;
         // Before `join_for_children`, so that it runs in the host's PID namespace.
         let collector = spec.log.as_ref().and_then(|log| log.collector.as_ref());
         let shipper = collector.map(|collector| Shipper::start(self.alone, collector));
         let shipper = shipper.transpose()?;
+        let limits = spec.process.isolation.proc_limits.as_ref();
+        let limits = limits
+            .map(|_| proc_limits::serve(self.alone, cgroup, state, spec.mount_label.as_deref()));
+        let limits = limits.transpose()?;
         let hooks = HookRunner::of(spec);
-        hooks
-            .iter()
-            .try_for_each(|hooks| hooks.write_bundle(spec))?;
-        let run_hooks = |stage, pid| match &hooks {
-            Some(hooks) => hooks.run_on_host(self.alone, stage, Some(pid)),
-            None => Ok(()),
-        };
         let (program, mut sides) =
             stdio::open(spec.stdio.terminal, spec.stdio.stdin, log.is_some())?;
         let listener = state.listen()?;
-        let unified = cgroup.open_unified()?;
-        namespaces::join_for_children(&spec.namespaces)?;
-        let rules = devices::rules(&spec.devices, &spec.device_rules);
-        let rules = (!spec.privileged).then_some(rules.as_slice());
-        let birth = Spawn {
-            alone: self.alone,
-            namespaces: namespaces::new_at_clone(&spec.namespaces),
-            cgroup: unified.as_ref().map(AsFd::as_fd),
-            terminal: spec.stdio.terminal,
-            waiting: self.control,
-            on_mounted: &|pid| {
-                run_hooks(HookStage::Prestart, pid)?;
-                run_hooks(HookStage::CreateRuntime, pid)
-            },
+        let born = match &spec.runtime {
+            Some(runtime) => {
+                let warnings = cgroup.create_rest(&spec.resources, &spec.block_devices, None)?;
+                let born = self
+                    .delegate(runtime, &spec.id, state, &program)
+                    .run(spec, &self.common.layout)?;
+                Born { warnings, ..born }
+            }
+            None => self.built_in(spec, cgroup, &program, hooks.as_ref(), limits)?,
         };
-        let born = birth.bear(
-            |channel| {
-                let child = Child {
-                    alone: self.alone,
-                    filter: &self.common.filter,
-                    stdio: &program,
-                    channel,
-                };
-                child.container(spec, cgroup, hooks.as_ref())
-            },
-            |say| {
-                let warnings = cgroup.create_rest(&spec.resources, &spec.block_devices, rules)?;
-                say(ParentMessage::Created);
-                Ok(warnings)
-            },
-        )?;
         drop(program);
         let Born {
             pid,
             pidfd,
             terminal,
             root,
-            mut warnings,
+            warnings,
         } = born;
-        if let Err(error) = run_hooks(HookStage::Poststart, pid) {
-            warnings.push(error.to_string());
-        }
         sides.terminal = terminal;
         for fd in sides.outputs() {
             stdio::set_nonblocking(fd)?;
@@ -183,10 +163,107 @@ impl Start<'_> {
         Ok(watch)
     }
 
+    fn built_in(
+        &self,
+        spec: &ContainerSpec,
+        cgroup: &Cgroup,
+        program: &ProgramSide,
+        hooks: Option<&HookRunner>,
+        limits: Option<OwnedFd>,
+    ) -> Result<Born> {
+        hooks.map_or(Ok(()), |hooks| hooks.write_bundle(spec))?;
+        let run_hooks = |stage, pid| {
+            hooks.map_or(Ok(()), |hooks| {
+                hooks.run_on_host(self.alone, stage, Some(pid))
+            })
+        };
+        let unified = cgroup.open_unified()?;
+        namespaces::join_for_children(&spec.namespaces)?;
+        let rules = devices::rules(&spec.devices, &spec.device_rules);
+        let rules = (!spec.privileged).then_some(rules.as_slice());
+        let birth = Spawn {
+            alone: self.alone,
+            namespaces: namespaces::new_at_clone(&spec.namespaces),
+            cgroup: unified.as_ref().map(AsFd::as_fd),
+            terminal: spec.stdio.terminal,
+            waiting: self.control,
+            on_mounted: &|pid| {
+                run_hooks(HookStage::Prestart, pid)?;
+                run_hooks(HookStage::CreateRuntime, pid)
+            },
+        };
+        let mut born = birth.bear(
+            |channel| {
+                let child = Child {
+                    alone: self.alone,
+                    filter: &self.common.filter,
+                    stdio: program,
+                    channel,
+                };
+                child.container(spec, cgroup, hooks, limits.as_ref())
+            },
+            |say| {
+                let warnings = cgroup.create_rest(&spec.resources, &spec.block_devices, rules)?;
+                say(ParentMessage::Created);
+                Ok(warnings)
+            },
+        )?;
+        drop(limits);
+        if let Err(error) = run_hooks(HookStage::Poststart, born.pid) {
+            born.warnings.push(error.to_string());
+        }
+        Ok(born)
+    }
+
+    fn delegate<'d>(
+        &'d self,
+        runtime: &'d OciRuntime,
+        id: &'d Id,
+        state: &'d StateDir,
+        stdio: &'d ProgramSide,
+    ) -> Delegate<'d> {
+        Delegate {
+            alone: self.alone,
+            waiting: self.control,
+            runtime,
+            id,
+            state,
+            stdio,
+        }
+    }
+
     /// Starts one more process of a running container.
-    fn exec(&self, spec: &ExecSpec, container: BorrowedFd<'_>, children: OwnedFd) -> Result<Watch> {
-        let cgroup = Cgroup::new(&self.common.layout, &spec.cgroup)?;
+    fn exec(
+        &self,
+        spec: &ExecSpec,
+        state: &StateDir,
+        container: BorrowedFd<'_>,
+        children: OwnedFd,
+    ) -> Result<Watch> {
         let (program, mut sides) = stdio::open(spec.stdio.terminal, spec.stdio.stdin, true)?;
+        let born = match state.run()?.and_then(|run| run.runtime) {
+            Some((runtime, id)) => self
+                .delegate(&runtime, &id, state, &program)
+                .exec(spec, container)?,
+            None => self.built_in_exec(spec, container, &program)?,
+        };
+        drop(program);
+        sides.terminal = born.terminal;
+        let watch = Watch::exec(born.pid, born.pidfd, children);
+        let (stdio, fds) = sides.handed();
+        watch
+            .report_running(self.control, stdio, &fds, &born.warnings)
+            .inspect_err(|_| watch.abandon())?;
+        Ok(watch)
+    }
+
+    fn built_in_exec(
+        &self,
+        spec: &ExecSpec,
+        container: BorrowedFd<'_>,
+        program: &ProgramSide,
+    ) -> Result<Born> {
+        let cgroup = Cgroup::new(&self.common.layout, &spec.cgroup)?;
         let unified = cgroup.for_exec(container)?.open_unified()?;
         namespaces::join_container_for_children(container)?;
         let birth = Spawn {
@@ -197,25 +274,17 @@ impl Start<'_> {
             waiting: self.control,
             on_mounted: &|_| Ok(()),
         };
-        let born = birth.bear(
+        birth.bear(
             |channel| {
                 let child = Child {
                     alone: self.alone,
                     filter: &self.common.filter,
-                    stdio: &program,
+                    stdio: program,
                     channel,
                 };
                 child.exec(spec, &cgroup, container)
             },
             |_| Ok(Vec::new()),
-        )?;
-        drop(program);
-        sides.terminal = born.terminal;
-        let watch = Watch::exec(born.pid, born.pidfd, children);
-        let (stdio, fds) = sides.handed();
-        watch
-            .report_running(self.control, stdio, &fds, &born.warnings)
-            .inspect_err(|_| watch.abandon())?;
-        Ok(watch)
+        )
     }
 }

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use orc_base::{Id, Time};
 pub use orc_host::container::{Resources, Submounts, Ulimit};
 use orc_host::system_mounts::{MASKED_PATHS, READONLY_PATHS};
+use orc_linux::userns::IdMaps;
 use serde::{Deserialize, Serialize};
 
 use crate::capability::Set;
@@ -66,6 +67,12 @@ pub struct ContainerSpec {
     pub readonly_paths: Vec<String>,
     /// Whether `/sys/fs/cgroup` is writable without `privileged`.
     pub writable_cgroups: bool,
+    /// Whether it may create cgroups below its own, as far as that cannot lift its limits. systemd needs it.
+    pub delegates_cgroup: bool,
+    /// The SELinux context of the file systems that are made for it.
+    pub mount_label: Option<String>,
+    /// The program that runs it instead of the built-in runtime.
+    pub runtime: Option<OciRuntime>,
     /// All devices, `/sys` and cgroups writable. The caller also chooses capabilities, seccomp
     /// and empty mask lists.
     pub privileged: bool,
@@ -110,6 +117,9 @@ impl ContainerSpec {
             masked_paths: MASKED_PATHS.map(String::from).into(),
             readonly_paths: READONLY_PATHS.map(String::from).into(),
             writable_cgroups: false,
+            delegates_cgroup: false,
+            mount_label: None,
+            runtime: None,
             privileged: false,
             init: false,
             shm_bytes: SHM_BYTES,
@@ -324,6 +334,41 @@ pub struct ProcessSpec {
     pub seccomp: Seccomp,
     /// Its ulimits and OOM score.
     pub limits: ProcessLimits,
+    /// What separates it from the host in addition. It is the same for all processes of a container.
+    pub isolation: Isolation,
+}
+
+/// A user namespace, security labels and a limited view of `/proc`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Isolation {
+    /// The user namespace, if it is not the daemon's.
+    pub users: Option<UserNamespace>,
+    /// An AppArmor profile that is loaded.
+    pub apparmor: Option<String>,
+    /// An SELinux context.
+    pub selinux: Option<String>,
+    /// The container's state directory, if `/proc` and the CPU affinity follow its limits.
+    pub proc_limits: Option<PathBuf>,
+}
+
+/// A user namespace that exists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserNamespace {
+    /// Its file.
+    pub path: PathBuf,
+    /// Its IDs, which include 0.
+    pub maps: IdMaps,
+    /// The mounts whose sources are at or below these paths show the IDs on disk as the container's.
+    pub idmapped: Vec<PathBuf>,
+}
+
+/// A program with the command line of runc.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OciRuntime {
+    /// Absolute, or a name in the `PATH`.
+    pub path: PathBuf,
+    /// Its global options.
+    pub args: Vec<String>,
 }
 
 impl ProcessSpec {
@@ -339,6 +384,7 @@ impl ProcessSpec {
             no_new_privs: false,
             seccomp: Seccomp::Default,
             limits: ProcessLimits::default(),
+            isolation: Isolation::default(),
         }
     }
 }

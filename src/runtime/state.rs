@@ -7,14 +7,15 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use orc_base::fs::Durability;
-use orc_base::{Context, Kind, Result};
+use orc_base::{Context, Id, Kind, Result};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
+use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::{Cgroup, Layout};
-use crate::spec::Exit;
+use crate::spec::{Exit, OciRuntime};
 use crate::wire::SHIM_FORMAT;
 
 const EXIT: &str = "exit.json";
@@ -33,6 +34,20 @@ pub(crate) struct StateDir(PathBuf);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(crate) cgroup: String,
+    /// The OCI runtime, with the container's ID, unless it is the built-in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) runtime: Option<(OciRuntime, Id)>,
+}
+
+/// The process of any shim whose state directory is in `state_root`.
+pub fn find_shim(state_root: &Path) -> Option<Pid> {
+    orc_base::fs::list(state_root)
+        .ok()?
+        .iter()
+        .find_map(|path| {
+            let socket = StateDir::new(path).connect().ok()??;
+            Some(rustix::net::sockopt::socket_peercred(socket).ok()?.pid)
+        })
 }
 
 impl StateDir {
@@ -91,7 +106,7 @@ impl StateDir {
         // bind(2) makes the file with the mode that the socket has by then.
         let mode = Mode::RUSR | Mode::WUSR;
         rustix::fs::fchmod(&socket, mode).context(|| "set socket permissions")?;
-        self.at_address(|address| rustix::net::bind(&socket, address))
+        self.at_address(SOCKET, |address| rustix::net::bind(&socket, address))
             .and_then(|()| Ok(rustix::net::listen(&socket, BACKLOG)?))
             .context(|| format!("listen on {}", self.0.join(SOCKET).display()))?;
         Ok(socket)
@@ -100,7 +115,7 @@ impl StateDir {
     /// Connects to the monitor; none when there is none.
     pub(crate) fn connect(&self) -> Result<Option<OwnedFd>> {
         let socket = socket()?;
-        match self.at_address(|address| rustix::net::connect(&socket, address)) {
+        match self.at_address(SOCKET, |address| rustix::net::connect(&socket, address)) {
             Ok(()) => Ok(Some(socket)),
             Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unavailable) => Ok(None),
             Err(error) => {
@@ -110,11 +125,15 @@ impl StateDir {
     }
 
     /// Calls with an address that fits into 108 bytes however long the directory's path is.
-    fn at_address(&self, call: impl FnOnce(&SocketAddrUnix) -> Result<(), Errno>) -> Result<()> {
+    pub(crate) fn at_address(
+        &self,
+        name: &str,
+        call: impl FnOnce(&SocketAddrUnix) -> Result<(), Errno>,
+    ) -> Result<()> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let directory = rustix::fs::open(&self.0, flags, Mode::empty())?;
         let number = directory.as_fd().as_raw_fd();
-        let address = SocketAddrUnix::new(format!("/proc/self/fd/{number}/{SOCKET}"))?;
+        let address = SocketAddrUnix::new(format!("/proc/self/fd/{number}/{name}"))?;
         Ok(call(&address)?)
     }
 

@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
@@ -110,7 +110,12 @@ fn keep_only(proc: &Proc, root: &Root, targets: &[String]) -> Result<()> {
     for mount in unwanted(&proc.mounts()?, top, &kept) {
         let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
         // What was below something unmounted before is gone with it.
-        let _ = rustix::mount::unmount(&mount.point, flags);
+        let unmounted = rustix::mount::unmount(&mount.point, flags);
+        if mount.point == Path::new("/proc") && unmounted == Err(rustix::io::Errno::INVAL) {
+            return Err(Error::unsupported(
+                "a user namespace with CAP_SYS_ADMIN has locked its mounts: stop the container first",
+            ));
+        }
     }
     match unwanted(&proc.mounts()?, top, &kept).first() {
         None => Ok(()),
@@ -198,8 +203,6 @@ fn parse(line: &[u8]) -> Option<Listed> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     const MOUNTS: &str = "\

@@ -42,14 +42,15 @@ const MAX_MESSAGES: usize = 8;
 #[derive(Debug, Deserialize)]
 pub(crate) enum Order {
     Start(Box<ContainerSpec>),
-    Exec(Box<ExecSpec>),
+    /// With the container's state directory.
+    Exec(Box<ExecSpec>, std::path::PathBuf),
 }
 
 /// An [`Order`] as the sender has it.
 #[derive(Debug, Serialize)]
 pub(crate) enum OrderRef<'a> {
     Start(&'a ContainerSpec),
-    Exec(&'a ExecSpec),
+    Exec(&'a ExecSpec, &'a std::path::Path),
 }
 
 /// What a monitor tells a daemon.
@@ -392,13 +393,13 @@ mod tests {
             cgroup: "/orc/x".into(),
         };
         let long = "y".repeat(1 << 20);
-        let fd = pack(&OrderRef::Exec(&exec(long.clone()))).unwrap();
+        let fd = pack(&OrderRef::Exec(&exec(long.clone()), "/".as_ref())).unwrap();
         assert!(rustix::io::pwrite(&fd, b"z", 0).is_err(), "sealed");
-        let Order::Exec(back) = unpack(fd).unwrap() else {
+        let Order::Exec(back, _) = unpack(fd).unwrap() else {
             panic!("another order");
         };
         assert_eq!(back.process.args, [long]);
-        let error = pack(&OrderRef::Exec(&exec("y".repeat(17 << 20)))).unwrap_err();
+        let error = pack(&OrderRef::Exec(&exec("y".repeat(17 << 20)), "/".as_ref())).unwrap_err();
         assert_eq!(error.kind(), Kind::Exhausted);
     }
 }

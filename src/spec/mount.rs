@@ -23,8 +23,8 @@ pub struct VolumeSpec {
     pub source: Option<String>,
     /// An absolute path in the container.
     pub target: String,
-    /// Whether `z` or `Z` asks for SELinux relabeling, which orc does not do.
-    pub relabel: bool,
+    /// SELinux relabeling for all containers (`z`, false) or for this one alone (`Z`, true).
+    relabel: Option<bool>,
     read_only: bool,
     no_copy: bool,
     propagation: Option<String>,
@@ -87,7 +87,7 @@ impl FromStr for VolumeSpec {
                 "ro" | "readonly" => spec.read_only = true,
                 "rw" => spec.read_only = false,
                 "nocopy" => spec.no_copy = true,
-                "z" | "Z" => spec.relabel = true,
+                "z" | "Z" => spec.relabel = Some(option == "Z"),
                 // The consistency modes have no effect on Linux.
                 "" | "cached" | "delegated" | "consistent" => {}
                 _ if PROPAGATIONS.contains(&option) => spec.propagation = Some(option.to_owned()),
@@ -96,6 +96,12 @@ impl FromStr for VolumeSpec {
         }
         Ok(spec)
     }
+}
+
+/// The target of a `-v` with `z` or `Z`, and whether it is `Z`.
+pub fn relabel(text: &str) -> Option<(String, bool)> {
+    let spec: VolumeSpec = text.parse().ok()?;
+    Some((spec.target, spec.relabel?))
 }
 
 /// The options of a tmpfs, such as `size=64m,mode=1777,noexec`.

@@ -266,6 +266,21 @@ pub(crate) struct CreateFlags {
     /// Cgroup namespace: private or host
     #[arg(long, value_name = "MODE", help_heading = "Privileges")]
     pub(crate) cgroupns: Option<String>,
+    /// User namespace: host, auto or keep-id
+    #[arg(long, value_name = "MODE", help_heading = "Privileges")]
+    pub(crate) userns: Option<String>,
+    /// OCI runtime from the daemon's configuration [default: the built-in one]
+    #[arg(long, value_name = "NAME", help_heading = "Privileges")]
+    pub(crate) runtime: Option<String>,
+    /// Set up the container for systemd as PID 1 [default: if the command is systemd]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Privileges")]
+    pub(crate) systemd: Option<bool>,
+    /// Show the container's limits to free, top and nproc
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", help_heading = "Limits")]
+    pub(crate) proc_limits: Option<bool>,
+    /// Bandwidth limit in each direction, such as 10mbit
+    #[arg(long, value_name = "RATE", help_heading = "Limits")]
+    pub(crate) net_rate: Option<String>,
 
     #[command(flatten)]
     pub(crate) health: HealthFlags,
@@ -275,11 +290,7 @@ pub(crate) struct CreateFlags {
 
     // What Docker's flags ask for and is always so here; `spec.rs` refuses anything else.
     #[arg(long, hide = true)]
-    pub(crate) runtime: Option<String>,
-    #[arg(long, hide = true)]
     pub(crate) isolation: Option<String>,
-    #[arg(long, hide = true)]
-    pub(crate) userns: Option<String>,
     #[command(flatten)]
     pub(crate) trust: TrustFlag,
 

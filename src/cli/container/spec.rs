@@ -6,7 +6,8 @@ use std::path::Path;
 use orc_base::{Error, Result};
 use orc_host::block_io::BlockIo;
 use orc_host::container::{ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy};
-use orc_host::device_request::{DeviceRequest, NVIDIA_RUNTIME};
+use orc_host::device_request::DeviceRequest;
+use orc_host::isolation::{NET_RATE_LABEL, PROC_LIMITS_LABEL, SYSTEMD_LABEL};
 use orc_host::network::EndpointSpec;
 use orc_host::system_mounts::SystemMounts;
 use orc_spec::flags::env::{self, Environment};
@@ -95,7 +96,9 @@ pub(crate) fn spec(
             .map(|text| limits::ulimit(text))
             .collect::<Result<_>>()?,
         sysctls: env::pairs("kernel parameter", &flags.sysctl)?,
-        runtime: flags.runtime.clone().filter(|name| name == NVIDIA_RUNTIME),
+        runtime: flags.runtime.clone().filter(|name| !name.is_empty()),
+        userns: flags.userns.as_deref().unwrap_or_default().parse()?,
+        security_modules: security.modules,
         device_rules: flags.device_cgroup_rule.clone(),
         api_socket: flags.use_api_socket,
         shm_bytes: limits::size("shm-size", flags.shm_size.as_deref())?,
@@ -125,12 +128,24 @@ fn labels(
     for file in &flags.label_file {
         lines.extend(env::label_lines(file, &(environment.read)(file)?)?);
     }
-    let label = orc_host::container::HEALTH_ON_FAILURE_LABEL;
-    let action = flags
-        .health_on_failure
-        .as_ref()
-        .map(|action| format!("{label}={action}"));
-    env::pairs("label", lines.iter().chain(&flags.label).chain(&action))
+    let switch = |value: Option<bool>| value.map(|value| value.to_string());
+    let of_flags = [
+        (
+            orc_host::container::HEALTH_ON_FAILURE_LABEL,
+            flags.health_on_failure.clone(),
+        ),
+        (NET_RATE_LABEL, flags.net_rate.clone()),
+        (PROC_LIMITS_LABEL, switch(flags.proc_limits)),
+        (SYSTEMD_LABEL, switch(flags.systemd)),
+    ];
+    let of_flags = of_flags.map(|(label, value)| Some(format!("{label}={}", value?)));
+    env::pairs(
+        "label",
+        lines
+            .iter()
+            .chain(&flags.label)
+            .chain(of_flags.iter().flatten()),
+    )
 }
 
 /// The addresses and aliases given beside `--network` are for the first network.
@@ -176,6 +191,9 @@ fn add_storage(spec: &mut ContainerSpec, flags: &CreateFlags, directory: &Path) 
     let driver = flags.volume_driver.as_deref().unwrap_or_default();
     spec.volume_driver = (!driver.is_empty()).then(|| driver.to_owned());
     for text in &flags.volume {
+        spec.security_modules
+            .relabel
+            .extend(orc_spec::mount::relabel(text));
         match mount::volume(text, directory)? {
             mount::Volume::Anonymous(target) => drop(spec.anonymous_volumes.insert(target)),
             mount::Volume::Mount(mount) => spec.mounts.push(mount.with_volume_driver(driver)),
@@ -260,36 +278,16 @@ fn resources(flags: &CreateFlags) -> Result<Resources> {
     })
 }
 
-/// Flags of which only one value means what orc does: the flag, what was typed, what is meant, and why
-/// there is nothing else.
+/// Flags of which only one value means what orc does.
 fn refuse_others(flags: &CreateFlags) -> Result<()> {
-    let rows: [(&str, &Option<String>, &[&str], &str); 3] = [
-        (
-            "runtime",
-            &flags.runtime,
-            &["runc", "io.containerd.runc.v2", "orc", NVIDIA_RUNTIME],
-            "orc only uses its built-in runtime",
-        ),
-        (
-            "isolation",
-            &flags.isolation,
-            &["default"],
-            "other isolation modes only apply to Windows",
-        ),
-        (
-            "userns",
-            &flags.userns,
-            &["host"],
-            "user namespaces are not implemented yet",
-        ),
-    ];
-    for (flag, typed, meant, why) in rows {
-        let typed = typed.as_deref().unwrap_or_default();
-        if !typed.is_empty() && !meant.contains(&typed) {
-            return Err(Error::unsupported(format!(
-                "`--{flag} {typed}` is not supported: {why}"
-            )));
-        }
+    if let Some(mode) = flags
+        .isolation
+        .as_deref()
+        .filter(|mode| !matches!(*mode, "" | "default"))
+    {
+        return Err(Error::unsupported(format!(
+            "`--isolation {mode}` is not supported: other isolation modes only apply to Windows"
+        )));
     }
     flags.trust.check()
 }
@@ -495,13 +493,10 @@ mod tests {
             r#"api_socket=true image="a" seccomp_profile="{\"defaultAction\":\"SCMP_ACT_ALLOW\"}""#,
         );
         check(
-            "--runtime runc --isolation default --userns host --disable-content-trust a",
+            "--isolation default --userns host --disable-content-trust a",
             r#"image="a""#,
         );
-        check(
-            "--runtime kata a",
-            "error: `--runtime kata` is not supported: orc only uses its built-in runtime",
-        );
+        check("--runtime kata a", r#"image="a" runtime="kata""#);
         let spec = read("--pid container:db --annotation a=b a").unwrap();
         assert_eq!(spec.pid, NamespaceMode::Container("db".into()));
         assert_eq!(spec.annotations["a"], "b");
@@ -545,7 +540,7 @@ mod tests {
             "--label =x a",
             "--add-host x a",
             "--pid x a",
-            "--userns auto a",
+            "--userns nomap a",
             "--isolation hyperv a",
             "--disable-content-trust=false a",
             "--blkio-weight-device /dev/sda a",

@@ -211,7 +211,7 @@ const WORDS: [(&str, &[&str]); 7] = [
     ("ipc", &["private", "none", "shareable"]),
     ("uts", &["private"]),
     ("cgroup", &["private"]),
-    ("userns_mode", &[]),
+    ("userns_mode", &["auto"]),
     ("cgroup_parent", &[]),
 ];
 /// Keys of a service whose items are each asked for.

@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use orc_host::cluster::OVERLAY;
+use orc_host::isolation::UserNamespace;
 use orc_host::network::{ENDPOINT_INTERFACE, options_of};
 
 use crate::load::files::{Files, Found};
@@ -183,28 +184,15 @@ fn service(report: &mut Report, tree: &Node, node: &Node, trail: &Trail<'_>, fil
             report.refuse(node, &trail.key(key), &format!("not supported: `{mode}`"));
         }
     }
-    for (key, same, text) in [
-        (
-            "runtime",
-            &["runc", "io.containerd.runc.v2", "orc", "nvidia"][..],
-            "not supported: orc only uses its built-in runtime: remove it",
-        ),
-        (
-            "isolation",
-            &["default"],
-            "not supported: only applies to Windows: remove it or set it to default",
-        ),
-    ] {
-        if let Some(node) = node.get(key)
-            && let Some(value) = node.text()
-            && !value.is_empty()
-            && !same.contains(&value)
-        {
-            report.refuse(node, &trail.key(key), text);
-        }
+    if let Some((node, _)) = text("isolation").filter(|(_, mode)| !matches!(*mode, "" | "default"))
+    {
+        let text = "not supported: only applies to Windows: remove it or set it to default";
+        report.refuse(node, &trail.key("isolation"), text);
     }
-    if let Some((node, _)) = text("userns_mode").filter(|(_, mode)| *mode != "host") {
-        let text = "ignored: containers use the daemon's user namespace";
+    if let Some((node, _)) =
+        text("userns_mode").filter(|(_, mode)| mode.parse::<UserNamespace>().is_err())
+    {
+        let text = "ignored: use host, auto or keep-id";
         report.warn(node, &trail.key("userns_mode"), text);
     }
     if let Some(socket) = node.get("use_api_socket")
@@ -293,13 +281,7 @@ fn security(report: &mut Report, node: &Node, trail: &Trail<'_>) {
             | "seccomp=unconfined" => {}
             // The file is read by `seccomp.rs`.
             option if option.starts_with("seccomp=") => {}
-            option if option.starts_with("label=") || option.starts_with("apparmor=") => {
-                report.warn(
-                    item,
-                    &trail,
-                    "ignored: orc does not set SELinux labels or AppArmor profiles",
-                );
-            }
+            option if option.starts_with("label=") || option.starts_with("apparmor=") => {}
             "systempaths=unconfined" => {}
             _ => report.refuse(
                 item,

@@ -45,6 +45,17 @@ pub(crate) fn short_forms(project: &Project, service: &Service) -> Vec<String> {
     service.volumes.iter().filter_map(short_form).collect()
 }
 
+/// The targets of the bind mounts with `z` or `Z`, and whether it is `Z`.
+pub(crate) fn relabel(service: &Service) -> std::collections::BTreeMap<String, bool> {
+    let asked = |volume: &ServiceVolume| {
+        Some((
+            volume.target.clone(),
+            volume.bind.as_ref()?.selinux.as_deref()? == "Z",
+        ))
+    };
+    service.volumes.iter().filter_map(asked).collect()
+}
+
 fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
     let source = volume.source.as_deref().filter(|source| !source.is_empty());
     match volume.kind.as_str() {

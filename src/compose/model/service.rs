@@ -180,6 +180,8 @@ pub struct Service {
     pub devices: Vec<Device>,
     /// GPUs.
     pub gpus: Vec<DeviceRequest>,
+    /// `host`, `auto` or `keep-id`.
+    pub userns_mode: Option<String>,
     /// The name of an OCI runtime.
     pub runtime: Option<String>,
     /// Device numbers it may use, `c 188:* rwm`.
@@ -591,6 +593,8 @@ pub struct BindOptions {
     pub create_host_path: Option<bool>,
     /// `enabled`, `disabled`, `writable`, `readonly`: what becomes of mounts below the source.
     pub recursive: Option<String>,
+    /// `z` or `Z`: SELinux relabeling for all containers, or for this one.
+    pub selinux: Option<String>,
 }
 
 /// `volumes[].volume`.

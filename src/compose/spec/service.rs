@@ -297,7 +297,7 @@ static BIND: &[Field] = &[
         "recursive",
         Shape::Word(&["enabled", "disabled", "writable", "readonly"]),
     ),
-    key("selinux", Shape::Word(&["z", "Z"])).ignored("orc does not set SELinux labels"),
+    key("selinux", Shape::Word(&["z", "Z"])),
 ];
 static VOLUME_OPTIONS: &[Field] = &[
     key("labels", Shape::Pairs(Bare::Empty)),

@@ -10,6 +10,7 @@ use orc_host::container::{
 };
 use orc_host::exec::ExecSpec;
 use orc_host::ingress::settings::{ROUTE, secret_names};
+use orc_host::isolation::UserNamespace;
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{
     FailureAction, Hooks, Resolution, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
@@ -127,6 +128,10 @@ fn task(
     stack: &mut Stack,
 ) -> Result<TaskSpec> {
     let mut container = lower::program(project, service)?;
+    // The calling user is on no node, unless the file names them.
+    if matches!(container.userns, UserNamespace::KeepId(keep) if keep.host_uid.is_none()) {
+        container.userns = UserNamespace::Auto;
+    }
     shares(project, service, &mut container)?;
     left_out(service, stack);
     container.restart = restart(project, service)?;

@@ -119,22 +119,11 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("ipc: nothing", "ipc: nothing", ""),
     ("pid: nothing", "pid: nothing", ""),
     ("uts: nothing", "uts: nothing", ""),
-    ("userns_mode: keep-id", "userns_mode: keep-id", ""),
-    ("runtime: kata", "runtime: kata", ""),
+    ("userns_mode: nomap", "userns_mode: nomap", ""),
     ("isolation: hyperv", "isolation: hyperv", ""),
     ("use_api_socket: true", "use_api_socket: true", ""),
     ("pull_policy: often", "pull_policy: often", ""),
     ("logging.driver: gelf", "logging: {driver: gelf}", ""),
-    (
-        "security_opt: [label=disable]",
-        "security_opt: ['label=disable']",
-        "",
-    ),
-    (
-        "security_opt: [apparmor=unconfined]",
-        "security_opt: ['apparmor=unconfined']",
-        "",
-    ),
     (
         "security_opt: [seccomp=profile.json]",
         "security_opt: ['seccomp=profile.json']",

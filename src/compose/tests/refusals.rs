@@ -164,10 +164,6 @@ async fn what_orc_does_not_do_is_refused_before_anything_is_made() {
             "services.a.build.isolation: not supported",
         ),
         (
-            "services:\n  a: {image: x, runtime: kata}\n",
-            "services.a.runtime: not supported: orc only uses its built-in runtime: remove it",
-        ),
-        (
             "services:\n  a: {image: x, volumes: [{type: bind, source: '', target: /c}]}\n",
             "services.a.volumes[0]: the `source` of a bind mount is empty",
         ),

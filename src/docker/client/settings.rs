@@ -9,6 +9,7 @@ use orc_base::Result;
 use orc_host::container::ContainerSpec;
 use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
+use orc_host::isolation::UserNamespace;
 use orc_host::proxy::Proxies;
 
 use crate::client::request::Ask;
@@ -64,6 +65,18 @@ impl dyn Settings {
     }
 
     pub(super) fn container(&self, mut spec: ContainerSpec) -> ContainerSpec {
+        if let UserNamespace::KeepId(keep) = &mut spec.userns {
+            let (uid, gid) = (rustix::process::getuid(), rustix::process::getgid());
+            let sudo = |name| {
+                std::env::var(name)
+                    .ok()?
+                    .parse()
+                    .ok()
+                    .filter(|_| uid.is_root())
+            };
+            keep.host_uid = keep.host_uid.or(sudo("SUDO_UID")).or(Some(uid.as_raw()));
+            keep.host_gid = keep.host_gid.or(sudo("SUDO_GID")).or(Some(gid.as_raw()));
+        }
         for (name, value) in self.proxy_variables() {
             if !spec
                 .env

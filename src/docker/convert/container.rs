@@ -169,7 +169,7 @@ fn host_config(spec: &ContainerSpec) -> Result<HostConfig> {
         other: unsupported::host_config_defaults(),
         ..create::host_config(spec)
     };
-    super::device_request::runtime_to_wire(spec, &mut config);
+    super::isolation::to_wire(spec, &mut config);
     if config.network_mode == "default" {
         config.network_mode = DEFAULT_NETWORK.into();
     }

@@ -18,7 +18,7 @@ use crate::convert::mapping::{Field, decode, encode, field, mapping};
 use crate::convert::mount::Bind;
 use crate::convert::namespace::{self, Network};
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{device_request, endpoint, exec, given_file, mount, port, resources, time};
+use crate::convert::{endpoint, exec, given_file, isolation, mount, port, resources, time};
 use crate::wire::container::{Config, NetworkingConfig};
 use crate::wire::host_config::{self as wire, HostConfig};
 use crate::wire::json::{Empty, Ordered};
@@ -70,7 +70,7 @@ mapping! {
         // Converted by the functions below.
         platform, stop_timeout, mounts, volumes_from, files, ports, network_mode, networks, extra_hosts,
         init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, ipc, pid, uts, cgroup,
-        verbatim, console_size, system_mounts, runtime,
+        verbatim, console_size, system_mounts, runtime, userns, security_modules,
         // Only the node agent sets these, in process.
         sandbox, last_words,
     }
@@ -169,7 +169,7 @@ pub(crate) fn host_config(spec: &ContainerSpec) -> HostConfig {
         ..encode(spec)
     };
     resources::to_wire(&spec.resources, &mut config);
-    device_request::runtime_to_wire(spec, &mut config);
+    isolation::to_wire(spec, &mut config);
     config
 }
 
@@ -202,7 +202,8 @@ pub(crate) fn spec(
         console_size: exec::size(host.console_size),
         init: host.init.unwrap_or(false),
         resources: resources::from_wire(host)?,
-        runtime: device_request::runtime_from_wire(host),
+        runtime: isolation::runtime_from_wire(host),
+        userns: isolation::userns_from_wire(host)?,
         ipc: namespace::from_wire("IpcMode", &host.ipc_mode)?,
         pid: namespace::from_wire("PidMode", &host.pid_mode)?,
         uts: namespace::from_wire("UTSMode", &host.uts_mode)?,
@@ -219,16 +220,6 @@ pub(crate) fn spec(
         }
     }
     security_from_wire(host, &mut spec)?;
-    let written = body
-        .orc_verbatim
-        .as_ref()
-        .map_or(&host.security_opt, |verbatim| &verbatim.security_opt);
-    for option in security(written)?.ignored {
-        warnings.push(format!(
-            "security option `{}` was ignored: orc applies no AppArmor profiles or SELinux labels",
-            unsupported::printable(&option)
-        ));
-    }
     mounts(host, &mut spec, &mut warnings)?;
     spec.files = body
         .orc_files
@@ -353,7 +344,10 @@ fn first(specs: &mut Vec<EndpointSpec>) -> &mut EndpointSpec {
 
 fn mounts(host: &HostConfig, spec: &mut ContainerSpec, warnings: &mut Vec<String>) -> Result<()> {
     for text in &host.binds {
-        match mount::bind_from_text(text, warnings)? {
+        spec.security_modules
+            .relabel
+            .extend(orc_spec::mount::relabel(text));
+        match mount::bind_from_text(text)? {
             Bind::Mount(mount) => spec
                 .mounts
                 .push(mount.with_volume_driver(&host.volume_driver)),
@@ -390,6 +384,14 @@ fn security_to_wire(spec: &ContainerSpec) -> Vec<String> {
     if spec.system_mounts.writable_cgroups {
         options.push("writable-cgroups=true".into());
     }
+    let modules = &spec.security_modules;
+    options.extend(
+        modules
+            .apparmor
+            .iter()
+            .map(|name| format!("apparmor={name}")),
+    );
+    options.extend(modules.selinux.iter().map(|value| format!("label={value}")));
     if spec.seccomp_unconfined {
         options.push("seccomp=unconfined".into());
     }
@@ -418,6 +420,8 @@ fn security_from_wire(host: &HostConfig, spec: &mut ContainerSpec) -> Result<()>
     spec.no_new_privileges = security.no_new_privileges;
     spec.seccomp_unconfined = security.seccomp_unconfined;
     spec.seccomp_profile = security.seccomp_profile;
+    spec.security_modules = security.modules;
+    spec.security_modules.relabel.clone_from(&host.orc_relabel);
     let mounts = security.system_mounts;
     spec.system_mounts = SystemMounts {
         masked_paths: mounts.masked_paths.or_else(|| host.masked_paths.clone()),

@@ -41,7 +41,7 @@ mapping! {
         images => images,
         warnings => warnings,
     } except {
-        cgroup_version, proxies, volume_plugins, pressure, disk_bytes,
+        cgroup_version, proxies, volume_plugins, pressure, disk_bytes, security, runtimes,
     }
 }
 
@@ -53,6 +53,23 @@ pub(crate) fn to_wire(info: &Info, now: Time) -> wire::Info {
         .and_then(|plugins| plugins["Volume"].as_array_mut());
     if let Some(drivers) = drivers {
         drivers.extend(info.volume_plugins.iter().map(|name| json!(name)));
+    }
+    if let Some(options) = other
+        .get_mut("SecurityOptions")
+        .and_then(Value::as_array_mut)
+    {
+        options.extend(
+            info.security
+                .iter()
+                .map(|name| json!(format!("name={name}"))),
+        );
+    }
+    if let Some(runtimes) = other.get_mut("Runtimes").and_then(Value::as_object_mut) {
+        runtimes.extend(
+            info.runtimes
+                .iter()
+                .map(|(name, path)| (name.clone(), json!({ "path": path }))),
+        );
     }
     wire::Info {
         cgroup_version: info.cgroup_version.to_string(),
@@ -118,7 +135,32 @@ pub(crate) fn from_wire(info: wire::Info) -> Result<Info> {
         .get("Plugins")
         .and_then(|plugins| plugins["Volume"].as_array());
     let drivers = drivers.into_iter().flatten().filter_map(Value::as_str);
+    let options = info
+        .other
+        .get("SecurityOptions")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    let options =
+        options.filter_map(|option| option.as_str()?.strip_prefix("name=")?.split(',').next());
+    let runtimes = info
+        .other
+        .get("Runtimes")
+        .and_then(Value::as_object)
+        .into_iter()
+        .flatten();
+    let path = |(name, runtime): (&String, &Value)| {
+        Some((name.clone(), runtime["path"].as_str()?.to_owned()))
+    };
     Ok(Info {
+        security: options
+            .filter(|name| *name != "seccomp")
+            .map(str::to_owned)
+            .collect(),
+        runtimes: runtimes
+            .filter(|(name, _)| *name != "orc")
+            .filter_map(path)
+            .collect(),
         volume_plugins: drivers
             .filter(|name| *name != "local")
             .map(str::to_owned)
@@ -197,6 +239,8 @@ mod tests {
         let info = Info {
             id: "0b6d4f0e-6f0c-4a53-9c3e-1f2a3b4c5d6e".into(),
             cdi_spec_dirs: vec!["/etc/cdi".into()],
+            security: vec!["rootless".into()],
+            runtimes: [("crun".into(), "/usr/bin/crun".into())].into(),
             disk_bytes: 0,
             name: "box".into(),
             version: "0.1.0".into(),

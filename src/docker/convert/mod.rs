@@ -17,6 +17,7 @@ pub(crate) mod given_file;
 pub(crate) mod health;
 pub(crate) mod image;
 pub(crate) mod info;
+pub(crate) mod isolation;
 pub(crate) mod kind;
 pub(crate) mod mapping;
 pub(crate) mod mount;

@@ -242,14 +242,9 @@ pub(crate) enum Bind {
 }
 
 /// Reads `SOURCE:TARGET[:OPTIONS]`, or a path alone.
-pub(crate) fn bind_from_text(text: &str, warnings: &mut Vec<String>) -> Result<Bind> {
+pub(crate) fn bind_from_text(text: &str) -> Result<Bind> {
     let spec = text.parse::<VolumeSpec>();
     let spec = spec.context(|| format!("`HostConfig.Binds`: invalid bind `{text}`"))?;
-    if spec.relabel {
-        warnings.push(format!(
-            "`HostConfig.Binds`: `{text}`: SELinux labels are not supported and were ignored"
-        ));
-    }
     Ok(match spec.source.as_deref() {
         None => Bind::Anonymous(spec.target),
         Some(path) if path.starts_with('/') => Bind::Mount(spec.bind(path.into())),
@@ -359,11 +354,7 @@ pub(crate) fn point_from_wire(point: &wire_container::MountPoint) -> Result<Moun
 mod tests {
     use std::collections::BTreeMap;
 
-    use super::*;
-
-    fn bind(text: &str) -> Result<Bind> {
-        bind_from_text(text, &mut Vec::new())
-    }
+    use super::{bind_from_text as bind, *};
 
     #[test]
     fn binds_are_read_as_docker_does() {
@@ -401,9 +392,6 @@ mod tests {
                 "{bad}"
             );
         }
-        let mut warnings = Vec::new();
-        bind_from_text("/a:/b:Z", &mut warnings).unwrap();
-        assert!(warnings[0].contains("SELinux"), "{warnings:?}");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::container::{
     ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy, RestartTiming,
 };
+use orc_host::isolation::UNCONFINED;
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{Hooks, SourceFile, TaskSpec};
 
@@ -52,13 +53,13 @@ mapping! {
     } except {
         // Converted by the functions below.
         platform, entrypoint, command, stop_timeout, mounts, network_mode, networks, extra_hosts, restart,
-        restart_pace, init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, log,
+        restart_pace, init, no_new_privileges, seccomp_unconfined, seccomp_profile, security_modules, resources, log,
         // Only for containers that are not tasks.
         verbatim, console_size, system_mounts,
         // Not in the Docker API; `service_update` preserves them.
         domainname, annotations, stdin_once, exposed_ports, anonymous_volumes, volumes_from, files, ports,
         publish_all, sandbox, auto_remove, privileged, devices, device_rules, api_socket, shm_bytes, ipc,
-        pid, uts, cgroup, cgroup_parent, last_words, volume_driver, device_requests, runtime,
+        pid, uts, cgroup, cgroup_parent, last_words, volume_driver, device_requests, runtime, userns,
     }
 }
 
@@ -351,13 +352,26 @@ fn privileges_to_wire(spec: &ContainerSpec) -> Option<wire::Privileges> {
         None if spec.seccomp_unconfined => Some(("unconfined", String::new())),
         None => None,
     };
-    (seccomp.is_some() || no_new_privileges).then(|| wire::Privileges {
+    let mut other = std::collections::BTreeMap::new();
+    if spec.security_modules.apparmor.as_deref() == Some(UNCONFINED) {
+        other.insert(
+            "AppArmor".to_owned(),
+            serde_json::json!({ "Mode": "disabled" }),
+        );
+    }
+    if spec.security_modules.selinux == ["disable"] {
+        other.insert(
+            "SELinuxContext".to_owned(),
+            serde_json::json!({ "Disable": true }),
+        );
+    }
+    (seccomp.is_some() || no_new_privileges || !other.is_empty()).then(|| wire::Privileges {
+        other,
         seccomp: seccomp.map(|(mode, profile)| wire::Seccomp {
             mode: mode.into(),
             profile,
         }),
         no_new_privileges,
-        ..Default::default()
     })
 }
 
@@ -368,6 +382,13 @@ fn privileges_from_wire(
 ) -> Result<()> {
     unsupported::check(Section::Privileges, &privileges.other, warnings)?;
     spec.no_new_privileges = privileges.no_new_privileges;
+    let member = |name, key| privileges.other.get(name).and_then(|value| value.get(key));
+    if member("AppArmor", "Mode").is_some_and(|mode| mode == "disabled") {
+        spec.security_modules.apparmor = Some(UNCONFINED.into());
+    }
+    if member("SELinuxContext", "Disable").is_some_and(|is_set| is_set == true) {
+        spec.security_modules.selinux = vec!["disable".into()];
+    }
     let none = wire::Seccomp::default();
     let seccomp = privileges.seccomp.as_ref().unwrap_or(&none);
     match seccomp.mode.as_str() {

@@ -38,19 +38,10 @@ const HOST_CONFIG: &[Row] = &[
     Row("KernelMemory", Then::Warn, &[], ""),
     Row("KernelMemoryTCP", Then::Warn, &[], ""),
     Row("LxcConf", Then::Warn, &[], ""),
-    Row(
-        "Runtime",
-        Then::Invalid,
-        &[
-            r#""runc""#,
-            r#""io.containerd.runc.v2""#,
-            r#""orc""#,
-            r#""nvidia""#,
-        ],
-        r#""orc""#,
-    ),
+    // These two are read by `isolation`.
+    Row("Runtime", Then::Nothing, &[], r#""orc""#),
+    Row("UsernsMode", Then::Nothing, &[], r#""""#),
     Row("StorageOpt", Then::Refuse, &[], ""),
-    Row("UsernsMode", Then::Refuse, &[r#""host""#], r#""""#),
 ];
 
 /// Members of the body of a create beside those that are read.
@@ -75,7 +66,6 @@ const TASK_CONTAINER: &[Row] = &[Row("Isolation", Then::Refuse, &[r#""default""#
 
 /// Members of `ContainerSpec.Privileges`.
 const PRIVILEGES: &[Row] = &[
-    // No such profile is ever loaded.
     Row(
         "AppArmor",
         Then::Refuse,
@@ -255,14 +245,9 @@ mod tests {
 
     #[test]
     fn what_is_set_is_refused_or_named() {
-        for (member, value) in [
-            ("StorageOpt", json!({"size": "1G"})),
-            ("UsernsMode", json!("auto")),
-        ] {
-            let error = check_host_config(member, value).unwrap_err();
-            assert_eq!(error.kind(), orc_base::Kind::Unsupported);
-            assert!(error.to_string().contains(member), "{error}");
-        }
+        let error = check_host_config("StorageOpt", json!({"size": "1G"})).unwrap_err();
+        assert_eq!(error.kind(), orc_base::Kind::Unsupported);
+        assert!(error.to_string().contains("StorageOpt"), "{error}");
         for (member, value) in [
             ("CpuPercent", json!(50)),
             ("KernelMemory", json!(1)),

@@ -68,9 +68,9 @@ async fn docker_runs_containers() {
         .await;
     docker
         .refused(
-            &["run", "--runtime", "kata", "busybox", "true"],
+            &["run", "--storage-opt", "size=1G", "busybox", "true"],
             125,
-            "HostConfig.Runtime",
+            "HostConfig.StorageOpt",
         )
         .await;
     docker

@@ -44,7 +44,7 @@ proptest! {
         let _ = Query::parse(&text);
         let _ = time::moment("t", &text, Default::default());
         let _ = auth_from_header(&text);
-        let _ = bind_from_text(&text, &mut Vec::new());
+        let _ = bind_from_text(&text);
         let _ = orc_spec::mount::tmpfs("/t", &text);
         let _ = glob::matches(&text, &other);
         let _ = NameFilter::new(&[&text]).map(|filter| filter.matches(&other));

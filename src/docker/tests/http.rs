@@ -234,7 +234,7 @@ async fn a_wrong_body_is_refused() {
 #[tokio::test]
 async fn a_body_in_pieces_is_the_same_body() {
     let server = Server::start();
-    let body = r#"{"Image":"busybox","HostConfig":{"UsernsMode":"auto"}}"#;
+    let body = r#"{"Image":"busybox","HostConfig":{"StorageOpt":{"size":"1G"}}}"#;
     let whole = server.ask("POST", "/containers/create", body).await;
     let (first, second) = body.split_at(20);
     let chunked = server
@@ -246,7 +246,7 @@ async fn a_body_in_pieces_is_the_same_body() {
         .await;
     for answer in [whole, chunked] {
         assert!(
-            answer.starts_with("HTTP/1.1 501") && answer.contains("UsernsMode"),
+            answer.starts_with("HTTP/1.1 501") && answer.contains("StorageOpt"),
             "{answer}"
         );
     }

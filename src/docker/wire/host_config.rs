@@ -84,6 +84,8 @@ wire! {
         #[serde(skip_serializing_if = "is_zero")]
         orc_api_socket: bool,
         #[serde(skip_serializing_if = "is_zero")]
+        orc_relabel: BTreeMap<String, bool>,
+        #[serde(skip_serializing_if = "is_zero")]
         orc_restart_pace: orc_host::container::RestartTiming,
         ..other
     }

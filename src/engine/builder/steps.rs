@@ -27,10 +27,10 @@ use crate::builder::ssh_agents::AgentSocket;
 use crate::builder::stubs::Stubs;
 use crate::config::effective::effective;
 use crate::config::etc_files::{self, Subject};
+use crate::config::mounts::order;
 use crate::config::translate::{self, Facts};
 use crate::config::validate::validate;
 use crate::container::actions::tear_down;
-use crate::container::start::order;
 use crate::core::Core;
 use crate::network::endpoints;
 use crate::state::records::{ContainerRecord, FORMAT};
@@ -207,7 +207,7 @@ fn record(step: &RunStep, steps: &Steps) -> Result<ContainerRecord> {
         networks: networks.collect(),
         ..ContainerSpec::default()
     });
-    Ok(ContainerRecord {
+    let mut record = ContainerRecord {
         format: FORMAT,
         name: format!("build-{}", step.id.short()).parse()?,
         created: core.now(),
@@ -220,7 +220,9 @@ fn record(step: &RunStep, steps: &Steps) -> Result<ContainerRecord> {
         files: Vec::new(),
         id: step.id.clone(),
         spec,
-    })
+    };
+    crate::isolation::decide(core, &mut record, None)?;
+    Ok(record)
 }
 
 /// One program from its start to its end.
@@ -358,6 +360,8 @@ impl Run {
             machine: self.core.machine.clone(),
         };
         let spec = translate::container(&self.record, facts)?;
+        let spec =
+            crate::isolation::apply(&self.core, &Arc::new(self.record.clone()), spec).await?;
         let monitor = self.core.runtime.start(&spec).await?;
         Ok((monitor, agents))
     }

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Component, Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
+use orc_linux::overlay::opaque_xattr;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, Stat, Timestamps};
 use rustix::io::Errno;
 
@@ -18,8 +19,6 @@ use rustix::io::Errno;
 const MAX_LINKS: usize = 40;
 /// The most components of one place.
 const MAX_DEPTH: usize = 256;
-/// The directory replaces what is below it (overlayfs, kernel documentation).
-const OPAQUE: &str = "trusted.overlay.opaque";
 
 /// What is made for the mounts of one step.
 #[derive(Debug, Default)]
@@ -149,7 +148,7 @@ fn remove_one(parent: BorrowedFd<'_>, name: &OsString, known: Option<Look>) -> R
 fn is_opaque(parent: BorrowedFd<'_>, name: &OsString) -> Result<bool> {
     let directory = rustix::fs::openat(parent, name.as_os_str(), DIRECTORY, Mode::empty())?;
     let mut value = [0_u8; 8];
-    match rustix::fs::fgetxattr(&directory, OPAQUE, &mut value[..]) {
+    match rustix::fs::fgetxattr(&directory, opaque_xattr(), &mut value[..]) {
         Ok(_) => Ok(true),
         Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(false),
         Err(errno) => Err(errno.into()),

@@ -42,6 +42,38 @@ pub(crate) struct Effective {
     pub exposed_ports: BTreeSet<Port>,
     /// Directories that get an anonymous volume unless something else is mounted there.
     pub volumes: BTreeSet<String>,
+    /// What followed from the host and the daemon's settings.
+    #[serde(default, skip_serializing_if = "Decided::is_default")]
+    pub decided: Decided,
+}
+
+/// The result of [`crate::isolation::decide`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Decided {
+    /// Its AppArmor profile.
+    pub apparmor: Option<String>,
+    /// Its SELinux labels.
+    pub selinux: Option<Labels>,
+    /// Whether `/proc` shows its limits.
+    pub proc_limits: bool,
+    /// Whether it is set up for systemd.
+    pub systemd: bool,
+}
+
+impl Decided {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// SELinux contexts.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Labels {
+    /// Of its processes.
+    pub process: String,
+    /// Of its files.
+    pub file: String,
 }
 
 /// Puts `spec` over `image` for the container `id`.
@@ -68,6 +100,7 @@ pub(crate) fn effective(id: &Id, spec: &ContainerSpec, image: &ImageConfig) -> R
         hostname: hostname(id, spec)?,
         exposed_ports: exposed_ports(spec, image),
         volumes: volumes(spec, image)?,
+        decided: Decided::default(),
     };
     let size: usize = effective
         .args

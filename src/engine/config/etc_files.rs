@@ -167,11 +167,20 @@ fn hosts(subject: &Subject<'_>) -> Result<String> {
         .as_ref()
         .and_then(|sandbox| sandbox.primary().or(sandbox.endpoints.first()))
         .map_or(Ipv4Addr::LOCALHOST, |endpoint| endpoint.resolver);
+    // A rootless daemon's bridges are not on the host, but its containers reach the host's own address.
+    let is_apart = orc_base::bridge_net::is_separate()
+        && !subject.host_network
+        && !subject.extra_hosts.is_empty();
+    let host = is_apart
+        .then(orc_net::kernel::interfaces::outward)
+        .flatten();
     let mut extra: Vec<(String, IpAddr)> = subject
         .extra_hosts
         .iter()
         .map(|(name, address)| {
-            let address = address.parse().unwrap_or(IpAddr::V4(gateway));
+            let address = address
+                .parse()
+                .unwrap_or(host.unwrap_or(IpAddr::V4(gateway)));
             (name.clone(), address)
         })
         .collect();

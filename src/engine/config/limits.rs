@@ -32,14 +32,14 @@ pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>>
             below_parent(&core.cgroup_parent, parent)
         ));
     }
-    if !asks_for_rare_limits(&spec.resources) {
-        return Ok(warnings);
-    }
     let devices = devices::block_devices(&resources.block_io)?;
     let group = core
         .runtime
         .cgroup(&format!("{}/limits", core.cgroup_parent))?;
-    warnings.extend(group.unkept(&translate::resources(resources), &devices)?);
+    group.check_delegated(resources, &devices)?;
+    if asks_for_rare_limits(resources) {
+        warnings.extend(group.unkept(&translate::resources(resources), &devices)?);
+    }
     Ok(warnings)
 }
 
@@ -127,11 +127,16 @@ async fn change(
         Ok((translate::resources(resources), devices))
     };
     let ((old, old_devices), (new, new_devices)) = (in_kernel(old)?, in_kernel(new)?);
+    let is_pinned = cell.record().effective.decided.proc_limits;
     blocking(move || {
-        group.update(&new, &new_devices).inspect_err(|_| {
+        let warnings = group.update(&new, &new_devices).inspect_err(|_| {
             // The refusal is what matters.
             let _ = group.update(&old, &old_devices);
-        })
+        })?;
+        if is_pinned {
+            group.pin_all()?;
+        }
+        Ok(warnings)
     })
     .await
 }

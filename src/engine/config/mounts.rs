@@ -228,6 +228,17 @@ fn find(mount: &Mount, core: &Core, user: &Id) -> Result<spec::Mount> {
     }
 }
 
+/// The container's own mounts over the generated ones, parents first.
+pub(crate) fn order(generated: Vec<spec::Mount>, own: Vec<spec::Mount>) -> Vec<spec::Mount> {
+    let mut mounts: Vec<spec::Mount> = generated
+        .into_iter()
+        .filter(|mount| !own.iter().any(|other| other.target() == mount.target()))
+        .collect();
+    mounts.extend(own);
+    mounts.sort_by_key(|mount| mount.target().split('/').count());
+    mounts
+}
+
 /// What people are shown of a mount.
 pub(crate) fn present(mount: &Mount, volumes: &Volumes) -> MountPoint {
     match mount {

@@ -117,6 +117,7 @@ fn process(record: &ContainerRecord, hostname: &str, machine: &Machine) -> Resul
             None => Seccomp::Default,
         },
         limits: process_limits(spec, machine),
+        isolation: Default::default(),
     })
 }
 
@@ -241,7 +242,10 @@ pub(crate) fn with_defaults(
     let mut settings = BTreeMap::new();
     if new_network {
         settings.insert("net.ipv4.ip_unprivileged_port_start".into(), "0".into());
-        settings.insert("net.ipv4.ping_group_range".into(), "0 2147483647".into());
+        // Both ends must exist in the daemon's user namespace.
+        let last =
+            orc_linux::userns::current().map_or(i32::MAX as u32, |maps| maps.gids.count() - 1);
+        settings.insert("net.ipv4.ping_group_range".into(), format!("0 {last}"));
     }
     settings.extend(wanted.clone());
     settings

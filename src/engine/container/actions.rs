@@ -69,7 +69,7 @@ pub(crate) async fn tear_down(core: &Arc<Core>, id: &Id, cgroup: &str) -> Result
     Error::all(errors)
 }
 
-/// Takes a container or a sandbox off its networks and removes its network namespace.
+/// Takes a container or a sandbox off its networks and removes its network and user namespaces.
 pub(crate) async fn leave_networks(core: &Core, id: &Id) -> [Result<()>; 2] {
     let detached = core.net.detach(id).await.context(|| "detach the network");
     let detached = detached.and(crate::network::overlays::changed(core, id).await);
@@ -78,5 +78,6 @@ pub(crate) async fn leave_networks(core: &Core, id: &Id) -> [Result<()>; 2] {
         .remove_namespace(id)
         .await
         .context(|| "remove the network namespace");
+    let removed = removed.and(crate::isolation::users::remove(core, id));
     [detached, removed]
 }

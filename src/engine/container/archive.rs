@@ -17,6 +17,7 @@ use orc_host::archive::{PathArchive, PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::files::{self, Source};
 use orc_linux::root::{Root, clean};
+use orc_linux::userns::IdMaps;
 use orc_runtime::spec::{Mount, Rootfs};
 use orc_runtime::view::View;
 use orc_spec::digest::Digest;
@@ -25,10 +26,11 @@ use tokio::sync::OwnedMutexGuard;
 use tokio_util::io::StreamReader;
 
 use crate::config::etc_files::FILES;
+use crate::config::mounts::order;
 use crate::config::{mounts, translate};
 use crate::container::cell::Cell;
-use crate::container::start::order;
 use crate::core::{Core, blocking};
+use crate::isolation::users;
 use crate::state::records::ContainerRecord;
 use crate::tar_stream::tar_stream;
 use crate::volume::lease::MountLease;
@@ -39,6 +41,8 @@ const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// The files of a container, for as long as this lives.
 struct Files {
     view: View,
+    /// Set where ID-mapped mounts show the owners as the container's user namespace has them outside.
+    ids: Option<IdMaps>,
     /// Keeps the volumes of a stopped container mounted.
     _lease: Option<MountLease>,
     /// Held when the container does not run.
@@ -77,6 +81,7 @@ pub(crate) async fn read(core: &Arc<Core>, cell: &Arc<Cell>, path: &str) -> Resu
             called: PathBuf::from(&stat.name),
             parent: place.parent,
             name: place.name.into(),
+            ids: files.ids.clone(),
         };
         Ok((files, stat, source))
     })
@@ -114,6 +119,7 @@ pub(crate) async fn write(
             directory,
             keeps_kinds: options.keeps_kinds,
             owner,
+            ids: files.ids.clone(),
             rename: None,
         };
         Ok((files, root, into))
@@ -176,7 +182,7 @@ pub(crate) async fn export(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Stream<
     core.say(cell, "export", &[]);
     let root = files.view.root().as_fd().try_clone_to_owned()?;
     Ok(tar_stream(move |out| async move {
-        let sent = files::send_all(root, out).await;
+        let sent = files::send_all_in(root, files.ids.clone(), out).await;
         drop(files);
         sent
     }))
@@ -192,13 +198,16 @@ async fn open(core: &Arc<Core>, cell: &Arc<Cell>, wanted: Mounts) -> Result<File
             let lease = MountLease::new(&core);
             Ok(Files {
                 view: stopped(&core, &record, wanted, &lease)?,
+                ids: None,
                 _lease: Some(lease),
                 _turn: Some(turn),
             })
         })
         .await;
     };
+    let core = core.clone();
     blocking(move || {
+        let users = users::of(&core, &record)?.filter(|users| !users.idmapped.is_empty());
         let targets = match wanted {
             Mounts::Own => targets(&record),
             Mounts::None => Vec::new(),
@@ -207,6 +216,7 @@ async fn open(core: &Arc<Core>, cell: &Arc<Cell>, wanted: Mounts) -> Result<File
         drop(turn);
         Ok(Files {
             view,
+            ids: users.map(|users| users.maps),
             _lease: None,
             _turn: None,
         })

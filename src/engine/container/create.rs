@@ -66,7 +66,7 @@ pub(crate) async fn create(
         &plan.mounts,
         &core.socket,
     ));
-    let record = ContainerRecord {
+    let mut record = ContainerRecord {
         format: FORMAT,
         name: reservation.name().clone(),
         created: core.now(),
@@ -80,6 +80,7 @@ pub(crate) async fn create(
         spec,
         id: id.clone(),
     };
+    warnings.extend(crate::isolation::decide(core, &mut record, Some(&image))?);
     links::check_exist(core, &record)?;
     if let Err(error) = make(core, &record, &image, &given_files).await {
         undo(core, &record).await;
@@ -107,6 +108,11 @@ fn select_image(core: &Core, spec: &ContainerSpec) -> Result<Image> {
     let requested = spec.platform.as_deref().filter(|text| !text.is_empty());
     let wanted = requested.map_or_else(|| Ok(Platform::host()), str::parse)?;
     let platform = |image: &Image| Platform::new(&image.os, &image.architecture, &image.variant);
+    if wanted.os != "linux" {
+        return Err(Error::invalid(format!(
+            "the platform {wanted} cannot run on this Linux host"
+        )));
+    }
     if wanted.accepts(&platform(&named)) {
         return Ok(named);
     }
@@ -119,7 +125,13 @@ fn select_image(core: &Core, spec: &ContainerSpec) -> Result<Image> {
     let variants = variants.filter(|image| wanted.accepts(&platform(image)));
     match variants.max_by_key(|image| image.created) {
         Some(image) => Ok(image),
-        None if requested.is_none() => Ok(named),
+        // An emulator may run another architecture, but nothing runs another operating system.
+        None if requested.is_none() && matches!(named.os.as_str(), "" | "linux") => Ok(named),
+        None if requested.is_none() => Err(Error::invalid(format!(
+            "image {} has the platform {}, which cannot run on this Linux host",
+            spec.image,
+            platform(&named)
+        ))),
         None => Err(Error::not_found(format!(
             "image {} was found but its platform ({}) does not match the specified platform ({wanted})",
             spec.image,

@@ -103,6 +103,7 @@ async fn execute(
     )?;
     let groups = cdi::groups(&core.cdi_spec_dirs, &record);
     spec.process.groups.extend(groups);
+    spec.process.isolation = crate::isolation::of_process(core, &record)?;
     let deadline = tokio::time::Instant::now() + schedule.timeout;
     let started = tokio::time::timeout_at(deadline, core.runtime.exec(&run.monitor, &spec)).await;
     let Ok(exec) = started else {

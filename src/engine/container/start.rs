@@ -27,6 +27,7 @@ use crate::container::lifecycle::Event;
 use crate::container::supervise::supervise;
 use crate::container::{inspect, restart_marker};
 use crate::core::{Core, blocking};
+use crate::isolation::users;
 use crate::network::{endpoints, links, overlays, sysctls};
 use crate::sandbox::namespaces;
 use crate::state::records::{ContainerRecord, StateRecord};
@@ -187,7 +188,7 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
                 )?,
                 namespaces,
                 hostname,
-                mounts: order(files, prepared.mounts),
+                mounts: mounts::order(files, prepared.mounts),
                 devices: devices::found(&record.spec.devices)?,
                 block_devices: devices::block_devices(&record.spec.resources.block_io)?,
                 machine: core.machine.clone(),
@@ -202,6 +203,9 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
     let edits = cdi::resolve(&core.cdi_spec_dirs, &record).map_err(Failure::before)?;
     cdi::apply(&mut spec, edits, core.store.bundle(&record.id))
         .context(|| "add CDI devices")
+        .map_err(Failure::before)?;
+    let spec = crate::isolation::apply(core, &record, spec)
+        .await
         .map_err(Failure::before)?;
     let monitor = core
         .runtime
@@ -277,10 +281,14 @@ async fn connect(
         NamespaceMode::Host => Ok(Namespace::Host),
         NamespaceMode::Container(other) => of_other(core, other, name),
     };
+    let spec = &record.spec;
+    let has_network = record.sandbox.is_none()
+        && matches!(spec.network_mode, NetworkMode::Networks | NetworkMode::None);
+    let own = users::create_namespaces(core, &record.id, spec.userns, has_network).await?;
     let mut namespaces = match &record.sandbox {
         Some(sandbox) => namespaces::joined(core, sandbox).await?,
         None => Namespaces {
-            net: network(core, cell, record).await?,
+            net: network(core, cell, record, own).await?,
             ipc: of(&record.spec.ipc, "ipc")?,
             uts: of(&record.spec.uts, "uts")?,
             ..Namespaces::default()
@@ -297,13 +305,13 @@ async fn network(
     core: &Arc<Core>,
     cell: &Arc<Cell>,
     record: &ContainerRecord,
+    own: Option<PathBuf>,
 ) -> Result<Namespace> {
-    Ok(match &record.spec.network_mode {
-        NetworkMode::Host => Namespace::Host,
-        NetworkMode::Container(other) => of_other(core, other, "net")?,
-        NetworkMode::None => Namespace::Path(core.net.create_namespace(&record.id).await?),
-        NetworkMode::Networks => {
-            let namespace = core.net.create_namespace(&record.id).await?;
+    Ok(match (&record.spec.network_mode, own) {
+        (NetworkMode::Container(other), _) => of_other(core, other, "net")?,
+        (_, None) => Namespace::Host,
+        (NetworkMode::None, Some(namespace)) => Namespace::Path(namespace),
+        (_, Some(namespace)) => {
             let request = request(record, namespace.clone())?;
             let sandbox = core.net.attach(request).await?;
             cell.set_sandbox(Some(sandbox));
@@ -441,17 +449,6 @@ pub(crate) fn write_files(
         &core.store.dirs().container(&record.id),
         &subject.with_links(&link_hosts),
     )
-}
-
-/// The container's own mounts over the generated ones, parents first.
-pub(crate) fn order(generated: Vec<Mount>, own: Vec<Mount>) -> Vec<Mount> {
-    let mut mounts: Vec<Mount> = generated
-        .into_iter()
-        .filter(|mount| !own.iter().any(|other| other.target() == mount.target()))
-        .collect();
-    mounts.extend(own);
-    mounts.sort_by_key(|mount| mount.target().split('/').count());
-    mounts
 }
 
 /// Finds the merged view of an image in the background of a creation.

@@ -246,7 +246,9 @@ async fn set_frozen(core: &Core, cell: &Cell, frozen: bool) -> Result<()> {
     blocking(move || {
         let result = if frozen { group.freeze() } else { group.thaw() };
         result.map_err(|error| {
-            if group.processes().unwrap_or_default().is_empty() {
+            if error.kind() != orc_base::Kind::Unsupported
+                && group.processes().unwrap_or_default().is_empty()
+            {
                 exited
             } else {
                 error.within(format!("container {name}"))

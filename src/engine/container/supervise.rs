@@ -8,7 +8,7 @@ use orc_runtime::spec::Exit;
 
 use crate::container::actions::perform;
 use crate::container::cell::{Cell, Run};
-use crate::container::lifecycle::{Event, Phase};
+use crate::container::lifecycle::Event;
 use crate::container::{probe, readings, restart_marker};
 use crate::core::Core;
 
@@ -38,7 +38,6 @@ pub(crate) async fn ended(core: &Arc<Core>, cell: &Arc<Cell>, exit: Exit, error:
         error,
         at: exit.at,
     };
-    debug_assert!(matches!(cell.phase(), Phase::Running { .. }));
     let actions = match cell.step(event, core.now()) {
         Ok(actions) => actions,
         Err(error) => {

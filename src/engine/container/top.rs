@@ -4,16 +4,29 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Result, Time};
 use orc_host::container::Top;
 
+use crate::core::{Core, blocking};
 use crate::system::host_file::{read, try_read};
 
 /// The unit of times in procfs, the same on all architectures that orc is built for (time(7)).
 const USER_HZ: u64 = 100;
 const TITLES: [&str; 8] = ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD"];
+
+/// The processes of a running container.
+pub(crate) async fn processes(core: &Arc<Core>, name: &str) -> Result<Vec<i32>> {
+    let cell = core.find(name)?;
+    let (core, run) = (core.clone(), cell.running()?);
+    blocking(move || {
+        core.runtime
+            .processes(&core.cgroup_of(cell.id()), &run.monitor)
+    })
+    .await
+}
 
 /// Looks at processes.
 pub(crate) fn top(pids: &[i32], now: Time) -> Result<Top> {

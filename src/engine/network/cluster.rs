@@ -247,7 +247,11 @@ async fn overlay(core: &Core, network: &ClusterNetwork) -> Result<Overlay> {
     } else {
         Transport::Vxlan
     };
-    let mtu = core.net.mtu_of(network.own.address).await?;
+    let mtu = if orc_base::bridge_net::is_separate() {
+        orc_net::model::DEFAULT_MTU
+    } else {
+        core.net.mtu_of(network.own.address).await?
+    };
     let peer = |peer: &cluster::Member| Peer {
         address: peer.address,
         pods: peer.pods,

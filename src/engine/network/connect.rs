@@ -66,6 +66,7 @@ pub(crate) async fn connect(
     record.places.push(place.clone());
     let finish = async {
         sysctls::apply(core, cell.id(), &place).await?;
+        crate::isolation::limit_bandwidth(core, &record).await?;
         keep(core, cell, record, runs).await
     };
     if let Err(error) = finish.await {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use orc_base::{Context, Error, Id, Name, Result, fs};
+use orc_host::isolation::UserNamespace;
 use orc_host::sandbox::{Connection, Destination, DnsPolicy, Sandbox, SandboxSpec};
 use orc_net::model::{self, AttachRequest};
 use orc_runtime::sandbox::{Sandbox as Shared, SandboxSpec as SharedSpec};
@@ -71,10 +72,18 @@ pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbo
 
 async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
     fs::create_dir_all(&shared_dir(core, &record.id), 0o700)?;
-    let namespace = match record.spec.host_network {
-        true => None,
-        false => Some(core.net.create_namespace(&record.id).await?),
+    let mode = if record.spec.user_namespace {
+        UserNamespace::Auto
+    } else {
+        UserNamespace::Host
     };
+    let namespace = crate::isolation::users::create_namespaces(
+        core,
+        &record.id,
+        mode,
+        !record.spec.host_network,
+    )
+    .await?;
     let shared = share(core, &record, namespace.clone());
     let attached = attach(core, &record, namespace);
     let (shared, attached) = tokio::join!(shared, attached);

@@ -14,7 +14,7 @@ use orc_runtime::{Adopted, signal};
 use crate::core::{Core, blocking};
 
 /// The user of Kubernetes' `pause`, whom no image has.
-const USER: &str = "65535:65535";
+const USER: u32 = 65_535;
 /// Below that of every container of a pod, which would all end with it. The kubelet's.
 const OOM_SCORE: i32 = -998;
 
@@ -76,7 +76,8 @@ fn prepare(core: &Core, id: &Id, scratch: &Path) -> Result<ContainerSpec> {
         volatile: true,
     };
     let mut process = ProcessSpec {
-        user: USER.into(),
+        // Without subordinate IDs, there is only root.
+        user: orc_linux::userns::owner(USER).map_or_else(String::new, |_| format!("{USER}:{USER}")),
         capabilities: Set::EMPTY,
         no_new_privs: true,
         ..ProcessSpec::new(None::<String>)

@@ -85,6 +85,7 @@ async fn run(core: &Arc<Core>, cell: &Cell, spec: &ExecSpec) -> Result<Exec> {
     let mut order = translate::exec(&record, spec, &hostname(&record), &cgroup, &core.machine)?;
     let groups = cdi::groups(&core.cdi_spec_dirs, &record);
     order.process.groups.extend(groups);
+    order.process.isolation = crate::isolation::of_process(core, &record)?;
     core.runtime.exec(&run.monitor, &order).await
 }
 

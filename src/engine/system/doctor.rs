@@ -35,6 +35,14 @@ pub fn check_machine(data_root: &Path, now: Time) -> Vec<Check> {
 pub(crate) async fn diagnose(core: &Core) -> Result<Vec<Check>> {
     let (data_root, now) = (core.store.dirs().data().to_owned(), core.now());
     let mut checks = blocking(move || Ok(check_machine(&data_root, now))).await?;
+    checks.extend((core.host_checks)());
+    if orc_base::bridge_net::is_separate() {
+        checks.push(Check::new(
+            "resource limits",
+            Status::Warning,
+            delegation(core),
+        ));
+    }
     let network = core.net.diagnose().await?;
     checks.push(Check::new(
         "host firewall",
@@ -112,6 +120,20 @@ fn cgroups() -> Result<String> {
         "{} not enabled: boot with cgroup_enable={}",
         missing.join(", "),
         missing.join(" cgroup_enable=")
+    )))
+}
+
+/// Whether a rootless daemon can set the usual limits.
+pub(crate) fn delegation(core: &Core) -> Result<String> {
+    let mut missing = vec!["cpu", "memory", "pids"];
+    missing.retain(|name| !core.runtime.layout().has(name));
+    if missing.is_empty() {
+        return Ok(String::new());
+    }
+    Err(Error::unsupported(format!(
+        "the cgroup controllers {} are not {}",
+        missing.join(", "),
+        orc_runtime::cgroup::NOT_DELEGATED
     )))
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use orc_host::container::{NamespaceMode, NetworkMode};
+use orc_host::doctor::Status;
 use orc_host::system::Info;
 use orc_spec::digest::Digest;
 
@@ -20,6 +21,7 @@ pub(crate) fn info(core: &Core) -> Info {
     let name = rustix::system::uname();
     let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
     let cdi_spec_dirs = core.cdi_spec_dirs.iter();
+    let runtimes = core.isolation.runtimes.iter();
     let mut info = Info {
         id: engine_id(core.store.dirs().data()),
         cdi_spec_dirs: cdi_spec_dirs.map(|dir| dir.display().to_string()).collect(),
@@ -36,7 +38,11 @@ pub(crate) fn info(core: &Core) -> Info {
         proxies: core.images.proxies().masked(),
         volume_plugins: core.volumes.plugins.drivers(),
         images: core.images.list().map_or(0, |images| images.len()),
-        warnings: warnings(&core.machine)
+        runtimes: runtimes
+            .map(|(name, one)| (name.clone(), one.path.display().to_string()))
+            .collect(),
+        security: crate::isolation::security(core),
+        warnings: warnings(core)
             .into_iter()
             .chain(core.networks.warning(&core.net))
             .collect(),
@@ -94,7 +100,7 @@ pub(crate) fn machine_name() -> String {
 
 /// What this machine lets be set.
 pub(crate) fn machine() -> Machine {
-    if has_capability(&read("/proc/self/status"), SYS_RESOURCE) {
+    if has_capability(&read("/proc/self/status"), SYS_RESOURCE) && !orc_linux::userns::is_nested() {
         return Machine::default();
     }
     let hard_limits = orc_runtime::process_limits::hard_limits();
@@ -106,9 +112,18 @@ pub(crate) fn boot_id() -> String {
     read("/proc/sys/kernel/random/boot_id").trim().to_owned()
 }
 
-fn warnings(machine: &Machine) -> Vec<String> {
+fn warnings(core: &Core) -> Vec<String> {
+    if orc_base::bridge_net::is_separate() {
+        let failed = (core.host_checks)()
+            .into_iter()
+            .filter(|check| check.status != Status::Ok);
+        let limits = crate::system::doctor::delegation(core)
+            .err()
+            .map(|error| error.to_string());
+        return failed.map(|check| check.detail).chain(limits).collect();
+    }
     let mut warnings = Vec::new();
-    if !machine.hard_limits.is_empty() {
+    if !core.machine.hard_limits.is_empty() {
         warnings.push(
             "orc lacks CAP_SYS_RESOURCE: ulimits cannot exceed the daemon's hard limits, and oom_score_adj cannot be lowered"
                 .to_owned(),

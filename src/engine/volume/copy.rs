@@ -105,6 +105,7 @@ impl Copier {
             }
             // Sockets mean nothing without the process that made them.
             FileType::Socket | FileType::Unknown => return Ok(()),
+            kind if orc_linux::userns::forbids_node(kind, stat.st_rdev) => return Ok(()),
             kind => {
                 rustix::fs::mknodat(to, name, kind, mode(&stat), stat.st_rdev)?;
                 meta(to, name, &stat)?;

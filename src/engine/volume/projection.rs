@@ -19,7 +19,8 @@ use std::path::{Component, Path, PathBuf};
 use orc_base::{Context, Error, Id, Result};
 use orc_host::volume::{Access, VolumeContent, VolumeFile};
 use orc_linux::root::Root;
-use rustix::fs::{Gid, Mode, OFlags, Uid};
+use orc_linux::userns;
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 /// The link to the set in force.
@@ -75,9 +76,9 @@ fn check(directories: &[String], files: &[VolumeFile]) -> Result<()> {
 }
 
 fn give(file: BorrowedFd<'_>, access: Access) -> Result<()> {
-    let (uid, gid) = (Uid::from_raw(access.uid), Gid::from_raw(access.gid));
+    let (uid, gid) = (userns::owner(access.uid), userns::group(access.gid));
     // The owner first: a change of it drops the set-user-id and set-group-id bits.
-    rustix::fs::fchown(file, Some(uid), Some(gid))?;
+    rustix::fs::fchown(file, uid, gid)?;
     rustix::fs::fchmod(file, Mode::from_raw_mode(access.mode))?;
     Ok(())
 }

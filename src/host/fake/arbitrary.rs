@@ -13,6 +13,7 @@ use crate::container::{
 use crate::device_request::{DeviceRequest, NVIDIA_RUNTIME};
 use crate::exec::ExecSpec;
 use crate::image::Healthcheck;
+use crate::isolation::{SecurityModules, UserNamespace};
 use crate::network::{EndpointSpec, Link, Port, PortBinding, Protocol};
 use crate::swarm::{
     FailureAction, Hooks, Resolution, ServiceMode, ServicePort, ServiceSpec, Sidecar, SourceFile,
@@ -207,6 +208,11 @@ fn container(g: &mut Generator) -> ContainerSpec {
         verbatim: None,
         console_size: None,
         system_mounts: Default::default(),
+        security_modules: SecurityModules {
+            apparmor: g.option(|g| g.pick(["unconfined", "custom"]).to_owned()),
+            ..SecurityModules::default()
+        },
+        userns: g.pick([UserNamespace::Host, UserNamespace::Auto]),
         resources: resources(g),
         ulimits: g.list(|g| Ulimit {
             name: g.word(),

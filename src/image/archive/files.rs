@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
+use orc_linux::userns::{self, IdMaps};
 
 use crate::archive::pipe;
 use crate::pack::tree;
@@ -31,6 +32,8 @@ pub struct Source {
     pub name: PathBuf,
     /// What it is called in the archive.
     pub called: PathBuf,
+    /// The user namespace whose IDs the archive gets.
+    pub ids: Option<IdMaps>,
 }
 
 /// Writes `source`, and all below it, as a tar archive.
@@ -40,8 +43,9 @@ pub async fn send(source: Source, out: impl AsyncWrite + Unpin) -> Result<()> {
             parent,
             name,
             called,
-        } = &source;
-        tree::one(parent.as_fd(), name, called, &mut out).map(drop)
+            ids,
+        } = source;
+        tree::one(parent.as_fd(), &name, &called, ids, &mut out).map(drop)
     })
     .await
 }
@@ -61,8 +65,17 @@ pub async fn send_each(
 
 /// Writes all that is below `root` as a tar archive.
 pub async fn send_all(root: OwnedFd, out: impl AsyncWrite + Unpin) -> Result<()> {
+    send_all_in(root, None, out).await
+}
+
+/// [`send_all`] with the owners that a user namespace sees.
+pub async fn send_all_in(
+    root: OwnedFd,
+    ids: Option<IdMaps>,
+    out: impl AsyncWrite + Unpin,
+) -> Result<()> {
     pipe::drain(out, move |mut out| {
-        tree::tree(root.as_fd(), &mut out, None).map(drop)
+        tree::tree_in(root.as_fd(), ids, &mut out).map(drop)
     })
     .await
 }
@@ -87,10 +100,23 @@ pub async fn receive_within(
     limits: Limits,
     tar: impl AsyncRead + Unpin,
 ) -> Result<()> {
+    let creator = files.ids.as_ref().map(|ids| ids.outside((0, 0)));
     let tree = Tree::of_files(root, files, limits);
-    pipe::feed(tar, &Silent, move |tar, _| extract(tree, &limits, tar))
-        .await
-        .context(|| "unpack the archive")
+    pipe::feed(tar, &Silent, move |tar, _| {
+        let Some(creator) = creator else {
+            return extract(tree, &limits, tar);
+        };
+        // A thread of its own, because those of the pool are reused.
+        let thread = std::thread::Builder::new().spawn(move || {
+            userns::create_files_as(creator)?;
+            extract(tree, &limits, tar)
+        });
+        thread?
+            .join()
+            .map_err(|_| Error::internal("the unpacking thread panicked"))?
+    })
+    .await
+    .context(|| "unpack the archive")
 }
 
 /// Writes a whole archive, compressed or not, into `tree`. Blocks.

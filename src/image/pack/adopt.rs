@@ -12,8 +12,9 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps};
 
 use orc_base::{Context, Result, Time};
+use orc_linux::overlay::opaque_xattr;
 
-use crate::pack::layer::{OPAQUE_XATTR, is_opaque, is_whiteout, open};
+use crate::pack::layer::{is_opaque, is_whiteout, open};
 use crate::pack::look;
 use crate::pack::walk::{self, Met, Next, Visitor};
 use crate::unpack::attributes::is_kept;
@@ -89,7 +90,7 @@ fn strip(file: BorrowedFd<'_>, opaque: bool) -> Result<()> {
     for name in look::names(file)? {
         // The labels of security modules are this machine's own.
         let stays = is_kept(&name) || name.starts_with(b"security.");
-        if stays || (opaque && name == OPAQUE_XATTR) {
+        if stays || (opaque && name == opaque_xattr().as_bytes()) {
             continue;
         }
         rustix::fs::fremovexattr(file, OsStr::from_bytes(&name))

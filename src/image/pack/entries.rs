@@ -15,6 +15,7 @@ use std::path::Path;
 use rustix::fs::{FileType, Stat};
 
 use orc_base::{Error, Result, Time};
+use orc_linux::userns::IdMaps;
 
 use crate::pack::look;
 use crate::pack::tar_writer::{Header, TarWriter};
@@ -47,6 +48,8 @@ pub(super) struct Entries<'o> {
     packed: Packed,
     /// Who owns everything, whoever owns it here.
     owner: Option<(u32, u32)>,
+    /// The user namespace whose IDs the archive gets.
+    ids: Option<IdMaps>,
     /// Keeps all extended attributes, every hole, and nanoseconds.
     exact: bool,
     /// Pads a file that shrinks, for a copy that a later pass corrects.
@@ -62,6 +65,7 @@ impl<'o> Entries<'o> {
             buffer: vec![0; CHUNK_BYTES],
             packed: Packed::default(),
             owner: None,
+            ids: None,
             exact: false,
             pads: false,
         }
@@ -70,6 +74,11 @@ impl<'o> Entries<'o> {
     /// Everything that is added belongs to this user and group.
     pub(super) fn owned_by(mut self, owner: (u32, u32)) -> Self {
         self.owner = Some(owner);
+        self
+    }
+
+    pub(super) fn seen_from(mut self, ids: Option<IdMaps>) -> Self {
+        self.ids = ids;
         self
     }
 
@@ -157,7 +166,11 @@ impl<'o> Entries<'o> {
 
     fn put(&mut self, header: &Header) -> Result<()> {
         self.packed.entries += 1;
-        let Some((uid, gid)) = self.owner else {
+        let mapped = self
+            .ids
+            .as_ref()
+            .map(|ids| ids.inside((header.uid, header.gid)));
+        let Some((uid, gid)) = self.owner.or(mapped) else {
             return self.tape.header(header);
         };
         let header = header.clone();

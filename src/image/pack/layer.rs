@@ -11,6 +11,7 @@ use std::path::Path;
 use rustix::fs::{FileType, Mode, OFlags, Stat};
 
 use orc_base::{Context, Error, Result, Time};
+use orc_linux::overlay::opaque_xattr;
 
 use crate::pack::entries::Entries;
 pub use crate::pack::entries::Packed;
@@ -18,7 +19,6 @@ use crate::pack::leftovers::Leftovers;
 use crate::pack::look;
 use crate::pack::walk::{self, Met, Next, Visitor};
 
-pub(super) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 
@@ -165,5 +165,5 @@ pub(super) fn is_whiteout(met: &Met<'_>) -> bool {
 
 /// Whether all that the layers below have in this directory is hidden.
 pub(super) fn is_opaque(directory: BorrowedFd<'_>) -> Result<bool> {
-    Ok(look::xattr(directory, OPAQUE_XATTR)?.as_deref() == Some(b"y"))
+    Ok(look::xattr(directory, opaque_xattr().as_bytes())?.as_deref() == Some(b"y"))
 }

@@ -15,12 +15,12 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
 use orc_base::Result;
+use orc_linux::overlay::opaque_xattr;
 use orc_linux::root::Root;
 
 use crate::pack::look;
 use crate::pack::walk::Met;
 use crate::store::init_files::{DOCKERENV, MTAB, MTAB_TARGET};
-use crate::unpack::tree::OPAQUE_XATTR;
 
 /// The places that may have been made, and what was there before.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl Leftovers {
         let attributes = |stat: &Stat| (stat.st_mode, stat.st_uid, stat.st_gid);
         if let Some(before) = stat_below(&self.below, met.path)?
             && (attributes(&before) != attributes(met.stat)
-                || look::xattr(directory, OPAQUE_XATTR.as_bytes())?.is_some())
+                || look::xattr(directory, opaque_xattr().as_bytes())?.is_some())
         {
             return Ok(false);
         }

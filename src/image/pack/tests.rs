@@ -401,7 +401,14 @@ fn a_merged_tree_is_packed_as_it_looks() {
     assert_eq!(names(&bytes), ["d/", "d/.wh.x", "up", "y"]);
     let one = |name: &str, called: &str| {
         let mut bytes = Vec::new();
-        one(open.as_fd(), Path::new(name), Path::new(called), &mut bytes).map(|_| names(&bytes))
+        one(
+            open.as_fd(),
+            Path::new(name),
+            Path::new(called),
+            None,
+            &mut bytes,
+        )
+        .map(|_| names(&bytes))
     };
     assert_eq!(one("d", "new").unwrap(), ["new/", "new/.wh.x"]);
     assert_eq!(one("up", "up").unwrap(), ["up"]);

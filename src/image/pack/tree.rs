@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result, Time};
+use orc_linux::userns::IdMaps;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
@@ -18,7 +19,16 @@ use crate::pack::walk::{self, Met, Next, Visitor};
 
 /// Writes all that is below the directory `root` to `out`, named from there. Blocks.
 pub fn tree(root: BorrowedFd<'_>, out: &mut dyn Write, clamp: Option<Time>) -> Result<Packed> {
-    let mut visitor = TreeEntries(Entries::new(out, clamp));
+    contents(root, Entries::new(out, clamp))
+}
+
+/// [`tree`] with the owners that a user namespace sees.
+pub fn tree_in(root: BorrowedFd<'_>, ids: Option<IdMaps>, out: &mut dyn Write) -> Result<Packed> {
+    contents(root, Entries::new(out, None).seen_from(ids))
+}
+
+fn contents(root: BorrowedFd<'_>, entries: Entries<'_>) -> Result<Packed> {
+    let mut visitor = TreeEntries(entries);
     walk::walk(root, &mut visitor)?;
     visitor.0.finish()
 }
@@ -29,9 +39,10 @@ pub fn one(
     parent: BorrowedFd<'_>,
     name: &Path,
     called: &Path,
+    ids: Option<IdMaps>,
     out: &mut dyn Write,
 ) -> Result<Packed> {
-    let mut visitor = TreeEntries(Entries::new(out, None));
+    let mut visitor = TreeEntries(Entries::new(out, None).seen_from(ids));
     add_tree(&mut visitor, parent, name, called)?;
     visitor.0.finish()
 }

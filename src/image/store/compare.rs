@@ -14,6 +14,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 
 use orc_base::{Context, Error, Result};
+use orc_linux::overlay::opaque_xattr;
 
 use crate::pack::look;
 use crate::unpack::attributes;
@@ -229,7 +230,7 @@ fn open(directory: &OwnedFd, name: &CStr, flags: OFlags) -> Result<OwnedFd> {
 fn attributes_of(file: BorrowedFd<'_>) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut attributes = BTreeMap::new();
     for name in look::names(file)? {
-        if (attributes::is_kept(&name) || name == b"trusted.overlay.opaque")
+        if (attributes::is_kept(&name) || name == opaque_xattr().as_bytes())
             && let Some(value) = look::xattr(file, &name)?
         {
             attributes.insert(name, value);

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::format::Format;
 use orc_base::{Context, Error, Kind, Result, Time, fs, id};
+use orc_linux::overlay::opaque_xattr;
 use orc_spec::digest::Digest;
 
 use crate::pack::adopt;
@@ -30,7 +31,6 @@ use crate::transfer::flight::{Flight, Flights};
 use crate::unpack::layer::{Options, Unpacked, unpack};
 use crate::unpack::limits::Limits;
 use crate::unpack::stream::Watch;
-use crate::unpack::tree::OPAQUE_XATTR;
 
 /// The format of a layer's `facts.json`.
 pub const FORMAT: Format = Format {
@@ -356,7 +356,7 @@ impl Layers {
 
 fn is_opaque(root: &Path) -> bool {
     let mut value = [0; 1];
-    let size = rustix::fs::lgetxattr(root, OPAQUE_XATTR, &mut value[..]);
+    let size = rustix::fs::lgetxattr(root, opaque_xattr(), &mut value[..]);
     size.is_ok_and(|size| &value[..size] == b"y")
 }
 

@@ -10,6 +10,7 @@ use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid
 use rustix::io::Errno;
 
 use orc_base::{Context, Error, Result, Time};
+use orc_linux::userns;
 
 use crate::unpack::born::Needs;
 use crate::unpack::entry::Entry;
@@ -41,7 +42,7 @@ pub(crate) fn own(file: BorrowedFd<'_>, entry: &Entry, needs: Needs) -> Result<(
 
 /// Sets the owner and then the mode: chown(2) clears the set-id bits.
 pub fn set_owner_and_mode(file: impl AsFd, (uid, gid): (u32, u32), mode: u32) -> Result<()> {
-    rustix::fs::fchown(&file, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)))?;
+    rustix::fs::fchown(&file, userns::owner(uid), userns::group(gid))?;
     Ok(rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?)
 }
 
@@ -74,11 +75,11 @@ pub(crate) fn set_node_mode(
 }
 
 fn uid(entry: &Entry) -> Option<Uid> {
-    Some(Uid::from_raw(entry.uid))
+    userns::owner(entry.uid)
 }
 
 fn gid(entry: &Entry) -> Option<Gid> {
-    Some(Gid::from_raw(entry.gid))
+    userns::group(entry.gid)
 }
 
 /// The permission bits.

@@ -20,7 +20,9 @@ use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
 use rustix::io::Errno;
 
 use orc_base::{Context, Error, Result, Time};
+use orc_linux::overlay::opaque_xattr;
 use orc_linux::root::Root;
+use orc_linux::userns::IdMaps;
 
 use crate::pack::look;
 use crate::store::removal;
@@ -37,8 +39,6 @@ use crate::unpack::stream::Watch;
 const IMPLIED_MODE: u32 = 0o755;
 /// Hides a name of the layers below (Documentation/filesystems/overlayfs.rst).
 const WHITEOUT_DEVICE: u64 = 0;
-/// Hides all that the layers below have in a directory.
-pub(crate) const OPAQUE_XATTR: &str = "trusted.overlay.opaque";
 
 /// What plain files are written into, and how.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub struct Files {
     pub keeps_kinds: bool,
     /// Who owns what is written, whatever the archive says.
     pub owner: Option<(u32, u32)>,
+    /// The user namespace whose IDs the archive and `owner` have.
+    pub ids: Option<IdMaps>,
     /// What names begin with in the archive, and with what instead they begin here.
     pub rename: Option<(Vec<u8>, Vec<u8>)>,
 }
@@ -67,7 +69,8 @@ impl Files {
 
     /// An entry of the archive as it is here.
     fn adapted(&self, entry: &Entry) -> Entry {
-        let (uid, gid) = self.owner.unwrap_or((entry.uid, entry.gid));
+        let owner = self.owner.unwrap_or((entry.uid, entry.gid));
+        let (uid, gid) = self.ids.as_ref().map_or(owner, |ids| ids.outside(owner));
         let kind = match &entry.kind {
             EntryKind::HardLink(target) => EntryKind::HardLink(self.renamed(target)),
             other => other.clone(),
@@ -557,6 +560,10 @@ impl Tree {
         device: Option<Device>,
     ) -> Result<()> {
         let device = device.map_or(0, |one| rustix::fs::makedev(one.major, one.minor));
+        // Layers are mounted with `nodev`, so nothing could have opened it.
+        if orc_linux::userns::forbids_node(kind, device) {
+            return Ok(());
+        }
         let mode = Mode::RUSR | Mode::WUSR;
         let make = || rustix::fs::mknodat(parent, name, kind, mode, device);
         self.create(path, make)
@@ -619,6 +626,6 @@ fn inode(parent: &OwnedFd, name: &OsStr) -> Result<Option<u64>> {
 }
 
 fn set_opaque(directory: &OwnedFd) -> Result<()> {
-    rustix::fs::fsetxattr(directory, OPAQUE_XATTR, b"y", XattrFlags::empty())
+    rustix::fs::fsetxattr(directory, opaque_xattr(), b"y", XattrFlags::empty())
         .context(|| "mark the directory as opaque")
 }

@@ -9,7 +9,7 @@ use orc_base::{Error, Kind, Result};
 use crate::cgroup::files::{read_file, write_file};
 use crate::cgroup::layout::Tree;
 use crate::cgroup::limits::{Need, REALTIME_RUNTIME, SOFT_LIMIT, Write};
-use crate::cgroup::{Cgroup, limits};
+use crate::cgroup::{Cgroup, NOT_DELEGATED, limits};
 use crate::spec::{BlockDevices, Resources};
 
 impl Cgroup {
@@ -58,9 +58,40 @@ impl Cgroup {
         Ok(unkept)
     }
 
+    /// Refuses limits whose controller a rootless daemon lacks. CPU shares are no limit, and every pod has them.
+    pub fn check_delegated(&self, resources: &Resources, devices: &BlockDevices) -> Result<()> {
+        if !self.layout.is_delegated {
+            return Ok(());
+        }
+        let limits = Resources {
+            cpu_shares: None,
+            pids: resources.pids.filter(|pids| *pids > 0),
+            ..resources.clone()
+        };
+        let writes = limits::writes(&self.layout, &limits, devices)?;
+        let mut controllers = writes.iter().map(|write| write.controller);
+        let Some(controller) = controllers.find(|name| !self.layout.has(name)) else {
+            return Ok(());
+        };
+        let options = match controller {
+            "memory" => "`--memory`, `mem_limit`",
+            "cpu" => "`--cpus`, `cpus`",
+            "cpuset" => "`--cpuset-cpus`, `cpuset`",
+            "pids" => "`--pids-limit`, `pids_limit`",
+            _ => "`--device-write-bps`, `blkio_config`",
+        };
+        Err(Error::unsupported(format!(
+            "cannot set the {controller} limit ({options}): the cgroup controller `{controller}` is not {NOT_DELEGATED}"
+        )))
+    }
+
     /// Writes one limit. The answer is a warning when it cannot be kept and need not be.
     pub(super) fn limit(&self, write: &Write) -> Result<Option<String>> {
         let Some(tree) = self.layout.tree_of(write.controller) else {
+            if self.layout.is_delegated {
+                // `check_delegated` has refused the limits that the user set.
+                return Ok(None);
+            }
             let error = Error::unsupported(format!(
                 "cannot apply limit `{write}`: cgroup controller `{}` is not available on this host; remove the limit, or enable the controller",
                 write.controller

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use orc_base::{Context, Result};
+use rustix::fs::Access;
 
 use crate::cgroup::files::read_file;
 
@@ -11,6 +12,10 @@ use crate::cgroup::files::read_file;
 pub struct Layout {
     v1: Vec<Tree>,
     v2: Option<Tree>,
+    /// Whether it has only what was delegated to a rootless daemon.
+    pub(crate) is_delegated: bool,
+    /// Whether the root of a cgroup namespace cannot change its own v2 limits.
+    pub(crate) nsdelegate: bool,
 }
 
 /// One mounted hierarchy.
@@ -51,6 +56,33 @@ impl Layout {
         Ok(layout)
     }
 
+    /// What this process can use for cgroups below `parent`. Without root, that is what was delegated to it.
+    pub fn below(parent: &str) -> Result<Self> {
+        let mut layout = Self::detect()?;
+        if rustix::process::geteuid().is_root() && !orc_linux::userns::is_nested() {
+            return Ok(layout);
+        }
+        let delegated = |tree: &Tree| {
+            let path = tree.mount.join(parent.trim_start_matches('/'));
+            let nearest = path.ancestors().find(|path| path.exists())?;
+            rustix::fs::access(nearest, Access::WRITE_OK).ok()?;
+            Some(nearest.to_owned())
+        };
+        layout.is_delegated = true;
+        layout.v1.retain(|tree| delegated(tree).is_some());
+        layout.v2 = layout.v2.take().and_then(|mut tree| {
+            let names = read_file(&delegated(&tree)?.join("cgroup.controllers")).ok()?;
+            tree.controllers = names.split_whitespace().map(String::from).collect();
+            Some(tree)
+        });
+        Ok(layout)
+    }
+
+    /// Whether limits of this controller can be set.
+    pub fn has(&self, controller: &str) -> bool {
+        self.tree_of(controller).is_some()
+    }
+
     /// From the text of `/proc/self/mountinfo` (proc_pid_mountinfo(5)); the second version's
     /// controllers are not in it.
     pub(crate) fn parse(mountinfo: &str) -> Self {
@@ -66,6 +98,7 @@ impl Layout {
             let mount = unescape(mount.as_bytes());
             match kind {
                 Some("cgroup2") if layout.v2.is_none() => {
+                    layout.nsdelegate = options.split(',').any(|option| option == "nsdelegate");
                     layout.v2 = Some(Tree {
                         mount,
                         controllers: Vec::new(),
@@ -146,6 +179,7 @@ impl Layout {
         Self {
             v1: v1.iter().map(|name| tree(&[name], false)).collect(),
             v2: v2.map(|names| tree(names, true)),
+            ..Self::default()
         }
     }
 }

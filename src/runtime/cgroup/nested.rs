@@ -4,10 +4,10 @@
 //! processes"). As with runc, an exec then joins the cgroup of the container's init process. It never
 //! joins one outside the container's subtree.
 
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::os::fd::BorrowedFd;
 use std::path::Path;
 
-use orc_base::{Error, Result};
+use orc_base::Result;
 
 use crate::cgroup::files::read_file;
 
@@ -18,12 +18,7 @@ pub(super) fn leaf(mount: &Path, group: &Path, init: BorrowedFd<'_>) -> Result<O
     if enabled.trim().is_empty() {
         return Ok(None);
     }
-    let info = read_file(format!("/proc/self/fdinfo/{}", init.as_raw_fd()).as_ref())?;
-    // -1 once the process has exited.
-    let pid: u32 = info
-        .lines()
-        .find_map(|line| line.strip_prefix("Pid:")?.trim().parse().ok())
-        .ok_or_else(|| Error::conflict("the container is not running"))?;
+    let pid = crate::namespaces::pid_of(init)?;
     let membership = read_file(format!("/proc/{pid}/cgroup").as_ref())?;
     Ok(descendant(&membership, group).map(String::from))
 }

@@ -13,6 +13,9 @@ use crate::sys::linux::{self, Alone};
 use crate::task::{Common, Task};
 use crate::wire::{self, Packet, Report, Trouble};
 
+/// The variable that tells a rootless launcher which cgroups are delegated.
+pub(super) const CGROUP_PARENT: &str = "CGROUP_PARENT";
+
 /// The whole life of `orc launcher`: call it before anything else in `main`, with no thread started
 /// and no file opened. Returns the exit code.
 pub fn run_launcher() -> i32 {
@@ -31,7 +34,7 @@ fn serve() -> Result<()> {
     let socket = linux::take_stdin()?;
     settle()?;
     let common = Common {
-        layout: Layout::detect()?,
+        layout: Layout::below(&std::env::var(CGROUP_PARENT).unwrap_or_default())?,
         filter: Filter::default_profile(),
     };
     while let Some(packet) = wire::receive(&socket)? {

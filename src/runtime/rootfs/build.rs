@@ -19,19 +19,22 @@ use rustix::mount::{
 use crate::cgroup::Cgroup;
 use crate::handshake::{Channel, ChildMessage, ParentMessage};
 use crate::hooks::HookRunner;
+use crate::proc_limits;
 use crate::rootfs::mount::{
     NODEV, NOEXEC, NOSUID, RDONLY, attach, clone_of, filesystem, mounted, set_attributes,
 };
+pub(crate) use crate::rootfs::source::Owner;
 use crate::rootfs::target::{self, Shape};
-use crate::rootfs::{Step, overlay, source, tmpfs};
+use crate::rootfs::{Step, cgroups, host, overlay, source, tmpfs};
 use crate::spec::{Device, DeviceKind, HookStage, MountFlags, Propagation, Submounts};
 use crate::sys::linux::{Alone, MountAttributes, mount_setattr};
 use crate::terminal::Terminal;
+use crate::users::Users;
 
 /// The most paths that one pattern of masked paths stands for: there may be many processors.
 const MAX_EXPANDED: usize = 4096;
-/// Where the kernel shows control groups.
-const CGROUPS: &str = "/sys/fs/cgroup";
+/// The group of terminals.
+const TTY_GROUP: u32 = 5;
 
 /// What the steps need from the host's side.
 pub(crate) struct Site<'a> {
@@ -42,6 +45,9 @@ pub(crate) struct Site<'a> {
     /// Says when the groups exist, and takes the terminal.
     pub(crate) channel: &'a Channel,
     pub(crate) hooks: Option<&'a HookRunner>,
+    pub(crate) owner: Owner<'a>,
+    /// The detached mount of the files that show the container's limits.
+    pub(crate) limits: Option<&'a OwnedFd>,
 }
 
 /// A root that has been entered.
@@ -72,19 +78,34 @@ pub(crate) fn build(steps: &[Step], site: &Site<'_>) -> Result<Built> {
 /// Carries out the steps of [`crate::rootfs::plan_files`]: a root on `mountpoint` that no program
 /// runs in. The caller is in a mount namespace of its own.
 pub(crate) fn build_files(steps: &[Step], mountpoint: &Path) -> Result<Root> {
-    rustix::process::umask(Mode::empty());
-    let mut work = Work::default();
-    for step in steps {
-        work.put(step, mountpoint).context(|| step.to_string())?;
-    }
-    work.root
-        .ok_or_else(|| Error::internal("the mount plan has no rootfs"))
+    build_sources(steps, mountpoint, None).map(|(root, _)| root)
 }
+
+/// [`build_files`], which also returns the sources that were opened and not mounted, by their numbers.
+pub(crate) fn build_sources(
+    steps: &[Step],
+    mountpoint: &Path,
+    label: Option<&str>,
+) -> Result<(Root, Sources)> {
+    rustix::process::umask(Mode::empty());
+    let (mut work, users) = (Work::default(), &Users::default());
+    for step in steps {
+        work.put(step, mountpoint, Owner { users, label })
+            .context(|| step.to_string())?;
+    }
+    let root = work
+        .root
+        .ok_or_else(|| Error::internal("the mount plan has no rootfs"))?;
+    Ok((root, work.sources))
+}
+
+pub(crate) type Sources = BTreeMap<usize, (OwnedFd, Shape)>;
 
 /// What earlier steps left for later ones.
 #[derive(Default)]
 struct Work {
-    sources: BTreeMap<usize, (OwnedFd, Shape)>,
+    sources: Sources,
+    limits: Vec<OwnedFd>,
     root: Option<Root>,
     /// The layers of the image.
     lowers: Vec<PathBuf>,
@@ -107,6 +128,20 @@ impl Work {
                 let found = source::joined(site.alone, namespace, path)?;
                 self.keep(*number, found)
             }
+            Step::OpenLimits => {
+                let mount = site
+                    .limits
+                    .ok_or_else(|| Error::internal("nothing serves them"))?;
+                self.limits = source::files(mount, &proc_limits::FILES, site.mountpoint)?;
+                Ok(())
+            }
+            Step::Limits => {
+                for (file, path) in self.limits.iter().zip(proc_limits::FILES) {
+                    let place = self.existing(Path::new(path))?;
+                    place.map_or(Ok(()), |place| attach(file, &place))?;
+                }
+                Ok(())
+            }
             Step::Proc => self.proc(),
             Step::Sysctl { path, value } => self.sysctl(path, value),
             Step::Sys { readonly } => {
@@ -114,30 +149,51 @@ impl Work {
                 if *readonly {
                     attributes |= RDONLY;
                 }
-                let sys = filesystem("sysfs", &[], attributes)?;
+                let sys = host::kernel_filesystem("sysfs", "/sys", attributes)?;
                 attach(&sys, &target::ensure_top(self.root()?, "sys")?)
             }
-            Step::Dev => self.dev(),
-            Step::Node(device) => self.node(device),
+            Step::Dev => self.dev(site.owner),
+            Step::Node(device) => self.node(device, site.owner.users),
             Step::Link { name, target } => {
                 Ok(rustix::fs::symlinkat(*target, self.dev_root()?, *name)?)
             }
-            Step::Terminals => self.terminals(),
+            Step::Terminals => self.terminals(site.owner),
             Step::Shm { bytes } => {
-                let options = [("mode", "1777".to_owned()), ("size", bytes.to_string())];
+                let options = site
+                    .owner
+                    .options([("mode", "1777".to_owned()), ("size", bytes.to_string())]);
                 let shm = filesystem("tmpfs", &options, NOSUID | NODEV | NOEXEC)?;
                 attach(&shm, &self.dev_directory("shm")?)
             }
             Step::Queues => {
-                let queues = filesystem("mqueue", &[], NOSUID | NODEV | NOEXEC)?;
+                let queues =
+                    host::kernel_filesystem("mqueue", "/dev/mqueue", NOSUID | NODEV | NOEXEC)?;
                 attach(&queues, &self.dev_directory("mqueue")?)
             }
             Step::Console { size } => self.console(*size, site.channel),
             Step::EnterCgroups => {
                 site.channel.expect(ParentMessage::Created)?;
-                site.cgroup.enter(site.alone)
+                site.cgroup.enter(site.alone)?;
+                site.limits.map_or(Ok(()), |_| site.cgroup.pin_self())
             }
-            Step::Cgroups { own, readonly } => self.cgroups(*own, *readonly, site),
+            Step::Cgroups {
+                own,
+                readonly,
+                delegated,
+            } => {
+                let view = (*delegated && *readonly)
+                    .then(|| site.cgroup.delegable_view())
+                    .transpose()?;
+                if let Some(view) = &view {
+                    cgroups::delegate(view, site.owner.users)?;
+                }
+                cgroups::mount(
+                    self.root()?,
+                    own.then_some(site.cgroup),
+                    *readonly,
+                    view.as_deref(),
+                )
+            }
             Step::Restrict(flags) => self.restrict(flags),
             Step::Hooks => {
                 site.channel.tell(&ChildMessage::Mounted)?;
@@ -150,12 +206,13 @@ impl Work {
             Step::Readonly(path) => self.make_readonly(path),
             Step::Mask(path) => self.mask_all(path),
             Step::Pivot => pivot(self.root()?.as_fd()),
-            files => self.put(files, site.mountpoint),
+            files => self.put(files, site.mountpoint, site.owner),
         }
     }
 
     /// The steps that need nothing of a process.
-    fn put(&mut self, step: &Step, mountpoint: &Path) -> Result<()> {
+    fn put(&mut self, step: &Step, mountpoint: &Path, owner: Owner<'_>) -> Result<()> {
+        let users = owner.users;
         match step {
             Step::Open {
                 number,
@@ -164,8 +221,9 @@ impl Work {
                 propagation,
                 readonly,
             } => {
-                let source = open_source(source, *submounts, *propagation, *readonly)?;
-                self.keep(*number, source)
+                let tree = open_source(source, *submounts, *propagation, *readonly)?;
+                idmap_source(source, &tree, users);
+                self.keep(*number, tree)
             }
             Step::OpenWithin {
                 number,
@@ -173,10 +231,10 @@ impl Work {
                 subpath,
                 readonly,
             } => {
-                let directory = Root::open(directory)?;
-                let place = directory.open_at(subpath, OFlags::PATH, Mode::empty())?;
+                let place = Root::open(directory)?.open_at(subpath, OFlags::PATH, Mode::empty())?;
                 let tree = clone_of(place.as_fd(), true)?;
                 own(&tree, Propagation::Private, *readonly, true)?;
+                idmap_source(directory, &tree, users);
                 self.keep(*number, tree)
             }
             Step::Isolate => isolate(),
@@ -189,13 +247,16 @@ impl Work {
                 self.keep(*number, found)
             }
             Step::Copies(files) => {
-                let copies = source::copies(files, mountpoint)?;
+                let copies = source::copies(files, mountpoint, &owner)?;
                 copies
                     .into_iter()
                     .try_for_each(|(number, copy)| self.keep(number, copy))
             }
             Step::Overlay(rootfs) => {
-                let mount = overlay::mount(rootfs, mountpoint)?;
+                let lowers = rootfs.lowers.iter().map(PathBuf::as_path);
+                // The upper and the work directory must be on one mount.
+                overlay::idmap(lowers.chain(rootfs.upper.parent()), users)?;
+                let mount = overlay::mount(rootfs, mountpoint, owner.label)?;
                 self.root = Some(Root::from_fd(mount));
                 self.lowers.clone_from(&rootfs.lowers);
                 Ok(())
@@ -221,7 +282,14 @@ impl Work {
                     attributes |= NOEXEC;
                 }
                 let place = target::ensure(self.root()?, target, Shape::Directory)?;
-                let mut options = options.clone();
+                let mut options = owner.options(options.clone());
+                for (key, value) in &mut options {
+                    match (*key, value.parse()) {
+                        ("uid", Ok(uid)) => *value = users.uid(uid)?.to_string(),
+                        ("gid", Ok(gid)) => *value = users.gid(gid)?.to_string(),
+                        _ => {}
+                    }
+                }
                 if options.iter().all(|(key, _)| *key != "mode") && self.is_in_image(target)? {
                     let mode = rustix::fs::fstat(&place)?.st_mode & 0o7777;
                     options.push(("mode", format!("{mode:o}")));
@@ -260,7 +328,7 @@ impl Work {
     }
 
     fn proc(&mut self) -> Result<()> {
-        let proc = filesystem("proc", &[], NOSUID | NODEV | NOEXEC)?;
+        let proc = host::kernel_filesystem("proc", "/proc", NOSUID | NODEV | NOEXEC)?;
         attach(&proc, &target::ensure_top(self.root()?, "proc")?)?;
         self.proc = Some(Root::from_fd(proc));
         Ok(())
@@ -275,15 +343,15 @@ impl Work {
         Ok(())
     }
 
-    fn dev(&mut self) -> Result<()> {
-        let options = [("mode", "755".to_owned()), ("size", "64m".to_owned())];
+    fn dev(&mut self, owner: Owner<'_>) -> Result<()> {
+        let options = owner.options([("mode", "755".to_owned()), ("size", "64m".to_owned())]);
         let dev = filesystem("tmpfs", &options, NOSUID)?;
         attach(&dev, &target::ensure_top(self.root()?, "dev")?)?;
         self.dev = Some(Root::from_fd(dev));
         Ok(())
     }
 
-    fn node(&self, device: &Device) -> Result<()> {
+    fn node(&self, device: &Device, users: &Users<'_>) -> Result<()> {
         let path = Path::new(&device.path);
         let name = path.strip_prefix("/dev").unwrap_or(path);
         let dev = self.dev_root()?;
@@ -297,10 +365,16 @@ impl Work {
         };
         let mode = Mode::from_raw_mode(device.mode & 0o777);
         let number = rustix::fs::makedev(device.major, device.minor);
+        if orc_linux::userns::is_nested() {
+            rustix::fs::mknodat(&parent, name, FileType::RegularFile, mode, 0)?;
+            let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+            let place = rustix::fs::openat(&parent, name, flags, Mode::empty())?;
+            return attach(&host::device(path, kind, number)?, &place);
+        }
         rustix::fs::mknodat(&parent, name, kind, mode, number)?;
         if (device.uid, device.gid) != (0, 0) {
-            let uid = rustix::fs::Uid::from_raw_unchecked(device.uid);
-            let gid = rustix::fs::Gid::from_raw_unchecked(device.gid);
+            let uid = rustix::fs::Uid::from_raw_unchecked(users.uid(device.uid)?);
+            let gid = rustix::fs::Gid::from_raw_unchecked(users.gid(device.gid)?);
             let flags = rustix::fs::AtFlags::SYMLINK_NOFOLLOW;
             rustix::fs::chownat(&parent, name, Some(uid), Some(gid), flags)?;
         }
@@ -311,12 +385,15 @@ impl Work {
         self.dev_root()?.create_dir_all(name, 0o755)
     }
 
-    fn terminals(&mut self) -> Result<()> {
-        let options = [
-            ("ptmxmode", "0666".to_owned()),
-            ("mode", "0620".to_owned()),
-            ("gid", "5".to_owned()),
-        ];
+    fn terminals(&mut self, owner: Owner<'_>) -> Result<()> {
+        let mut options =
+            owner.options([("ptmxmode", "0666".to_owned()), ("mode", "0620".to_owned())]);
+        options.extend(
+            owner
+                .users
+                .gid(TTY_GROUP)
+                .map(|gid| ("gid", gid.to_string())),
+        );
         let pts = fsopen("devpts", FsOpenFlags::FSOPEN_CLOEXEC)?;
         fsconfig_set_flag(&pts, "newinstance")?;
         let pts = mounted(&pts, &options, NOSUID | NOEXEC)?;
@@ -340,43 +417,6 @@ impl Work {
         channel.hand_terminal(&terminal.master)?;
         self.terminal = Some(terminal.user);
         Ok(())
-    }
-
-    fn cgroups(&self, own: bool, readonly: bool, site: &Site<'_>) -> Result<()> {
-        let mut attributes = NOSUID | NODEV | NOEXEC;
-        if readonly {
-            attributes |= RDONLY;
-        }
-        let flags = OFlags::PATH | OFlags::DIRECTORY;
-        let place = match self.root()?.open_at(CGROUPS, flags, Mode::empty()) {
-            // A kernel without control groups.
-            Err(error) if error.kind() == Kind::NotFound => return Ok(()),
-            other => other?,
-        };
-        if !own {
-            return attach_clone(Path::new(CGROUPS), true, attributes, &place);
-        }
-        let views = site.cgroup.views();
-        if let [(None, path)] = views.as_slice() {
-            return attach_clone(path, false, attributes, &place);
-        }
-        let options = [("mode", "755".to_owned())];
-        let shelf = filesystem("tmpfs", &options, NOSUID | NODEV | NOEXEC)?;
-        attach(&shelf, &place)?;
-        let directory = Root::from_fd(shelf);
-        for (name, path) in &views {
-            let name = name.as_deref().unwrap_or("unified");
-            let place = directory.create_dir_all(name, 0o755)?;
-            attach_clone(path, false, attributes, &place)?;
-            // `cpu,cpuacct` is also known by each of its names.
-            for alias in name.split(',').filter(|alias| *alias != name) {
-                rustix::fs::symlinkat(name, &directory, alias)?;
-            }
-        }
-        match readonly {
-            true => Ok(set_attributes(directory.as_fd(), RDONLY, false)?),
-            false => Ok(()),
-        }
     }
 
     fn restrict(&self, flags: &MountFlags) -> Result<()> {
@@ -463,7 +503,7 @@ impl Work {
 }
 
 /// What is before, in, and after the component that ends in `*`.
-fn split_pattern(path: &Path) -> Option<(PathBuf, String, PathBuf)> {
+pub(crate) fn split_pattern(path: &Path) -> Option<(PathBuf, String, PathBuf)> {
     let mut before = PathBuf::new();
     let mut components = path.components();
     while let Some(component) = components.next() {
@@ -523,20 +563,13 @@ fn pivot(root: BorrowedFd<'_>) -> Result<()> {
     Ok(rustix::process::chdir("/")?)
 }
 
-/// Mounts a directory of the host's on a place inside.
-fn attach_clone(
-    source: &Path,
-    recursive: bool,
-    attributes: MountAttrFlags,
-    place: &OwnedFd,
-) -> Result<()> {
-    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    if recursive {
-        flags |= OpenTreeFlags::AT_RECURSIVE;
+/// File systems that cannot be ID-mapped, such as NFS and procfs, keep the host's IDs, and show them as `nobody`.
+fn idmap_source(source: &Path, tree: &OwnedFd, users: &Users<'_>) {
+    if users.is_idmapped(source) {
+        let _ = users
+            .idmap(tree.as_fd(), true)
+            .or_else(|_| users.idmap(tree.as_fd(), false));
     }
-    let tree = open_tree(CWD, source, flags).context(|| source.display().to_string())?;
-    set_attributes(tree.as_fd(), attributes, recursive)?;
-    attach(&tree, place)
 }
 
 #[cfg(test)]

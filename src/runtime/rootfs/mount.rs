@@ -1,7 +1,8 @@
 //! The kernel's calls that make, copy, change and attach mounts, all by descriptor (fsopen(2),
 //! open_tree(2), move_mount(2), mount_setattr(2)). What is mounted where is decided elsewhere.
 
-use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 
 use orc_base::{Context, Result};
 use rustix::io::Errno;
@@ -15,7 +16,7 @@ use crate::sys::linux::{MountAttributes, mount_setattr};
 pub(crate) const NOSUID: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID;
 pub(crate) const NODEV: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NODEV;
 pub(crate) const NOEXEC: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOEXEC;
-pub(super) const RDONLY: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_RDONLY;
+pub(crate) const RDONLY: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_RDONLY;
 
 /// A new file system of one of the kernel's own kinds, attached nowhere.
 pub(crate) fn filesystem(
@@ -28,7 +29,7 @@ pub(crate) fn filesystem(
 }
 
 /// The file system that a context describes, attached nowhere.
-pub(super) fn mounted(
+pub(crate) fn mounted(
     context: &OwnedFd,
     options: &[(&str, String)],
     attributes: MountAttrFlags,
@@ -42,7 +43,7 @@ pub(super) fn mounted(
 }
 
 /// Mounts what is open on a place that is open.
-pub(super) fn attach(mount: &OwnedFd, target: &OwnedFd) -> Result<()> {
+pub(crate) fn attach(mount: &OwnedFd, target: &OwnedFd) -> Result<()> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_EMPTY_PATH;
     Ok(move_mount(mount, c"", target, c"", flags)?)
 }
@@ -56,6 +57,20 @@ pub(super) fn clone_of(fd: BorrowedFd<'_>, recursive: bool) -> Result<OwnedFd> {
         flags |= OpenTreeFlags::AT_RECURSIVE;
     }
     Ok(open_tree(fd, c"", flags)?)
+}
+
+/// Another mount of a path of the host, with these attributes added.
+pub(super) fn clone_tree(
+    source: &Path,
+    recursive: bool,
+    attributes: MountAttrFlags,
+) -> Result<OwnedFd> {
+    let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
+    flags.set(OpenTreeFlags::AT_RECURSIVE, recursive);
+    let tree =
+        open_tree(rustix::fs::CWD, source, flags).context(|| source.display().to_string())?;
+    set_attributes(tree.as_fd(), attributes, recursive)?;
+    Ok(tree)
 }
 
 /// Adds attributes to a mount, and to those below it if that is wanted.

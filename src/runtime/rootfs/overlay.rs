@@ -3,17 +3,20 @@
 //! Unmounting a root that is not volatile syncs the file system of its upper directory, which can take
 //! seconds. So the shim keeps the mount alive until it has reported the exit ([`KeptMount`]).
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Result};
-use orc_linux::overlay::{Writable, stack};
+use orc_base::{Context, Error, Result};
+use orc_linux::overlay::{Writable, stack, stack_labelled};
 use orc_linux::root::Root;
 use rustix::fs::CWD;
 use rustix::mount::{MountAttrFlags, MoveMountFlags, move_mount};
 
+use crate::rootfs::mount::clone_tree;
 use crate::spec::Rootfs;
+use crate::users::Users;
 
 /// A reference to a container's root mount. The last one to be dropped unmounts it.
 pub(crate) struct KeptMount {
@@ -40,7 +43,7 @@ fn wait_for_unmount(rootfs: &Rootfs) -> Result<()> {
 }
 
 /// Mounts the layers on the directory `at` and returns the mount's root.
-pub(super) fn mount(rootfs: &Rootfs, at: &Path) -> Result<OwnedFd> {
+pub(super) fn mount(rootfs: &Rootfs, at: &Path, label: Option<&str>) -> Result<OwnedFd> {
     wait_for_unmount(rootfs)?;
     forget_crash(&rootfs.work)?;
     let writable = Writable {
@@ -48,7 +51,12 @@ pub(super) fn mount(rootfs: &Rootfs, at: &Path) -> Result<OwnedFd> {
         work: &rootfs.work,
         volatile: rootfs.volatile,
     };
-    let mount = stack(&rootfs.lowers, Some(writable), MountAttrFlags::empty())?;
+    let mount = stack_labelled(
+        &rootfs.lowers,
+        Some(writable),
+        MountAttrFlags::empty(),
+        label,
+    )?;
     attach(&mount, at)?;
     Ok(mount)
 }
@@ -59,6 +67,30 @@ pub(super) fn mount_readonly(lowers: &[PathBuf], at: &Path) -> Result<OwnedFd> {
     let mount = stack(lowers, None, MountAttrFlags::MOUNT_ATTR_RDONLY)?;
     attach(&mount, at)?;
     Ok(mount)
+}
+
+/// Covers each directory with an ID-mapped mount of itself, in this mount namespace. So the layers are shared with
+/// all other containers, and the upper directory has the container's IDs on disk.
+pub(super) fn idmap<'p>(
+    directories: impl IntoIterator<Item = &'p Path>,
+    users: &Users<'_>,
+) -> Result<()> {
+    let directories = directories
+        .into_iter()
+        .filter(|path| users.is_idmapped(path));
+    // An image can have a layer twice, and a mount can be ID-mapped only once.
+    for directory in BTreeSet::from_iter(directories) {
+        let mount = clone_tree(directory, false, MountAttrFlags::empty())?;
+        users.idmap(mount.as_fd(), false).map_err(|errno| {
+            Error::unsupported(format!(
+                "cannot create an ID-mapped mount of {}: {}: user namespaces need Linux 5.19 and a data root on ext4, XFS or Btrfs",
+                directory.display(),
+                Error::from(errno)
+            ))
+        })?;
+        attach(&mount, directory)?;
+    }
+    Ok(())
 }
 
 /// Every volatile mount leaves a mark that forbids the next mount.
@@ -114,7 +146,7 @@ mod tests {
         let at = place("at");
         apart(|| {
             for name in ["first", "second"] {
-                drop(mount(&rootfs, &at).unwrap());
+                drop(mount(&rootfs, &at, None).unwrap());
                 std::fs::write(at.join(name), name).unwrap();
                 assert!(rootfs.upper.join(name).exists());
                 assert!(rootfs.work.join("work/incompat/volatile").exists());

@@ -22,6 +22,7 @@ use crate::namespaces;
 use crate::rootfs::mount::{NODEV, NOSUID, RDONLY, clone_of, mounted, set_attributes};
 use crate::rootfs::{Copied, overlay};
 use crate::sys::linux::Alone;
+use crate::users::Users;
 
 /// The most bytes of a file that is copied: as much as Docker's store of configs takes.
 const MAX_COPY: u64 = 1 << 20;
@@ -83,33 +84,69 @@ fn directory(path: &str) -> Result<OwnedFd> {
 
 /// Copies of files, each as a mount that is attached nowhere, by their numbers. They are never
 /// swapped out where the kernel can see to it (Linux 6.4).
-pub(super) fn copies(files: &[Copied], at: &Path) -> Result<Vec<(usize, OwnedFd)>> {
-    let memory = memory()?;
+pub(super) fn copies(
+    files: &[Copied],
+    at: &Path,
+    owner: &Owner<'_>,
+) -> Result<Vec<(usize, OwnedFd)>> {
+    let memory = memory(owner)?;
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     move_mount(&memory, c"", CWD, at, flags)
         .context(|| "mount the tmpfs for secrets and configs")?;
     let memory = Root::from_fd(memory);
     let copied = files
         .iter()
-        .map(|file| Ok((file.number, copy(&memory, file)?)))
+        .map(|file| Ok((file.number, copy(&memory, file, owner.users)?)))
         .collect();
     drop(memory);
     unmount(at, UnmountFlags::DETACH).context(|| "unmount the tmpfs for secrets and configs")?;
     copied
 }
 
-fn memory() -> Result<OwnedFd> {
+/// Each of the files in a detached mount, as a mount of its own.
+pub(super) fn files(mount: &OwnedFd, paths: &[&str], at: &Path) -> Result<Vec<OwnedFd>> {
+    move_mount(mount, c"", CWD, at, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    let open = |path: &&str| {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        let file = rustix::fs::openat(mount, name, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+        clone_of(file.as_fd(), false)
+    };
+    let files = paths.iter().map(open).collect();
+    unmount(at, UnmountFlags::DETACH)?;
+    files
+}
+
+/// Whose the file systems are that are made for a container.
+#[derive(Clone, Copy)]
+pub(crate) struct Owner<'a> {
+    pub(crate) users: &'a Users<'a>,
+    /// An SELinux context.
+    pub(crate) label: Option<&'a str>,
+}
+
+impl Owner<'_> {
+    /// The options of such a file system: these, and the label.
+    pub(super) fn options<'k>(
+        &self,
+        own: impl IntoIterator<Item = (&'k str, String)>,
+    ) -> Vec<(&'k str, String)> {
+        let label = self.label.map(|label| ("context", label.to_owned()));
+        own.into_iter().chain(label).collect()
+    }
+}
+
+fn memory(owner: &Owner<'_>) -> Result<OwnedFd> {
     let context = fsopen("tmpfs", FsOpenFlags::FSOPEN_CLOEXEC)?;
     match fsconfig_set_flag(&context, "noswap") {
         // An older kernel.
         Ok(()) | Err(Errno::INVAL) => {}
         Err(errno) => return Err(errno).context(|| "set noswap"),
     }
-    let options = [("mode", "700".into()), ("size", MAX_COPIES.to_string())];
+    let options = owner.options([("mode", "700".into()), ("size", MAX_COPIES.to_string())]);
     mounted(&context, &options, NOSUID | NODEV)
 }
 
-fn copy(memory: &Root, file: &Copied) -> Result<OwnedFd> {
+fn copy(memory: &Root, file: &Copied, users: &Users<'_>) -> Result<OwnedFd> {
     let bytes = read(&file.source).context(|| format!("read {}", file.source.display()))?;
     let name = file.number.to_string();
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -117,8 +154,8 @@ fn copy(memory: &Root, file: &Copied) -> Result<OwnedFd> {
     let mut written = std::fs::File::from(written);
     written.write_all(&bytes)?;
     let (uid, gid) = (
-        Uid::from_raw_unchecked(file.uid),
-        Gid::from_raw_unchecked(file.gid),
+        Uid::from_raw_unchecked(users.uid(file.uid)?),
+        Gid::from_raw_unchecked(users.gid(file.gid)?),
     );
     rustix::fs::fchown(&written, Some(uid), Some(gid))?;
     // After the owner, whose change drops bits.

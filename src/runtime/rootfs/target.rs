@@ -33,13 +33,13 @@ pub(crate) const PROC_MAGIC: u32 = 0x9fa0;
 
 /// What is to be mounted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     Directory,
     File,
 }
 
 /// Opens the place at `path` for something of `shape`, making it if need be.
-pub(super) fn ensure(root: &Root, path: &Path, shape: Shape) -> Result<OwnedFd> {
+pub(crate) fn ensure(root: &Root, path: &Path, shape: Shape) -> Result<OwnedFd> {
     let found = ensure_within(root, path, shape, MAX_LINKS)?;
     if self::shape(&found)? != shape {
         return Err(Error::invalid(match shape {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The hooks of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hooks {
-    /// Where `config.json` is written for the hooks. Created if missing; not below the state directory.
+    /// Where `config.json` is written for the hooks. Created if missing.
     pub bundle: PathBuf,
     /// Hooks of the same stage run in this order.
     pub list: Vec<Hook>,

@@ -1,6 +1,6 @@
 //! System calls that have no safe wrapper elsewhere, each behind a safe function of our own.
 //!
-//! The only file of this crate with `unsafe`. Decides nothing and retries nothing: arguments in,
+//! With `notify.rs`, the only file of this crate with `unsafe`. Decides nothing and retries nothing: arguments in,
 //! `Errno` out. What must hold for a call to be sound is checked here or carried by a type:
 //! [`Alone`] proves that the process has one thread, without which running Rust after a fork is not
 //! allowed.
@@ -16,8 +16,8 @@ use tokio::io::unix::AsyncFd;
 
 /// Proof that this process has one thread and starts no other.
 ///
-/// Only the launcher and its descendants hold one. Of these only the log shipper starts a thread, after
-/// its last use of the proof.
+/// Only the launcher and its descendants hold one. Of these only the log shipper and the server of `/proc`
+/// start threads, after their last use of the proof.
 #[derive(Debug)]
 pub(crate) struct Alone(());
 
@@ -305,10 +305,30 @@ pub(crate) fn mount_setattr(
         propagation: attributes.propagation,
         userns_fd: 0,
     };
-    let recursive = match attributes.recursive {
-        true => libc::AT_RECURSIVE,
-        false => 0,
+    set_mount_attr(mount, args, attributes.recursive)
+}
+
+/// Makes a detached mount translate the IDs on disk by the maps of a user namespace.
+pub(crate) fn idmap_mount(
+    mount: BorrowedFd<'_>,
+    users: BorrowedFd<'_>,
+    recursive: bool,
+) -> Result<(), Errno> {
+    let args = libc::mount_attr {
+        attr_set: libc::MOUNT_ATTR_IDMAP,
+        attr_clr: 0,
+        propagation: 0,
+        userns_fd: users.as_raw_fd() as u64,
     };
+    set_mount_attr(mount, args, recursive)
+}
+
+fn set_mount_attr(
+    mount: BorrowedFd<'_>,
+    args: libc::mount_attr,
+    recursive: bool,
+) -> Result<(), Errno> {
+    let recursive = if recursive { libc::AT_RECURSIVE } else { 0 };
     // SAFETY: the path is an empty C string, `args` is a valid mount_attr of the given size.
     let result = unsafe {
         libc::syscall(
@@ -375,6 +395,17 @@ pub(crate) struct Instruction {
 
 /// Installs a system call filter for this process and what it executes.
 pub(crate) fn install_filter(filter: &[Instruction]) -> Result<(), Errno> {
+    set_filter(filter, 0).map(drop)
+}
+
+/// [`install_filter`] for one that returns `SECCOMP_RET_USER_NOTIF`. Returns its listener.
+pub(crate) fn install_notifying_filter(filter: &[Instruction]) -> Result<OwnedFd, Errno> {
+    let fd = set_filter(filter, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER)?;
+    // SAFETY: with that flag, the result is a new descriptor.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as RawFd) })
+}
+
+fn set_filter(filter: &[Instruction], flags: libc::c_ulong) -> Result<c_long, Errno> {
     let program = libc::sock_fprog {
         len: u16::try_from(filter.len()).map_err(|_| Errno::INVAL)?,
         filter: filter.as_ptr().cast::<libc::sock_filter>().cast_mut(),
@@ -384,11 +415,11 @@ pub(crate) fn install_filter(filter: &[Instruction]) -> Result<(), Errno> {
         libc::syscall(
             libc::SYS_seccomp,
             libc::SECCOMP_SET_MODE_FILTER,
-            0,
+            flags,
             &raw const program,
         )
     };
-    check(result).map(drop)
+    check(result)
 }
 
 /// Loads a device filter in extended BPF instructions (`struct bpf_insn`, as numbers) and attaches

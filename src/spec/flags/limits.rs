@@ -4,6 +4,7 @@
 use orc_base::{Context, Error, Result, units};
 use orc_host::block_io::{DeviceRate, DeviceWeight};
 use orc_host::container::{Device, NamespaceMode, RestartPolicy, Ulimit};
+use orc_host::isolation::SecurityModules;
 use orc_host::system_mounts::SystemMounts;
 
 /// A flag that takes a size, such as `--memory 64m`.
@@ -170,8 +171,8 @@ pub struct Security {
     pub seccomp_profile: Option<String>,
     /// `systempaths=unconfined` and `writable-cgroups`.
     pub system_mounts: SystemMounts,
-    /// AppArmor profiles and SELinux labels. They have no effect, as with Docker on a host without these modules.
-    pub ignored: Vec<String>,
+    /// `apparmor=` and `label=`.
+    pub modules: SecurityModules,
 }
 
 /// Reads all `--security-opt`s, and with `read` the file of a seccomp profile.
@@ -209,8 +210,12 @@ pub fn security_options(
             ("seccomp", Some("unconfined")) => security.seccomp_unconfined = true,
             ("seccomp", Some("builtin" | "")) => security.seccomp_unconfined = false,
             ("seccomp", Some(value)) => security.seccomp_profile = Some(load(value)?),
-            ("apparmor", Some("unconfined")) | ("label", Some("disable")) | ("disable", None) => {}
-            ("apparmor" | "label", Some(_)) => security.ignored.push(option.clone()),
+            ("apparmor", Some(profile)) => {
+                let is_default = matches!(profile, "" | "docker-default");
+                security.modules.apparmor = (!is_default).then(|| profile.to_owned());
+            }
+            ("label", Some(value)) => security.modules.selinux.push(value.to_owned()),
+            ("disable", None) => security.modules.selinux.push(option.clone()),
             _ => return Err(invalid()),
         }
     }

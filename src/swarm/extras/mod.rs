@@ -27,7 +27,7 @@ use crate::keys::{EXTRAS, OF_TASKS};
 
 /// The fields of a [`ContainerSpec`] that may be left to the extras. Any other that the pod does not say
 /// is refused when the pod is made.
-const FIELDS: [&str; 21] = [
+const FIELDS: [&str; 23] = [
     "annotations",
     "anonymous_volumes",
     "command",
@@ -46,9 +46,11 @@ const FIELDS: [&str; 21] = [
     "resources",
     "runtime",
     "seccomp_profile",
+    "security_modules",
     "stop_signal",
     "ulimits",
     "user",
+    "userns",
 ];
 
 /// What the containers of a pod, and its sandbox, are asked beside the pod's own words.
@@ -203,6 +205,11 @@ impl Extras {
             sandbox.hostname = expand(hostname, &self.facts(facts))?;
         }
         sandbox.extra_hosts.extend(self.extra_hosts.iter().cloned());
+        // So the network namespace belongs to it too.
+        sandbox.user_namespace |= self
+            .container
+            .get("userns")
+            .is_some_and(|mode| mode == "auto");
         sandbox.segments.clone_from(&self.networks);
         // With `pid: service:app` the program of `app` has number 1, as on one machine.
         sandbox.shares_processes &= self.beside.is_empty();

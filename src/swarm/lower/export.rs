@@ -47,7 +47,13 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("pids", "pids_limit", IGNORED),
     ("restart_pace", "deploy.restart_policy", IGNORED),
     ("seccomp_profile", "security_opt", "the profile is ignored"),
+    (
+        "security_modules",
+        "security_opt",
+        "AppArmor and SELinux options are ignored",
+    ),
     ("user", "user", NOT_NUMERIC),
+    ("userns", "userns_mode", "ignored: use `hostUsers: false`"),
 ];
 
 /// What a workload needs besides its service. The name of a named volume is the name of its claim.

@@ -34,7 +34,8 @@ fn cluster(part: &LocalState) -> Vec<(&'static str, String)> {
 }
 
 /// Prints the default view; warnings go to standard error.
-pub fn print(info: Info, part: &LocalState) {
+pub fn print(info: Info, part: &LocalState, endpoint: &str) {
+    let is_rootless = info.security.iter().any(|name| name == "rootless");
     let mut rows = vec![
         (
             "Containers",
@@ -56,6 +57,23 @@ pub fn print(info: Info, part: &LocalState) {
         ),
         ("Name", info.name),
         ("Root Dir", info.data_root),
+        (
+            "Daemon",
+            format!(
+                "{}, {endpoint}",
+                if is_rootless { "rootless" } else { "root" }
+            ),
+        ),
+        (
+            "Security Options",
+            [&["seccomp".into()], &info.security[..]].concat().join(" "),
+        ),
+        (
+            "Runtimes",
+            info.runtimes
+                .keys()
+                .fold("orc".into(), |all, name| format!("{all} {name}")),
+        ),
     ];
     let proxies = [
         ("HTTP Proxy", info.proxies.http_proxy),

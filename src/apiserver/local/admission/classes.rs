@@ -6,15 +6,13 @@ use orc_kube::kinds::{
     INGRESS, INGRESS_CLASS, PERSISTENT_VOLUME_CLAIM, POD, PRIORITY_CLASS, RUNTIME_CLASS,
     STORAGE_CLASS,
 };
+use orc_kube::pod_rules::RUNTIME_HANDLER;
 use orc_kube::volume_keys::IS_DEFAULT_CLASS;
 use orc_kube::{Object, ObjectKind, Reason, Result, Target};
 use orc_store::Read;
 use serde_json::Value;
 
 use crate::local::admission::request::{Plugin, Request};
-
-/// The handlers that stand for an ordinary OCI runtime.
-const HANDLERS: [&str; 3] = ["orc", "runc", "crun"];
 
 async fn class(
     request: &Request<'_>,
@@ -134,17 +132,28 @@ async fn default_priority(request: &Request<'_>) -> Result<Option<Object>> {
         .find(|class| class.flag(&["globalDefault"])))
 }
 
+fn set_handler(pod: &mut Object, handler: Option<&str>) {
+    let path = ["metadata", "annotations", RUNTIME_HANDLER];
+    match handler {
+        _ if pod.annotation(RUNTIME_HANDLER) == handler => {}
+        Some(handler) => pod.set(&path, handler),
+        None => drop(pod.remove(&path)),
+    }
+}
+
 pub(super) struct RuntimeClass;
 
 #[async_trait]
 impl Plugin for RuntimeClass {
     fn handles(&self, request: &Request<'_>) -> bool {
-        request.creates(&POD)
+        request.kind == &POD
     }
 
     async fn mutate(&self, request: &Request<'_>, pod: &mut Object) -> Result<()> {
+        let kept = request.old.and_then(|old| old.annotation(RUNTIME_HANDLER));
+        set_handler(pod, kept);
         let name = pod.text(&["spec", "runtimeClassName"]);
-        if name.is_empty() {
+        if name.is_empty() || !request.creates(&POD) {
             return Ok(());
         }
         let Some(class) = class(request, &RUNTIME_CLASS, name).await? else {
@@ -155,12 +164,10 @@ impl Plugin for RuntimeClass {
         };
         let handler = class.text(&["handler"]);
         let aliases = &request.cluster.settings.config.runtime_handlers;
-        if !HANDLERS.contains(&handler) && !aliases.iter().any(|alias| alias == handler) {
-            let why = format!(
-                "pod rejected: RuntimeClass {name:?} has the handler {handler:?}, but orc has only its built-in runtime; to use that, add the handler to kubernetes.runtime-handlers in the managers' daemon.json"
-            );
-            return request.forbid(pod, &why);
-        }
+        set_handler(
+            pod,
+            Some(handler).filter(|_| !aliases.iter().any(|alias| alias == handler)),
+        );
         if let Some(overhead) = class.at(&["overhead", "podFixed"]) {
             pod.set(&["spec", "overhead"], overhead.clone());
         }

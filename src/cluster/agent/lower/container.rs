@@ -5,7 +5,9 @@ use std::time::Duration;
 use orc_base::Result;
 use orc_host::container::{ContainerSpec, Mount, NamespaceMode};
 use orc_host::image::{Healthcheck, Image};
+use orc_host::isolation::{BANDWIDTH_KEYS, PROC_LIMITS_LABEL, SYSTEMD_LABEL};
 use orc_host::volume::VolumeSpec;
+use orc_kube::pod_rules::RUNTIME_HANDLER;
 
 use crate::agent::lower::env::{self, Variables};
 use crate::agent::lower::expand::expand;
@@ -95,13 +97,22 @@ pub(crate) fn container(
         },
         ..ContainerSpec::default()
     };
-    security::confine(wish, unit, &placed.image.config, &mut spec, &mut warnings)?;
+    security::confine(wish, unit, &placed.image.config, &mut spec)?;
     let env = variables
         .iter()
         .map(|(name, value)| format!("{name}={value}"));
     spec.env = env.collect();
     let facts = variables::of_task(&wish.pod, &given.node);
     wish.extras()?.add(unit.name(), &mut spec, &facts)?;
+    let annotation = |key: &str| wish.pod.metadata.annotations.as_ref()?.get(key).cloned();
+    for key in BANDWIDTH_KEYS
+        .into_iter()
+        .chain([PROC_LIMITS_LABEL, SYSTEMD_LABEL])
+    {
+        spec.labels
+            .extend(annotation(key).map(|value| (key.to_owned(), value)));
+    }
+    spec.runtime = annotation(RUNTIME_HANDLER).or(spec.runtime);
     // No annotation may make a container look like that of another pod.
     spec.labels.extend(mark.labels(&wish.pod));
     Ok(Lowered {

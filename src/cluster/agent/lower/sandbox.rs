@@ -46,6 +46,7 @@ pub(crate) fn sandbox(wish: &DesiredPod, node: &str, settings: &Settings) -> Res
         },
         labels: marks::of_pod(pod),
         host_network: on_host,
+        user_namespace: spec.host_users == Some(false),
         shares_processes: spec.share_process_namespace == Some(true),
         networks: match on_host {
             true => Vec::new(),

@@ -3,22 +3,22 @@
 //! A container's own word counts before its pod's. Checked at every start, also of a restart (hazard K5).
 
 use k8s_openapi::api::core::v1::{
-    PodSecurityContext, SELinuxOptions, SeccompProfile, SecurityContext,
+    AppArmorProfile, PodSecurityContext, SELinuxOptions, SeccompProfile, SecurityContext,
 };
 use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::image::ImageConfig;
+use orc_host::isolation::{SecurityModules, UNCONFINED};
 
 use crate::agent::unit::{DesiredPod, Unit};
 use crate::object::Facts;
 
-/// Puts the security context into a container. What is left out is told in `warnings`.
+/// Puts the security context into a container.
 pub(crate) fn confine(
     wish: &DesiredPod,
     unit: &Unit,
     image: &ImageConfig,
     spec: &mut ContainerSpec,
-    warnings: &mut Vec<String>,
 ) -> Result<()> {
     let nothing = (PodSecurityContext::default(), SecurityContext::default());
     let pod = wish.spec().security_context.as_ref().unwrap_or(&nothing.0);
@@ -64,12 +64,69 @@ pub(crate) fn confine(
             "securityContext.procMount Unmasked is not supported: remove it, or run the container as privileged",
         ));
     }
-    let mut labels = own.se_linux_options.iter().chain(&pod.se_linux_options);
-    if labels.any(|label| *label != SELinuxOptions::default()) {
-        let name = unit.name();
-        warnings.push(format!("container {name}: seLinuxOptions are ignored"));
-    }
+    let label = own
+        .se_linux_options
+        .as_ref()
+        .or(pod.se_linux_options.as_ref());
+    spec.security_modules = SecurityModules {
+        apparmor: apparmor(
+            wish,
+            unit,
+            own.app_armor_profile.as_ref(),
+            pod.app_armor_profile.as_ref(),
+        ),
+        selinux: label.map(selinux).unwrap_or_default(),
+        ..SecurityModules::default()
+    };
     Ok(())
+}
+
+/// The container's field counts first, then its deprecated annotation, then the pod's field.
+fn apparmor(
+    wish: &DesiredPod,
+    unit: &Unit,
+    own: Option<&AppArmorProfile>,
+    of_pod: Option<&AppArmorProfile>,
+) -> Option<String> {
+    let key = format!(
+        "container.apparmor.security.beta.kubernetes.io/{}",
+        unit.name()
+    );
+    let annotations = wish.pod.metadata.annotations.as_ref();
+    if let (None, Some(text)) = (own, annotations.and_then(|all| all.get(&key))) {
+        return text
+            .strip_prefix("localhost/")
+            .or((text == UNCONFINED).then_some(UNCONFINED))
+            .map(str::to_owned);
+    }
+    let profile = own.or(of_pod)?;
+    match profile.type_.as_str() {
+        "Unconfined" => Some(UNCONFINED.into()),
+        _ => profile.localhost_profile.clone(),
+    }
+}
+
+fn selinux(
+    SELinuxOptions {
+        level,
+        role,
+        type_,
+        user,
+    }: &SELinuxOptions,
+) -> Vec<String> {
+    let parts = [
+        ("user", user),
+        ("role", role),
+        ("type", type_),
+        ("level", level),
+    ];
+    let given = |(key, value): (&str, &Option<String>)| {
+        Some(format!(
+            "{key}:{}",
+            value.as_ref().filter(|value| !value.is_empty())?
+        ))
+    };
+    parts.into_iter().filter_map(given).collect()
 }
 
 /// Refuses a container that is not to run as root, and would or may.
@@ -127,7 +184,7 @@ mod tests {
             ..ImageConfig::default()
         };
         let mut spec = ContainerSpec::default();
-        confine(&wish, &wish.units[0], &image, &mut spec, &mut Vec::new())?;
+        confine(&wish, &wish.units[0], &image, &mut spec)?;
         Ok(spec)
     }
 

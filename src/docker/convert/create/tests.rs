@@ -46,6 +46,12 @@ fn everything() -> ContainerSpec {
         last_words: None,
         verbatim: Some(r#"{"Attach":[false,true,true]}"#.into()),
         console_size: exec::size([24, 80]),
+        userns: "keep-id:uid=7,host-uid=1000".parse().unwrap(),
+        security_modules: orc_host::isolation::SecurityModules {
+            apparmor: Some("custom".into()),
+            selinux: vec!["type:spc_t".into()],
+            relabel: [("/data".into(), true)].into(),
+        },
         system_mounts: SystemMounts {
             masked_paths: Some(Vec::new()),
             readonly_paths: Some(vec!["/proc/sys".into()]),

@@ -1,0 +1,90 @@
+//! Chooses a container's AppArmor profile, and loads the default one with the host's `apparmor_parser`.
+
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+use std::sync::OnceLock;
+
+use orc_base::error::excerpt;
+use orc_base::{Context, Error, Result};
+use orc_host::container::ContainerSpec;
+use orc_host::isolation::UNCONFINED;
+
+use crate::system::host_file::read;
+
+const DEFAULT: &str = "orc-default";
+const PROFILE: &str = include_str!("apparmor.profile");
+
+fn is_enabled() -> bool {
+    read("/sys/module/apparmor/parameters/enabled").trim() == "Y"
+}
+
+/// Whether containers get the default profile. Loading it takes the host's root.
+pub(super) fn has_default() -> bool {
+    static LOADED: OnceLock<bool> = OnceLock::new();
+    let try_load = || {
+        load()
+            .inspect_err(|error| tracing::warn!(%error, "containers run without AppArmor"))
+            .is_ok()
+    };
+    *LOADED.get_or_init(|| is_enabled() && !orc_linux::userns::is_nested() && try_load())
+}
+
+fn load() -> Result<()> {
+    let mut parser = Command::new("apparmor_parser");
+    parser
+        .args(["--replace", "--skip-cache"])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut parser = parser.spawn().context(|| "run apparmor_parser")?;
+    parser
+        .stdin
+        .take()
+        .map_or(Ok(()), |mut input| input.write_all(PROFILE.as_bytes()))?;
+    let output = parser.wait_with_output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let text = String::from_utf8_lossy(&output.stderr);
+    Err(Error::internal(format!(
+        "load the profile {DEFAULT}: {}",
+        text.trim()
+    )))
+}
+
+/// The profile of a new container.
+pub(super) fn profile(spec: &ContainerSpec) -> Result<Option<String>> {
+    match spec.security_modules.apparmor.as_deref() {
+        Some(UNCONFINED) => Ok(None),
+        None => Ok((!spec.privileged && has_default()).then(|| DEFAULT.into())),
+        Some(name) if name.contains(char::is_control) => Err(Error::invalid(format!(
+            "invalid AppArmor profile name `{}`",
+            excerpt(name)
+        ))),
+        Some(name) => check_host(name).map(|()| Some(name.into())),
+    }
+}
+
+fn check_host(name: &str) -> Result<()> {
+    if is_enabled() {
+        return Ok(());
+    }
+    Err(Error::unsupported(format!(
+        "cannot apply the AppArmor profile `{}`: AppArmor is not enabled on this host",
+        excerpt(name)
+    )))
+}
+
+/// Makes sure that a process can get this profile. `aa-teardown` and a reboot unload the default one.
+pub(super) fn ensure(name: &str) -> Result<String> {
+    check_host(name)?;
+    let is_loaded = || {
+        let profiles = read("/sys/kernel/security/apparmor/profiles");
+        profiles
+            .lines()
+            .any(|line| line.split(' ').next() == Some(DEFAULT))
+    };
+    if name == DEFAULT && !is_loaded() {
+        load()?;
+    }
+    Ok(name.into())
+}

@@ -1,0 +1,187 @@
+//! What separates a container from its host beyond the defaults: a user namespace, a security module, a view of its
+//! limits, or another runtime.
+//!
+//! It is decided when the container is created, so neither an upgrade nor a new daemon setting changes one that exists.
+
+mod apparmor;
+mod selinux;
+mod systemd;
+pub(crate) mod users;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use orc_base::error::excerpt;
+use orc_base::{Error, Result};
+use orc_host::container::{NamespaceMode, NetworkMode};
+use orc_host::device_request::NVIDIA_RUNTIME;
+use orc_host::isolation::{PROC_LIMITS_LABEL, bandwidth, switch};
+use orc_image::image::Image;
+use orc_runtime::spec::{ContainerSpec, Isolation, OciRuntime};
+
+use crate::config::effective::Decided;
+use crate::core::{Core, blocking};
+use crate::state::records::ContainerRecord;
+
+/// The names of the built-in runtime, unless the configuration gives them to another.
+const BUILT_IN: [&str; 4] = ["orc", "runc", "io.containerd.runc.v2", NVIDIA_RUNTIME];
+const PATH: [&str; 6] = [
+    "/usr/local/sbin",
+    "/usr/local/bin",
+    "/usr/sbin",
+    "/usr/bin",
+    "/sbin",
+    "/bin",
+];
+
+/// The names for `Info::security`.
+pub(crate) fn security(core: &Core) -> Vec<String> {
+    let all = [
+        ("apparmor", apparmor::has_default()),
+        ("selinux", selinux::is_enabled(&core.isolation)),
+        ("rootless", orc_base::bridge_net::is_separate()),
+    ];
+    all.into_iter()
+        .filter(|(_, is_on)| *is_on)
+        .map(|(name, _)| name.to_owned())
+        .collect()
+}
+
+/// Completes a new record, or refuses what it asks for. Returns warnings.
+pub(crate) fn decide(
+    core: &Core,
+    record: &mut ContainerRecord,
+    image: Option<&Image>,
+) -> Result<Vec<String>> {
+    let spec = &record.spec;
+    if bandwidth(&spec.labels)? != [None; 2]
+        && matches!(
+            spec.network_mode,
+            NetworkMode::Host | NetworkMode::Container(_)
+        )
+    {
+        return Err(Error::invalid(
+            "`--net-rate` needs a network of the container's own",
+        ));
+    }
+    let asks_for_limits = switch(&spec.labels, PROC_LIMITS_LABEL)?;
+    let is_built_in = runtime(core, record)?.is_none();
+    let needs_built_in = [
+        ("--init", spec.init),
+        ("--userns", users::mode(core, record).is_some()),
+        ("--proc-limits", asks_for_limits == Some(true)),
+        (
+            "--ipc container:",
+            matches!(spec.ipc, NamespaceMode::Container(_)),
+        ),
+        (
+            "--security-opt seccomp=FILE",
+            spec.seccomp_profile.is_some(),
+        ),
+    ];
+    if let Some((option, _)) = needs_built_in
+        .iter()
+        .find(|(_, is_set)| *is_set && !is_built_in)
+    {
+        return Err(Error::unsupported(format!(
+            "`{option}` needs the built-in runtime: remove it or `--runtime`"
+        )));
+    }
+    if let Some(user) =
+        users::check(core, record)?.filter(|_| spec.user.as_deref().is_none_or(str::is_empty))
+    {
+        record.effective.user = user;
+    }
+    let mut warnings = Vec::new();
+    record.effective.decided = Decided {
+        apparmor: apparmor::profile(spec)?,
+        selinux: selinux::labels(core, record, &mut warnings)?,
+        proc_limits: is_built_in
+            && asks_for_limits.unwrap_or(core.isolation.proc_limits && image.is_some()),
+        systemd: image.map_or(Ok(false), |image| {
+            systemd::is_wanted(core, record, image, is_built_in)
+        })?,
+    };
+    if let Some(image) = image.filter(|_| record.effective.decided.systemd) {
+        systemd::adapt(record, image);
+    }
+    Ok(warnings)
+}
+
+/// The runtime of a container, unless it is the built-in one.
+fn runtime(core: &Core, record: &ContainerRecord) -> Result<Option<OciRuntime>> {
+    let Some(name) = record.spec.runtime.as_deref() else {
+        return Ok(None);
+    };
+    let Some(runtime) = core.isolation.runtimes.get(name) else {
+        // Clusters have RuntimeClasses with the handler `crun`, from when that was a name of the built-in one.
+        if BUILT_IN.contains(&name) || name == "crun" && record.sandbox.is_some() {
+            return Ok(None);
+        }
+        return Err(Error::invalid(format!(
+            "unknown or invalid runtime name: {}: add it to \"runtimes\" in daemon.json",
+            excerpt(name)
+        )));
+    };
+    // Joining keeps an absolute path.
+    let mut candidates = PATH
+        .iter()
+        .map(|directory| Path::new(directory).join(&runtime.path));
+    let path = candidates.find(|path| path.is_file()).ok_or_else(|| {
+        Error::invalid(format!(
+            "runtime {name}: {} is not installed",
+            runtime.path.display()
+        ))
+    })?;
+    Ok(Some(OciRuntime {
+        path,
+        args: runtime.args.clone(),
+    }))
+}
+
+/// Of every process of a container that is starting or running.
+pub(crate) fn of_process(core: &Core, record: &ContainerRecord) -> Result<Isolation> {
+    let decided = &record.effective.decided;
+    Ok(Isolation {
+        users: users::of(core, record)?,
+        apparmor: decided
+            .apparmor
+            .as_deref()
+            .map(apparmor::ensure)
+            .transpose()?,
+        selinux: decided
+            .selinux
+            .as_ref()
+            .map(|labels| labels.process.clone()),
+        proc_limits: decided
+            .proc_limits
+            .then(|| core.store.dirs().run_container(&record.id)),
+    })
+}
+
+/// Adds it all to what the runtime is about to start.
+pub(crate) async fn apply(
+    core: &Arc<Core>,
+    record: &Arc<ContainerRecord>,
+    mut spec: ContainerSpec,
+) -> Result<ContainerSpec> {
+    limit_bandwidth(core, record).await?;
+    spec.runtime = runtime(core, record)?;
+    spec.process.isolation = of_process(core, record)?;
+    if record.effective.decided.systemd {
+        systemd::apply(&mut spec);
+    }
+    let Some(labels) = record.effective.decided.selinux.clone() else {
+        return Ok(spec);
+    };
+    let (core, record) = (core.clone(), record.clone());
+    blocking(move || selinux::apply(&core, &record, &labels, &mut spec).map(|()| spec)).await
+}
+
+/// Limits the interfaces that a container has now, or those of its sandbox.
+pub(crate) async fn limit_bandwidth(core: &Core, record: &ContainerRecord) -> Result<()> {
+    let owner = record.sandbox.as_ref().unwrap_or(&record.id);
+    core.net
+        .limit_bandwidth(owner, bandwidth(&record.spec.labels)?)
+        .await
+}

@@ -1,0 +1,89 @@
+//! Sets a container up as systemd's container interface asks: <https://systemd.io/CONTAINER_INTERFACE/>.
+
+use std::path::Path;
+
+use orc_base::Result;
+use orc_host::container::NamespaceMode;
+use orc_host::isolation::{SYSTEMD_LABEL, switch};
+use orc_image::image::Image;
+use orc_runtime::spec::{ContainerSpec, Mount};
+
+use crate::core::Core;
+use crate::state::records::ContainerRecord;
+
+/// On SIGTERM, systemd executes itself again.
+const STOP_SIGNAL: &str = "SIGRTMIN+3";
+const TMPFS: [(&str, u32); 4] = [
+    ("/run", 0o755),
+    ("/run/lock", 0o1777),
+    ("/tmp", 0o1777),
+    ("/var/log/journal", 0o755),
+];
+
+/// By its label, or else if its first process is systemd and the user has not arranged for that in another way.
+pub(super) fn is_wanted(
+    core: &Core,
+    record: &ContainerRecord,
+    image: &Image,
+    is_built_in: bool,
+) -> Result<bool> {
+    let spec = &record.spec;
+    if let Some(is_wanted) = switch(&spec.labels, SYSTEMD_LABEL)? {
+        return Ok(is_wanted);
+    }
+    let program = Path::new("/sbin").join(&record.effective.args[0]);
+    let is_arranged = spec.privileged
+        || spec.system_mounts.writable_cgroups
+        || spec
+            .mounts
+            .iter()
+            .any(|mount| mount.target().starts_with("/sys/fs/cgroup"));
+    let is_first = !spec.init && [&spec.pid, &spec.cgroup] == [&NamespaceMode::Private; 2];
+    if !(program.ends_with("init") || program.ends_with("systemd"))
+        || is_arranged
+        || !is_first
+        || !is_built_in
+    {
+        return Ok(false);
+    }
+    let root = crate::image::layers::open(&core.images.layers(&image.id)?)?;
+    Ok(root
+        .canonical(program)
+        .is_ok_and(|path| path.ends_with("systemd")))
+}
+
+/// Changes the defaults of a new container.
+pub(super) fn adapt(record: &mut ContainerRecord, image: &Image) {
+    let effective = &mut record.effective;
+    if record.spec.stop_signal.as_deref().is_none_or(str::is_empty)
+        && image
+            .config
+            .stop_signal
+            .as_deref()
+            .is_none_or(str::is_empty)
+    {
+        effective.stop_signal = STOP_SIGNAL.into();
+    }
+    if !effective
+        .env
+        .iter()
+        .any(|entry| entry.starts_with("container="))
+    {
+        effective.env.push("container=orc".into());
+    }
+}
+
+pub(super) fn apply(spec: &mut ContainerSpec) {
+    spec.delegates_cgroup = true;
+    let tmpfs = TMPFS.map(|(target, mode)| Mount::Tmpfs {
+        target: target.into(),
+        size_bytes: None,
+        mode: Some(mode),
+        uid: None,
+        gid: None,
+        readonly: false,
+        exec: true,
+        options: Vec::new(),
+    });
+    spec.mounts = crate::config::mounts::order(tmpfs.into(), std::mem::take(&mut spec.mounts));
+}

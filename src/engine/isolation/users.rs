@@ -1,0 +1,256 @@
+//! The user namespaces of containers and sandboxes.
+//!
+//! Files have the container's IDs on disk, and ID-mapped mounts translate them. So a range of host IDs is needed only
+//! while a container runs, and nothing is ever copied or chowned.
+//!
+//! In the run root, `OWNER` is the pinned namespace, `OWNER.json` has its maps, and the symbolic link `range-N` to
+//! `OWNER` claims a range.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use orc_base::fs::{self, Durability};
+use orc_base::{Context, Error, Id, Result};
+use orc_host::isolation::{KeepId, UserNamespace as Mode};
+use orc_linux::userns::{self, Holder, IdMap, IdMaps, IdRange};
+use orc_runtime::spec::UserNamespace;
+use rustix::mount::UnmountFlags;
+use rustix::thread::UnshareFlags;
+
+use crate::core::{Core, blocking};
+use crate::state::records::ContainerRecord;
+
+const IDS: u32 = 1 << 16;
+/// Above the subordinate IDs of useradd(8) and the ranges that systemd assigns, and below 2^31.
+const FIRST_ID: u32 = 0x7000_0000;
+const RANGES: u32 = 4094;
+const MAX_FILE_BYTES: u64 = 64 << 10;
+
+/// Whose user namespace a container has, and of which kind.
+pub(super) fn mode<'r>(core: &Core, record: &'r ContainerRecord) -> Option<(&'r Id, Mode)> {
+    let has_own = |id: &&Id| {
+        core.sandboxes
+            .get(id)
+            .is_some_and(|sandbox| sandbox.spec.user_namespace)
+    };
+    match record.sandbox.as_ref().filter(has_own) {
+        Some(sandbox) => Some((sandbox, Mode::Auto)),
+        None => Some((&record.id, record.spec.userns)).filter(|(_, mode)| !mode.is_host()),
+    }
+}
+
+/// Refuses what this daemon cannot create. Returns the default user of `keep-id`.
+pub(super) fn check(core: &Core, record: &ContainerRecord) -> Result<Option<String>> {
+    let Some((_, mode)) = mode(core, record) else {
+        return Ok(None);
+    };
+    maps(mode, FIRST_ID)?;
+    let Mode::KeepId(keep) = mode else {
+        return Ok(None);
+    };
+    let [user, group] = caller(keep)?;
+    Ok(Some(format!("{}:{}", user.inside, group.inside)))
+}
+
+/// The caller's user and group.
+fn caller(keep: KeepId) -> Result<[IdRange; 2]> {
+    let range = |inside: Option<u32>, host: Option<u32>, own: Option<&IdMap>| {
+        // A rootless daemon's caller is its root.
+        let host = own.map_or(host, |map| map.outside(0)).ok_or_else(|| {
+            Error::invalid(
+                "keep-id does not know the calling user: use keep-id:host-uid=N,host-gid=N",
+            )
+        })?;
+        Ok::<_, Error>(IdRange {
+            inside: inside.unwrap_or(host),
+            outside: if own.is_some() { 0 } else { host },
+            count: 1,
+        })
+    };
+    let own = userns::current();
+    Ok([
+        range(keep.uid, keep.host_uid, own.map(|maps| &maps.uids))?,
+        range(keep.gid, keep.host_gid, own.map(|maps| &maps.gids))?,
+    ])
+}
+
+/// `first` is the start of a free range.
+fn maps(mode: Mode, first: u32) -> Result<IdMaps> {
+    let [uids, gids] = match (mode, userns::current()) {
+        (Mode::KeepId(keep), None) => caller(keep)?.map(|kept| around(kept, &[(first, IDS)])),
+        (Mode::KeepId(keep), Some(own)) if own.uids.count() > 1 => {
+            let [user, group] = caller(keep)?;
+            [(user, &own.uids), (group, &own.gids)].map(|(kept, own)| {
+                let subordinate = own.0.iter().filter(|range| range.inside > 0);
+                around(
+                    kept,
+                    &Vec::from_iter(subordinate.map(|range| (range.inside, range.count))),
+                )
+            })
+        }
+        (Mode::KeepId(_), Some(_)) => {
+            return Err(Error::unsupported(
+                "keep-id needs subordinate IDs: install the package uidmap, and see `orc doctor`",
+            ));
+        }
+        (_, None) => [(); 2].map(|()| IdMap::of([(first, IDS)])),
+        (_, Some(_)) => {
+            return Err(Error::unsupported(
+                "`--userns auto` and `hostUsers: false` need a daemon that runs as root: rootless containers already share a user namespace",
+            ));
+        }
+    };
+    Ok(IdMaps { uids, gids })
+}
+
+/// The IDs of `ranges` from 0, with `kept` in the place of one of them.
+fn around(kept: IdRange, ranges: &[(u32, u32)]) -> IdMap {
+    let split = IdMap::of(ranges.iter().copied())
+        .0
+        .into_iter()
+        .flat_map(|range| {
+            let before = kept.inside.saturating_sub(range.inside).min(range.count);
+            let skipped = (kept.inside + 1)
+                .saturating_sub(range.inside)
+                .min(range.count);
+            let after = IdRange {
+                inside: range.inside + skipped,
+                outside: range.outside + skipped,
+                count: range.count - skipped,
+            };
+            [
+                IdRange {
+                    count: before,
+                    ..range
+                },
+                after,
+            ]
+        });
+    IdMap(
+        split
+            .filter(|range| range.count > 0)
+            .chain([kept])
+            .collect(),
+    )
+}
+
+fn pin(core: &Core, owner: &Id) -> PathBuf {
+    core.store.dirs().user_namespaces().join(owner.as_str())
+}
+
+/// Creates the namespaces of a container or sandbox: one for users unless `mode` is the host's, and one for the
+/// network, which belongs to that. Returns the latter.
+pub(crate) async fn create_namespaces(
+    core: &Arc<Core>,
+    owner: &Id,
+    mode: Mode,
+    has_network: bool,
+) -> Result<Option<PathBuf>> {
+    if mode.is_host() {
+        return Ok(if has_network {
+            Some(core.net.create_namespace(owner).await?)
+        } else {
+            None
+        });
+    }
+    let (inner, id) = (core.clone(), owner.clone());
+    let holder = blocking(move || create(&inner, &id, mode)).await;
+    let holder = holder.context(|| "create the user namespace")?;
+    if !has_network {
+        return Ok(None);
+    }
+    core.net
+        .adopt_namespace(owner, holder.path("ns/net"))
+        .await
+        .map(Some)
+}
+
+fn create(core: &Core, owner: &Id, mode: Mode) -> Result<Holder> {
+    remove(core, owner)?;
+    let (directory, path) = (core.store.dirs().user_namespaces(), pin(core, owner));
+    fs::create_dir_all(&directory, 0o700)?;
+    // First, because `remove` looks for it.
+    std::fs::File::create_new(&path)?;
+    let maps = maps(mode, claim(&directory, owner)?)?;
+    let holder = Holder::new(UnshareFlags::NEWNET)?;
+    holder.map(&maps)?;
+    fs::write_json(&path.with_extension("json"), &maps, Durability::Process)?;
+    rustix::mount::mount_bind(holder.path("ns/user"), &path)?;
+    Ok(holder)
+}
+
+/// The first ID of a free range. The search starts anywhere, so other daemons of the host rarely choose the same.
+fn claim(directory: &Path, owner: &Id) -> Result<u32> {
+    let mut hasher = DefaultHasher::new();
+    owner.hash(&mut hasher);
+    let start = hasher.finish() as u32 % RANGES;
+    for number in (start..RANGES).chain(0..start) {
+        match std::os::unix::fs::symlink(owner.as_str(), directory.join(format!("range-{number}")))
+        {
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+            claimed => return Ok(claimed.map(|()| FIRST_ID + number * IDS)?),
+        }
+    }
+    Err(Error::exhausted(format!(
+        "all {RANGES} ID ranges are in use"
+    )))
+}
+
+/// Fine when the owner has none.
+pub(crate) fn remove(core: &Core, owner: &Id) -> Result<()> {
+    let path = pin(core, owner);
+    if !path.exists() {
+        return Ok(());
+    }
+    for link in fs::list(&core.store.dirs().user_namespaces())? {
+        if link
+            .read_link()
+            .is_ok_and(|target| target == Path::new(owner.as_str()))
+        {
+            fs::remove_file(&link)?;
+        }
+    }
+    let _ = rustix::mount::unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+    fs::remove_file(&path.with_extension("json"))?;
+    fs::remove_file(&path)
+}
+
+/// The namespace of a container that is starting or running.
+pub(crate) fn of(core: &Core, record: &ContainerRecord) -> Result<Option<UserNamespace>> {
+    let Some((owner, mode)) = mode(core, record) else {
+        return Ok(None);
+    };
+    let (path, dirs) = (pin(core, owner), core.store.dirs());
+    Ok(Some(UserNamespace {
+        maps: fs::read_json(&path.with_extension("json"), MAX_FILE_BYTES)?,
+        idmapped: match mode {
+            // Only the host's root may create such mounts.
+            _ if userns::is_nested() => Vec::new(),
+            // The caller's files are theirs already.
+            Mode::KeepId(_) => vec![dirs.data().into(), dirs.sandboxes()],
+            _ => vec!["/".into()],
+        },
+        path,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kept_id_replaces_one_of_the_range_or_follows_it() {
+        let map = |inside| {
+            let kept = IdRange {
+                inside,
+                outside: 1000,
+                count: 1,
+            };
+            around(kept, &[(500_000, 65_536)]).to_string()
+        };
+        assert_eq!(map(200), "0 500000 200\n201 500201 65335\n200 1000 1\n");
+        assert_eq!(map(0), "1 500001 65535\n0 1000 1\n");
+        assert_eq!(map(1_234_567), "0 500000 65536\n1234567 1000 1\n");
+    }
+}

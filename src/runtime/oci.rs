@@ -1,0 +1,272 @@
+//! Runs a container with another OCI runtime, through the command line that runc defined.
+//!
+//! The shim keeps its job. It mounts the bundle, starts the runtime detached, and inherits the container's process as
+//! its subreaper. Output, signals and the exit status then work as with the built-in runtime.
+
+use std::convert::Infallible;
+use std::ffi::CString;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Id, Result, fs};
+use orc_linux::root::Root;
+use rustix::fs::{Mode, OFlags};
+use rustix::net::RecvFlags;
+use rustix::process::{Pid, PidfdFlags, WaitOptions};
+use rustix::thread::UnshareFlags;
+
+use crate::cgroup::Layout;
+use crate::handshake::{Channel, ChildMessage};
+use crate::init::exit_code;
+use crate::rootfs::build::build_sources;
+use crate::rootfs::{self, mount::attach, target};
+use crate::spawn::{Born, Spawn};
+use crate::spec::{ContainerSpec, ExecSpec, Hook, HookStage, Hooks, OciRuntime, Stdio};
+use crate::state::StateDir;
+use crate::stdio::{self, ProgramSide};
+use crate::sys::linux::{self, Alone};
+use crate::{disposition, namespaces, terminal, user, wire};
+
+mod bundle;
+
+/// The environment of programs that the shim starts on the host.
+pub(crate) const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// In the working directory of one call of the runtime.
+const CONSOLE: &str = "console.sock";
+const LOG: &str = "log.json";
+const PID: &str = "pid";
+const MAX_LOG_BYTES: u64 = 1 << 20;
+
+/// The runtime with its global options. Its state goes with the container's.
+fn command(runtime: &OciRuntime, state_dir: &Path) -> Vec<String> {
+    let root = format!("--root={}", state_dir.join("runtime").display());
+    let program = runtime.path.display().to_string();
+    [&[program, root], &runtime.args[..]].concat()
+}
+
+/// The hook that lets the runtime clean up after the container.
+pub(crate) fn delete(runtime: &OciRuntime, spec: &ContainerSpec) -> Hooks {
+    let mut args = command(runtime, &spec.state_dir);
+    args.extend(["delete".into(), "--force".into(), spec.id.to_string()]);
+    let hook = Hook {
+        stage: HookStage::Poststop,
+        path: args[0].clone(),
+        args,
+        env: Vec::new(),
+        timeout: None,
+    };
+    Hooks {
+        bundle: spec.state_dir.join("bundle"),
+        list: vec![hook],
+    }
+}
+
+/// One start by another runtime.
+pub(crate) struct Delegate<'a> {
+    pub(crate) alone: &'a Alone,
+    pub(crate) waiting: BorrowedFd<'a>,
+    pub(crate) runtime: &'a OciRuntime,
+    pub(crate) id: &'a Id,
+    pub(crate) state: &'a StateDir,
+    pub(crate) stdio: &'a ProgramSide,
+}
+
+impl Delegate<'_> {
+    /// Starts the container. The bundle's mounts exist only in the runtime's mount namespace, and go with it.
+    pub(crate) fn run(&self, spec: &ContainerSpec, layout: &Layout) -> Result<Born> {
+        let directory = self.state.path().join("bundle");
+        let prepare = |channel: &Channel| {
+            let mountpoint = directory.join(bundle::ROOTFS);
+            fs::create_dir_all(&mountpoint, 0o755)?;
+            let steps = rootfs::plan_sources(spec);
+            let (root, sources) = build_sources(&steps, &mountpoint, spec.mount_label.as_deref())?;
+            for (number, (source, shape)) in sources {
+                let place =
+                    target::ensure(&Root::open(&directory)?, &bundle::source(number), shape)?;
+                attach(&source, &place)?;
+            }
+            channel.hand_root(root.as_fd())?;
+            let identity = user::resolve(&root, &spec.process.user, &spec.process.groups)?;
+            let config = bundle::config(spec, &identity, &directory, layout).map_err(invalid)?;
+            write(&directory.join("config.json"), &config)?;
+            Ok(identity.uid)
+        };
+        self.call(
+            &directory,
+            &["run"],
+            spec.stdio,
+            UnshareFlags::NEWNS,
+            prepare,
+        )
+    }
+
+    /// Starts one more process in it.
+    pub(crate) fn exec(&self, spec: &ExecSpec, container: BorrowedFd<'_>) -> Result<Born> {
+        let directory = self
+            .state
+            .path()
+            .join(format!("exec-{}", std::process::id()));
+        let prepare = |_: &Channel| {
+            let root =
+                Root::open(format!("/proc/{}/root/.", namespaces::pid_of(container)?).as_ref())?;
+            let identity = user::resolve(&root, &spec.process.user, &spec.process.groups)?;
+            let process = bundle::process(&spec.process, &identity, spec.stdio).map_err(invalid)?;
+            write(&directory.join("process.json"), &process)?;
+            Ok(identity.uid)
+        };
+        let words = ["exec", "--process=process.json"];
+        let born = self.call(
+            &directory,
+            &words,
+            spec.stdio,
+            UnshareFlags::empty(),
+            prepare,
+        );
+        let _ = fs::remove_dir_all(&directory);
+        born
+    }
+
+    /// Runs the runtime in `directory`, after `prepare` in the same process, which returns the program's user.
+    fn call(
+        &self,
+        directory: &Path,
+        words: &[&str],
+        stdio: Stdio,
+        namespaces: UnshareFlags,
+        prepare: impl FnOnce(&Channel) -> Result<u32>,
+    ) -> Result<Born> {
+        fs::create_dir_all(directory, 0o700)?;
+        // The path of a socket may have only 107 bytes.
+        std::env::set_current_dir(directory)?;
+        let console = stdio
+            .terminal
+            .then(|| UnixListener::bind(CONSOLE))
+            .transpose()?;
+        let file = |name| -> PathBuf { directory.join(name) };
+        let mut line = command(self.runtime, self.state.path());
+        line.extend([
+            format!("--log={}", file(LOG).display()),
+            "--log-format=json".into(),
+        ]);
+        line.extend(words.iter().map(|word| (*word).to_owned()));
+        line.extend([
+            "--detach".into(),
+            format!("--pid-file={}", file(PID).display()),
+        ]);
+        line.extend(
+            console
+                .iter()
+                .map(|_| format!("--console-socket={CONSOLE}")),
+        );
+        line.push(self.id.to_string());
+        let spawn = Spawn {
+            alone: self.alone,
+            namespaces,
+            cgroup: None,
+            terminal: false,
+            waiting: self.waiting,
+            on_mounted: &|_| Ok(()),
+        };
+        let execute = |channel: &Channel| self.execute(&line, prepare(channel)?, channel);
+        let born = spawn.bear(execute, |_| Ok(Vec::new()))?;
+        std::env::set_current_dir("/")?;
+        let status = rustix::process::waitpid(Some(born.pid), WaitOptions::empty())?;
+        if let Some(code @ 1..) = status.map(|(_, status)| exit_code(status)) {
+            return Err(failure(&file(LOG), self.stdio, code).within(&line[0]));
+        }
+        let pid = std::fs::read_to_string(file(PID)).context(|| "read the runtime's PID file")?;
+        let pid = pid.trim().parse().ok().and_then(Pid::from_raw);
+        let pid = pid.ok_or_else(|| Error::internal("the runtime's PID file has no PID"))?;
+        Ok(Born {
+            pid,
+            pidfd: rustix::process::pidfd_open(pid, PidfdFlags::empty())
+                .context(|| "find the runtime's process")?,
+            terminal: console
+                .map(|console| receive_terminal(&console, stdio))
+                .transpose()?,
+            ..born
+        })
+    }
+
+    fn execute(&self, line: &[String], uid: u32, channel: &Channel) -> Result<Infallible> {
+        if let ProgramSide::Pipes(_) = self.stdio {
+            stdio::connect(self.stdio, None, uid)?;
+        }
+        let c_string = |word: &str| CString::new(word).map_err(std::io::Error::from);
+        let args = line
+            .iter()
+            .map(|word| c_string(word))
+            .collect::<Result<Vec<_>, _>>()?;
+        rustix::process::umask(Mode::from_raw_mode(0o022));
+        linux::close_from_at_exec(3)?;
+        channel.tell(&ChildMessage::Executing)?;
+        disposition::restore()?;
+        let errno = linux::execve(&args[0], &args, &[c_string(PATH)?]);
+        Err(Error::invalid(format!(
+            "run {}: {}",
+            line[0],
+            Error::from(errno)
+        )))
+    }
+}
+
+/// Plain JSON, without the checksum of orc's own files.
+fn write(path: &Path, value: &impl serde::Serialize) -> Result<()> {
+    let json = serde_json::to_vec(value).map_err(std::io::Error::from)?;
+    std::fs::write(path, json).context(|| format!("write {}", path.display()))
+}
+
+/// What a runtime printed before it had a log.
+fn unread_errors(stdio: &ProgramSide) -> Option<String> {
+    let ProgramSide::Pipes([_, _, stderr]) = stdio else {
+        return None;
+    };
+    let path = format!("/proc/self/fd/{}", stderr.as_raw_fd());
+    let pipe = rustix::fs::open(path, OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let mut text = [0; 1024];
+    let length = rustix::io::read(pipe, &mut text).ok()?;
+    Some(
+        String::from_utf8_lossy(&text[..length])
+            .lines()
+            .next()?
+            .to_owned(),
+    )
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn invalid(error: oci_spec::OciSpecError) -> Error {
+    Error::invalid(format!("write the OCI bundle: {error}"))
+}
+
+/// The last error in the runtime's log. Clients find the exit code in its text, which they expect in runc's spelling.
+fn failure(log: &Path, stdio: &ProgramSide, code: i32) -> Error {
+    let text = fs::read_limited(log, MAX_LOG_BYTES).unwrap_or_default();
+    let entries = serde_json::Deserializer::from_slice(&text).into_iter::<serde_json::Value>();
+    let last = entries
+        .map_while(Result::ok)
+        .filter(|entry| entry["level"] == "error")
+        .last();
+    match last.as_ref().and_then(|entry| entry["msg"].as_str()) {
+        Some(text) if text.contains("executable file") && text.contains("not found") => {
+            Error::not_found(text.replace("No such", "no such"))
+        }
+        Some(text) => Error::internal(text),
+        None => {
+            Error::internal(unread_errors(stdio).unwrap_or(format!("exited with status {code}")))
+        }
+    }
+}
+
+/// The runtime has sent the master side before it exited.
+fn receive_terminal(console: &UnixListener, stdio: Stdio) -> Result<OwnedFd> {
+    console.set_nonblocking(true)?;
+    let (stream, _) = console.accept().context(|| "receive the terminal")?;
+    let packet = wire::receive_packet(&stream, RecvFlags::DONTWAIT)?;
+    let master = packet.and_then(|packet| packet.fds.into_iter().next());
+    let master = master.ok_or_else(|| Error::internal("the runtime sent no terminal"))?;
+    stdio.size.map_or(Ok(()), |(rows, columns)| {
+        terminal::resize(&master, rows, columns)
+    })?;
+    Ok(master)
+}

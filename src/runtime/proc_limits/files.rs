@@ -1,0 +1,113 @@
+//! A flat, read-only FUSE file system of the files that a [`View`] renders.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use fuser::{
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    OpenFlags, ReplyAttr, ReplyData, ReplyEntry, ReplyOpen, Request,
+};
+
+use crate::proc_limits::view::{FILES, View};
+
+/// Attributes never change.
+const TTL: Duration = Duration::from_hours(24);
+const FIRST_FILE: u64 = 2;
+/// The container decides how many files are open, so only the latest keep their text.
+const MAX_TEXTS: usize = 64;
+
+pub(super) struct Files {
+    view: Arc<View>,
+    next_handle: AtomicU64,
+    /// By handle. As in procfs, a file that is read in pieces is consistent.
+    texts: Mutex<BTreeMap<u64, String>>,
+}
+
+impl Files {
+    pub(super) fn new(view: Arc<View>) -> Self {
+        Self {
+            view,
+            next_handle: AtomicU64::new(0),
+            texts: Mutex::default(),
+        }
+    }
+}
+
+fn attributes(ino: INodeNo) -> FileAttr {
+    let (kind, perm) = if ino == INodeNo::ROOT {
+        (FileType::Directory, 0o555)
+    } else {
+        (FileType::RegularFile, 0o444)
+    };
+    FileAttr {
+        ino,
+        size: 0,
+        blocks: 0,
+        atime: UNIX_EPOCH,
+        mtime: UNIX_EPOCH,
+        ctime: UNIX_EPOCH,
+        crtime: UNIX_EPOCH,
+        kind,
+        perm,
+        nlink: 1,
+        uid: 0,
+        gid: 0,
+        rdev: 0,
+        flags: 0,
+        blksize: 4096,
+    }
+}
+
+impl Filesystem for Files {
+    fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        match (FIRST_FILE..)
+            .zip(FILES)
+            .find(|(_, path)| Path::new(path).ends_with(name))
+        {
+            Some((ino, _)) => reply.entry(&TTL, &attributes(INodeNo(ino)), Generation(0)),
+            None => reply.error(Errno::ENOENT),
+        }
+    }
+
+    fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        reply.attr(&TTL, &attributes(ino));
+    }
+
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        let handle = self.next_handle.fetch_add(1, Ordering::Relaxed);
+        reply.opened(FileHandle(handle), FopenFlags::FOPEN_DIRECT_IO);
+    }
+
+    fn read(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        let mut texts = self.texts.lock().unwrap_or_else(PoisonError::into_inner);
+        if offset == 0 || !texts.contains_key(&handle.0) {
+            let path = FILES.get(ino.0.wrapping_sub(FIRST_FILE) as usize);
+            let Some(Ok(text)) = path.map(|path| self.view.render(path)) else {
+                return reply.error(Errno::EIO);
+            };
+            if texts.len() == MAX_TEXTS {
+                texts.pop_first();
+            }
+            texts.insert(handle.0, text);
+        }
+        let rest = texts[&handle.0]
+            .as_bytes()
+            .get(offset as usize..)
+            .unwrap_or_default();
+        reply.data(&rest[..rest.len().min(size as usize)]);
+    }
+}
