@@ -9,6 +9,7 @@ pub(crate) mod ingress;
 pub(crate) mod install;
 mod log;
 mod network_config;
+pub(crate) mod rootless;
 pub(crate) mod socket;
 mod supervisor;
 mod systemd;
@@ -55,6 +56,9 @@ pub(crate) enum Mode {
 pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     let dirs = config.engine.dirs.clone();
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
+    if *mode != Mode::Shutdown {
+        systemd::enter_user_manager();
+    }
     log::init(config.log_level);
     dirs.create()?;
     orc_base::failpoint::init(|| Some(dirs.run().to_owned()));
@@ -76,7 +80,9 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     };
     orc_runtime::process_state::raise_file_limit();
     if *mode == Mode::Shutdown {
-        return block_on(Engine::shut_down(config.engine)).map(|()| 0);
+        become_root(&mut config.engine)?;
+        let stopped = block_on(Engine::shut_down(config.engine));
+        return stopped.and(rootless::leave_if_empty(&dirs)).map(|()| 0);
     }
     for warning in &config.warnings {
         tracing::warn!("{warning}");
@@ -96,13 +102,15 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     if let Some(parent) = config.cgroup_parent.or(unit_cgroup) {
         config.engine.cgroup_parent = parent;
     }
-    block_on(serve(
+    become_root(&mut config.engine)?;
+    let served = block_on(serve(
         config.engine,
         config.manager,
         config.ingress,
         config.metrics_address,
         &socket,
-    ))?;
+    ));
+    served.and(rootless::leave_if_empty(&dirs))?;
     drop(socket);
     if let Some(Err(error)) = unit.map(|unit| unit.stop_if_empty()) {
         tracing::warn!("{error}");
@@ -110,9 +118,22 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     Ok(0)
 }
 
-/// Whether the init system started this process.
+/// A user becomes root in namespaces of their own.
+fn become_root(options: &mut orc_engine::Options) -> Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        options.host_checks = rootless::enter(&options.dirs, options.shim_cgroup.as_deref())?;
+        // `/proc/self/exe` is on a mount of the previous namespace, which cannot be cloned.
+        options.exe = Some(std::env::current_exe()?);
+    }
+    Ok(())
+}
+
+/// Whether the init system, or the user's service manager, started this process.
 pub(crate) fn is_service() -> bool {
-    rustix::process::getppid() == Some(Pid::INIT)
+    let manager = std::env::var("MANAGERPID")
+        .ok()
+        .and_then(|pid| Pid::from_raw(pid.parse().ok()?));
+    rustix::process::getppid().is_some_and(|parent| parent == Pid::INIT || Some(parent) == manager)
 }
 
 /// Whether a client command started the running daemon. One of release 0.1.0 has no supervisor.

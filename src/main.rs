@@ -17,6 +17,8 @@ mod storage;
 
 use orc_net::cluster::wireguard;
 
+use crate::daemon::rootless::keeper;
+
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
     // Also for the launcher, whose log shippers resolve host names.
@@ -33,6 +35,9 @@ fn main() {
         .is_some_and(|word| word == wireguard::process::WORD)
     {
         std::process::exit(wireguard::process::run());
+    }
+    if words.get(1).is_some_and(|word| word == keeper::WORD) {
+        std::process::exit(keeper::run(words.get(2).map(Into::into)));
     }
     cli::command::main(&words)
 }

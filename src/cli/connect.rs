@@ -3,10 +3,12 @@
 use std::path::Path;
 
 use async_trait::async_trait;
+use orc_base::dirs::Dirs;
 use orc_base::{Error, Kind, Result};
 use orc_docker::Client;
 use orc_project::remote::cache::Cache;
 use orc_project::remote::endpoint::Endpoint;
+use orc_ui::out;
 
 use crate::cli::endpoint::DaemonEndpoint;
 use crate::daemon::autostart;
@@ -59,10 +61,9 @@ fn denied(socket: &Path) -> Error {
 }
 
 async fn start(place: &DaemonEndpoint, socket: &Path) -> Result<Client> {
-    if !rustix::process::geteuid().is_root() {
-        return Err(Error::denied(
-            "the daemon is not running, and only root can start it: use sudo, or run `sudo orc system install`",
-        ));
+    let is_user = !rustix::process::geteuid().is_root();
+    if is_user {
+        place.prepare_rootless()?;
     }
     let dirs = place.config()?.engine.dirs;
     if socket != dirs.socket() && Client::connect(&dirs.socket()).await.is_ok() {
@@ -73,5 +74,11 @@ async fn start(place: &DaemonEndpoint, socket: &Path) -> Result<Client> {
             dirs.socket().display()
         )));
     }
-    autostart::start(&dirs, socket, &place.arguments()?).await
+    let client = autostart::start(&dirs, socket, &place.arguments()?).await?;
+    if is_user && !place.rootless && Dirs::default().socket().exists() {
+        out::note(
+            "orc: started your own rootless daemon; the system's daemon needs sudo or the group `orc`",
+        );
+    }
+    Ok(client)
 }

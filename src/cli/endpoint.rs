@@ -1,14 +1,18 @@
 //! Where the daemon is: the flags before the command, and the environment.
 
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use orc_base::dirs::{DATA_ROOT, Dirs, RUN_ROOT};
 use orc_base::{Context, Error, Result};
+use rustix::process::geteuid;
 
 use crate::cli::client_flags::ClientFlags;
 use crate::daemon::config::{self, Config};
+use crate::daemon::rootless::paths;
+use crate::daemon::socket;
 
 /// What says which daemon is meant. Several can live side by side under different roots.
 #[derive(Debug, Clone, Default, Args)]
@@ -42,6 +46,9 @@ pub(crate) struct DaemonEndpoint {
         hide_env_values = true
     )]
     pub(crate) host: Option<String>,
+    /// Use your own rootless daemon, even if you have access to the system's
+    #[arg(long, env = "ORC_ROOTLESS", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) rootless: bool,
     /// Not flattened, because `orc daemon` does not take these flags.
     #[arg(skip)]
     pub(crate) client: ClientFlags,
@@ -90,8 +97,8 @@ pub(crate) struct DaemonEndpoint {
 
 /// The cgroup of a daemon that was given none.
 const CGROUP_PARENT: &str = "/orc";
-/// The registries file that is read, if it exists, when `--registries` names none.
-const REGISTRIES: &str = "/etc/orc/registries.json";
+/// The configuration of the system's daemon.
+const CONFIG_DIRECTORY: &str = "/etc/orc";
 
 impl DaemonEndpoint {
     /// This one, and where it says nothing, the other.
@@ -102,6 +109,7 @@ impl DaemonEndpoint {
             data_root: self.data_root.or(other.data_root),
             run_root: self.run_root.or(other.run_root),
             host: self.host.or(other.host),
+            rootless: self.rootless || other.rootless,
             client: other.client,
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
             insecure_registry: match self.insecure_registry.is_empty() {
@@ -115,16 +123,59 @@ impl DaemonEndpoint {
         }
     }
 
+    /// Whether the local daemon is the user's own. It is unless they were given the system's.
+    pub(crate) fn is_rootless(&self) -> bool {
+        let has_access = || {
+            let run = self.run_root.as_deref().unwrap_or(Path::new(RUN_ROOT));
+            // In a root that was named, only another owner makes it another's daemon.
+            match &self.run_root {
+                Some(_) => run
+                    .metadata()
+                    .is_ok_and(|root| root.uid() != geteuid().as_raw()),
+                None => socket::has_access(&Dirs::new(DATA_ROOT, run).socket()),
+            }
+        };
+        !geteuid().is_root() && (self.rootless || !has_access())
+    }
+
+    /// Creates the roots of a rootless daemon, or says why this user cannot start one.
+    pub(crate) fn prepare_rootless(&self) -> Result<()> {
+        let dirs = self.config()?.engine.dirs;
+        let is_own = |path: &Path| {
+            path.metadata()
+                .is_ok_and(|root| root.uid() == geteuid().as_raw())
+        };
+        if self.is_rootless() && dirs.create().is_ok() && is_own(dirs.data()) && is_own(dirs.run())
+        {
+            return Ok(());
+        }
+        Err(Error::denied(format!(
+            "the daemon for {} is not running, and only root can start it: use sudo, run `sudo orc system install`, or use `--rootless` with directories of your own",
+            dirs.data().display()
+        )))
+    }
+
+    /// A file that is read, if it exists, when no flag names another.
+    pub(crate) fn default_file(&self, name: &str) -> Result<PathBuf> {
+        Ok(if self.is_rootless() {
+            paths::config_home()?.join("orc").join(name)
+        } else {
+            Path::new(CONFIG_DIRECTORY).join(name)
+        })
+    }
+
     /// Both roots, absolute: the daemon works elsewhere.
     pub(crate) fn dirs(&self) -> Result<Dirs> {
-        let absolute = |path: &Option<PathBuf>, default: &str| {
-            let path = path.as_deref().unwrap_or(Path::new(default));
-            std::path::absolute(path)
-                .context(|| format!("resolve root directory {}", path.display()))
+        let is_rootless = self.is_rootless();
+        let root = |path: &Option<PathBuf>, system: &str, own: fn() -> Result<PathBuf>| match path {
+            Some(path) => std::path::absolute(path)
+                .context(|| format!("resolve root directory {}", path.display())),
+            None if is_rootless => own(),
+            None => Ok(system.into()),
         };
         Ok(Dirs::new(
-            absolute(&self.data_root, DATA_ROOT)?,
-            absolute(&self.run_root, RUN_ROOT)?,
+            root(&self.data_root, DATA_ROOT, paths::data_root)?,
+            root(&self.run_root, RUN_ROOT, paths::run_root)?,
         ))
     }
 
@@ -178,15 +229,21 @@ impl DaemonEndpoint {
         registries
             .insecure
             .extend_from_slice(&self.insecure_registry);
-        engine.registries =
-            registries.load(self.registries()?.as_deref(), Path::new(REGISTRIES))?;
+        engine.registries = registries.load(
+            self.registries()?.as_deref(),
+            &self.default_file("registries.json")?,
+        )?;
         Ok(config)
     }
 
     /// Enough to stop containers, which a broken registries file must not prevent.
     pub(crate) fn config_without_registries(&self) -> Result<Config> {
         let file = given(self.config_file.as_deref())?;
-        let mut config = Config::load(file.as_deref(), self.dirs()?)?;
+        let mut config = Config::load(
+            file.as_deref(),
+            &self.default_file("daemon.json")?,
+            self.dirs()?,
+        )?;
         config.cgroup_parent = self.given_cgroup_parent()?.or(config.cgroup_parent);
         config.log_level = self.log_level()?.unwrap_or(config.log_level);
         let engine = &mut config.engine;

@@ -32,9 +32,9 @@ pub(crate) enum System {
     /// Show system-wide information
     Info(Info),
     /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
-    Install,
+    Install(install::Install),
     /// Stop all containers and remove the systemd service; data is kept
-    Uninstall,
+    Uninstall(install::Scope),
     /// Remove unused data
     Prune(prune::Everything),
     /// Stream events from the daemon
@@ -49,8 +49,8 @@ impl System {
             Self::Df(verb) => verb.run(session).await,
             Self::DialStdio(verb) => verb.run(session).await,
             Self::Info(verb) => verb.run(session).await,
-            Self::Install => install::install(&session.place).await,
-            Self::Uninstall => install::uninstall(&session.place),
+            Self::Install(flags) => install::install(&flags, &session.place).await,
+            Self::Uninstall(scope) => install::uninstall(&scope, &session.place),
             Self::Prune(verb) => verb.run(session).await,
             Self::Events(verb) => verb.run(session).await,
         }
@@ -137,7 +137,8 @@ impl Info {
         }
         let info = session.host().await?.info().await?;
         let part = session.membership().await?.state().await?;
-        views::info::print(info, &part);
+        let place = &session.place;
+        views::info::print(info, &part, &place.endpoint_of(&place.context_name())?.host);
         Ok(OK)
     }
 }

@@ -16,6 +16,7 @@ use orc_docker::Client;
 use orc_node::lock;
 use orc_node::log::last_line;
 
+use crate::daemon::rootless::paths;
 use crate::daemon::{LOCKED, PATH, install};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,6 +29,9 @@ const KEPT_VARIABLES: [&str; 5] = [
     "SSL_CERT_DIR",
     "RUST_BACKTRACE",
 ];
+
+/// What a rootless daemon gets in addition.
+const USER_VARIABLES: [&str; 4] = ["HOME", "PATH", "XDG_CONFIG_HOME", "XDG_DATA_HOME"];
 
 /// Connects to the daemon; `None` if nothing listens on `socket`.
 pub(crate) async fn try_connect(socket: &Path) -> Result<Option<Client>> {
@@ -85,11 +89,22 @@ fn spawn(flags: &[OsString], log: &File) -> std::io::Result<Child> {
     let kept = KEPT_VARIABLES
         .iter()
         .filter_map(|name| Some((name, std::env::var_os(name)?)));
-    Command::new(std::env::current_exe()?)
+    let mut command = Command::new(std::env::current_exe()?);
+    command
+        .env_clear()
+        .envs([("PATH", PATH), ("HOME", "/root")]);
+    if !rustix::process::geteuid().is_root() {
+        // `newuidmap` and `pasta` may be anywhere in the user's path.
+        let own = USER_VARIABLES
+            .iter()
+            .filter_map(|name| Some((name, std::env::var_os(name)?)));
+        command
+            .envs(own)
+            .envs(paths::runtime_dir().map(|path| ("XDG_RUNTIME_DIR", path)));
+    }
+    command
         .args(flags)
         .args(["daemon", "run", "--detached"])
-        .env_clear()
-        .envs([("PATH", PATH), ("HOME", "/root")])
         .envs(kept)
         .current_dir("/")
         .stdin(Stdio::null())

@@ -2,6 +2,7 @@
 //!
 //! Reading it has no side effects, so a bad file is rejected before anything on the host changes.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -10,14 +11,13 @@ use orc_base::{Context, Error, Kind, Result, spelling, units};
 use orc_image::registry::proxy;
 use orc_image::unpack::limits::Limits;
 use orc_net::firewall;
+use orc_runtime::spec::OciRuntime;
 use orc_store::Timing;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::daemon::{ingress, network_config as network};
 
-/// The file that is read, if it exists, when `--config-file` names none.
-pub(crate) const DEFAULT_PATH: &str = "/etc/orc/daemon.json";
 const MAX_BYTES: u64 = 1 << 20;
 
 /// Every key of [`Config::set`] with a valid value, which errors show as an example.
@@ -60,6 +60,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
     ("metrics-addr", r#""127.0.0.1:9323""#),
     ("mtu", "1400"),
+    ("proc-limits", "true"),
     (
         "proxies",
         r#"{"https-proxy": "http://proxy.example:3128", "no-proxy": ".corp.example"}"#,
@@ -69,6 +70,8 @@ const EXAMPLES: &[(&str, &str)] = &[
         r#"{"heartbeat-interval": "1s", "election-timeout": "10s"}"#,
     ),
     ("registry-mirrors", r#"["https://mirror.example"]"#),
+    ("runtimes", r#"{"runsc": {"path": "/usr/bin/runsc"}}"#),
+    ("selinux-enabled", "true"),
     ("unpack-limits", r#"{"ratio": 1000}"#),
 ];
 
@@ -85,7 +88,6 @@ const IGNORED: &[&str] = &[
     "max-concurrent-downloads",
     "max-concurrent-uploads",
     "max-download-attempts",
-    "runtimes",
     "shutdown-timeout",
     "storage-driver",
     "userland-proxy",
@@ -109,8 +111,8 @@ pub(crate) struct Config {
 
 impl Config {
     /// Reads the named file, or the default file if there is one.
-    pub(crate) fn load(named: Option<&Path>, dirs: Dirs) -> Result<Self> {
-        let path = named.unwrap_or(Path::new(DEFAULT_PATH));
+    pub(crate) fn load(named: Option<&Path>, default: &Path, dirs: Dirs) -> Result<Self> {
+        let path = named.unwrap_or(default);
         let text = match orc_base::fs::read_limited(path, MAX_BYTES) {
             Err(error) if error.kind() == Kind::NotFound && named.is_none() => Vec::new(),
             other => other.context(|| "load the daemon's configuration")?,
@@ -190,11 +192,14 @@ impl Config {
             }
             "metrics-addr" => self.metrics_address = listen_address(&typed::<String>(value)?)?,
             "mtu" => engine.net.bridge_mtu = network::mtu(typed(value)?)?,
+            "proc-limits" => engine.isolation.proc_limits = typed(value)?,
             "proxies" => engine.registries.proxies = proxy::from_json(value)?,
             "raft" => self.manager.timing = raft_timing(value)?,
             "registry-mirrors" => typed::<Vec<String>>(value)?
                 .iter()
                 .try_for_each(|url| engine.registries.add_hub_mirror(url))?,
+            "runtimes" => engine.isolation.runtimes = runtimes(value, &mut self.warnings)?,
+            "selinux-enabled" => engine.isolation.selinux = Some(typed(value)?),
             "unpack-limits" => engine.unpack_limits = Limits::from_json(value)?,
             _ if IGNORED.contains(&key) => self
                 .warnings
@@ -217,6 +222,27 @@ fn listen_address(text: &str) -> Result<Option<SocketAddr>> {
         .parse()
         .map(Some)
         .map_err(|_| Error::invalid("expected an IP address and a port"))
+}
+
+/// `nvidia` stays the built-in runtime with CDI devices, and orc has no containerd shims.
+fn runtimes(value: &Value, warnings: &mut Vec<String>) -> Result<BTreeMap<String, OciRuntime>> {
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Entry {
+        path: Option<PathBuf>,
+        runtime_args: Option<Vec<String>>,
+    }
+    let mut runtimes = BTreeMap::new();
+    for (name, entry) in typed::<BTreeMap<String, Entry>>(value)? {
+        match entry.path.filter(|path| !path.as_os_str().is_empty()) {
+            Some(path) if !matches!(name.as_str(), "nvidia" | "orc") => {
+                let args = entry.runtime_args.unwrap_or_default();
+                runtimes.insert(name, OciRuntime { path, args });
+            }
+            _ => warnings.push(format!("the runtime {name:?} has no effect in orc")),
+        }
+    }
+    Ok(runtimes)
 }
 
 fn raft_timing(value: &Value) -> Result<Timing> {

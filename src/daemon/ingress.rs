@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 use clap::Args;
 use orc_base::clock::SystemClock;
-use orc_base::{Context as _, Error, Result, fs};
+use orc_base::{Context as _, Error, Result, bridge_net, fs};
 use orc_engine::Engine;
 use orc_host::ingress::table::Entry;
 use orc_host::swarm::{LocalState, Membership as _};
@@ -44,15 +44,32 @@ pub(crate) struct Listen {
     https_port: Option<u16>,
 }
 
+fn may_bind_low_ports() -> bool {
+    let first = || std::fs::read_to_string("/proc/sys/net/ipv4/ip_unprivileged_port_start");
+    !bridge_net::is_separate()
+        || first().is_ok_and(|text| text.trim().parse().is_ok_and(|port: u16| port <= 80))
+}
+
 impl Listen {
     fn ports(self) -> [u16; 2] {
-        [self.http_port.unwrap_or(80), self.https_port.unwrap_or(443)]
+        let [http, https] = if may_bind_low_ports() {
+            [80, 443]
+        } else {
+            [8080, 8443]
+        };
+        [
+            self.http_port.unwrap_or(http),
+            self.https_port.unwrap_or(https),
+        ]
     }
 
     /// The main function of the proxy's process.
-    pub(crate) fn serve(self, socket: PathBuf) -> Result<()> {
+    pub(crate) fn serve(self, socket: PathBuf, network: Option<&Path>) -> Result<()> {
         super::log::init("info");
         orc_runtime::process_state::reset()?;
+        if let Some(path) = network {
+            bridge_net::set(std::fs::File::open(path)?.into())?;
+        }
         let ([http_port, https_port], address) = (self.ports(), self.address);
         orc_proxy::run(&orc_proxy::Options {
             socket,
@@ -97,6 +114,7 @@ impl Settings {
         let machine = Daemon {
             listen: self.listen,
             cgroup,
+            network: bridge_net::is_separate().then(|| super::rootless::network_file(dirs)),
             interceptor: Mutex::new(Interceptor::new(tag)),
             member,
         };
@@ -114,6 +132,8 @@ struct Daemon {
     listen: Listen,
     /// Outside the daemon's systemd unit.
     cgroup: Option<String>,
+    /// The namespace of a rootless daemon's bridges.
+    network: Option<PathBuf>,
     interceptor: Mutex<Interceptor>,
     member: Arc<Member>,
 }
@@ -130,6 +150,11 @@ impl Daemon {
             self.listen
                 .address
                 .map(|address| format!("--address={address}").into()),
+        );
+        words.extend(
+            self.network
+                .iter()
+                .flat_map(|path| ["--network".into(), path.into()]),
         );
         words
     }

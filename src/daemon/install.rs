@@ -1,14 +1,15 @@
 //! Installs and removes the daemon's systemd service. Both are idempotent, and neither touches data.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
-use orc_base::{Error, Result};
+use orc_base::{Context, Error, Result};
 use orc_node::lock;
 
+use crate::daemon::rootless::paths;
 use crate::daemon::systemd::{self, ContainersUnit, systemctl};
 use crate::daemon::{PATH, config, socket};
 
@@ -18,6 +19,9 @@ const UNITS: [(&str, &str); 2] = [
     (SOCKET, include_str!("../../packaging/systemd/orc.socket")),
     (SERVICE, include_str!("../../packaging/systemd/orc.service")),
 ];
+const USER_UNIT: &str = include_str!("../../packaging/orc-user.service");
+const APPARMOR: &str = include_str!("../../packaging/apparmor");
+const APPARMOR_PATH: &str = "/etc/apparmor.d/orc";
 const PACKAGED_BINARY: &str = "/usr/bin/orc";
 const PACKAGED_UNITS: &str = "/lib/systemd/system";
 const LOCAL_UNITS: &str = "/etc/systemd/system";
@@ -56,6 +60,88 @@ pub(crate) fn install() -> Result<Vec<String>> {
     }
     service("restart")?;
     Ok(warnings)
+}
+
+/// Installs the rootless daemon as a service of the user's manager, and restarts it. Returns warnings.
+pub(crate) fn install_user() -> Result<Vec<String>> {
+    check_user()?;
+    let text = USER_UNIT.replace(PACKAGED_BINARY, &systemd::quote(&std::env::current_exe()?));
+    let path = user_unit()?;
+    if std::fs::read_to_string(&path).is_ok_and(|old| !old.starts_with(HEADER)) {
+        return Err(Error::conflict(format!(
+            "{} was not written by orc: remove it first",
+            path.display()
+        )));
+    }
+    fs::create_dir_all(path.parent().unwrap_or(&path), 0o755)?;
+    fs::write_atomic(
+        &path,
+        [HEADER, &text].concat().as_bytes(),
+        Durability::Synced,
+    )?;
+    systemctl(&["daemon-reload"])?;
+    systemctl(&["enable", SERVICE])?;
+    service("restart")?;
+    let mut linger = Command::new("loginctl");
+    let user = rustix::process::geteuid().as_raw().to_string();
+    let lingers =
+        systemd::output(linger.args(["show-user", "--value", "--property=Linger", &user]));
+    let warning =
+        "containers stop when you log out, and do not start at boot: run `loginctl enable-linger`";
+    Ok(Vec::from_iter(
+        (lingers.ok().as_deref() != Some("yes")).then(|| warning.into()),
+    ))
+}
+
+/// Stops the rootless daemon and its containers, and removes what [`install_user`] wrote.
+pub(crate) fn uninstall_user() -> Result<()> {
+    check_user()?;
+    stop_units(&[SERVICE], &paths::dirs()?)?;
+    remove_unit(&user_unit()?)?;
+    systemctl(&["daemon-reload"]).map(drop)
+}
+
+fn user_unit() -> Result<PathBuf> {
+    Ok(paths::config_home()?.join("systemd/user").join(SERVICE))
+}
+
+fn check_user() -> Result<()> {
+    if !systemd::is_user() {
+        return Err(Error::invalid(
+            "`--user` is for a rootless daemon: run it without sudo",
+        ));
+    }
+    systemctl(&["show-environment"])
+        .map(drop)
+        .context(|| "connect to your systemd user manager: log in without su or sudo")
+}
+
+/// Lets this binary create user namespaces on a host whose AppArmor restricts them.
+pub(crate) fn install_apparmor() -> Result<()> {
+    if systemd::is_user() {
+        return Err(Error::denied(
+            "only root can install an AppArmor profile: use sudo",
+        ));
+    }
+    let binary = std::env::current_exe()?.display().to_string();
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+ ".contains(c);
+    if !binary.chars().all(is_plain) {
+        return Err(Error::invalid(format!(
+            "AppArmor cannot name {binary}: move it to /usr/local/bin"
+        )));
+    }
+    if !Path::new("/etc/apparmor.d/abi/4.0").exists() {
+        return Err(Error::unsupported(
+            "this host has no AppArmor 4, so it needs no profile for user namespaces",
+        ));
+    }
+    std::fs::write(APPARMOR_PATH, APPARMOR.replace(PACKAGED_BINARY, &binary))?;
+    systemd::output(
+        Command::new("apparmor_parser")
+            .env("PATH", PATH)
+            .args(["--replace", APPARMOR_PATH]),
+    )
+    .map(drop)
 }
 
 fn write_unit(name: &str, text: &str) -> Result<Option<String>> {
@@ -100,18 +186,8 @@ fn is_replaceable(unit: &str) -> bool {
 /// Stops the daemon and all containers, and removes the units that [`install`] wrote.
 pub(crate) fn uninstall() -> Result<()> {
     check_host()?;
-    for name in [SOCKET, SERVICE].into_iter().filter(|name| is_loaded(name)) {
-        systemctl(&["disable", "--now", name])?;
-    }
     let dirs = Dirs::default();
-    let containers = ContainersUnit(&dirs).name();
-    // The transient unit disappears as soon as it has stopped.
-    if let Err(error) = systemctl(&["stop", &containers])
-        && is_loaded(&containers)
-    {
-        return Err(error);
-    }
-    lock::stop_daemon(&dirs)?;
+    stop_units(&[SOCKET, SERVICE], &dirs)?;
     // A cluster node has firewall rules even when no container, and so no unit, is running.
     let config = config::last_good(&dirs);
     if config.exists() {
@@ -125,17 +201,41 @@ pub(crate) fn uninstall() -> Result<()> {
     }
     fs::remove_file(&dirs.socket())?;
     for (name, _) in UNITS {
-        let path = Path::new(LOCAL_UNITS).join(name);
-        if std::fs::read_to_string(&path).is_ok_and(|text| text.starts_with(HEADER)) {
-            fs::remove_file(&path)?;
-        }
+        remove_unit(&Path::new(LOCAL_UNITS).join(name))?;
     }
     systemctl(&["daemon-reload"]).map(drop)
 }
 
+fn stop_units(names: &[&str], dirs: &Dirs) -> Result<()> {
+    for name in names.iter().filter(|name| is_loaded(name)) {
+        systemctl(&["disable", "--now", name])?;
+    }
+    let containers = ContainersUnit(dirs).name();
+    // The transient unit disappears as soon as it has stopped.
+    if let Err(error) = systemctl(&["stop", &containers])
+        && is_loaded(&containers)
+    {
+        return Err(error);
+    }
+    lock::stop_daemon(dirs).map(drop)
+}
+
+fn remove_unit(path: &Path) -> Result<()> {
+    if std::fs::read_to_string(path).is_ok_and(|text| text.starts_with(HEADER)) {
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
 /// Whether the daemon of this socket is an enabled service.
 pub(crate) fn is_installed(socket: &Path) -> bool {
-    socket == Dirs::default().socket()
+    let is_default = if systemd::is_user() {
+        user_unit().is_ok_and(|unit| unit.exists())
+            && paths::dirs().is_ok_and(|dirs| socket == dirs.socket())
+    } else {
+        socket == Dirs::default().socket()
+    };
+    is_default
         && systemctl(&["is-enabled", SERVICE]).is_ok()
         && sd_notify::booted().unwrap_or(false)
 }
@@ -154,7 +254,9 @@ fn is_loaded(unit: &str) -> bool {
 
 fn check_host() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        return Err(Error::denied("only root can manage the service: use sudo"));
+        return Err(Error::denied(
+            "only root can manage the system's service: use sudo, or `--user` for a rootless daemon",
+        ));
     }
     if !sd_notify::booted().unwrap_or(false) {
         return Err(Error::unsupported(

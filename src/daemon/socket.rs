@@ -57,8 +57,10 @@ impl Socket {
             listener: listener?,
             created: Some((path.into(), path.metadata()?.ino())),
         };
-        std::os::unix::fs::chown(path, None, group_id())?;
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
+        if rustix::process::geteuid().is_root() {
+            std::os::unix::fs::chown(path, None, group_id())?;
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
+        }
         Ok(socket)
     }
 }
@@ -105,6 +107,15 @@ pub(crate) fn refuse_waiting_clients(error: &Error) {
             .and_then(|()| client.read(&mut [0; 8192]))
             .and_then(|_| client.write_all(response.as_bytes()));
     }
+}
+
+/// Whether this user is meant to use the system's daemon, be it running or not.
+pub(crate) fn has_access(path: &Path) -> bool {
+    let is_member = |gid| {
+        rustix::process::getgroups().is_ok_and(|all| all.iter().any(|one| one.as_raw() == gid))
+    };
+    rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()
+        || group_id().is_some_and(is_member)
 }
 
 /// The gid of [`GROUP`], if the host has that group.

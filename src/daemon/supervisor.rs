@@ -41,7 +41,10 @@ pub(super) fn run(config: &Config, flags: &[OsString]) -> Result<u8> {
         let parent = config.cgroup_parent.as_ref();
         parent.unwrap_or(&config.engine.cgroup_parent).clone()
     };
-    let cgroup = Cgroup::new(&Layout::detect()?, &format!("{parent}/{RUNTIME_CGROUP}"))?;
+    let cgroup = Cgroup::new(
+        &Layout::below(&parent)?,
+        &format!("{parent}/{RUNTIME_CGROUP}"),
+    )?;
     if let Err(error) = cgroup.add_process(std::process::id()) {
         tracing::warn!(%error, "cannot move the daemon out of its caller's cgroup");
     }

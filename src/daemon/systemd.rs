@@ -6,6 +6,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use orc_base::{Context, Error, Result};
 use orc_runtime::cgroup::{Cgroup, Layout};
 
 use crate::daemon::config;
+use crate::daemon::rootless::paths;
 
 /// The cgroup of orc's own processes, beside those of the containers: on cgroup v2 only leaves may
 /// hold processes.
@@ -42,8 +44,64 @@ const PROPERTIES: [&str; 12] = [
     "CollectMode=inactive-or-failed",
 ];
 
-/// Whether PID 1 is systemd and its services would run in our namespaces.
+/// Whether the manager is the user's. The answer stays when a rootless daemon has become root in its namespace.
+pub(crate) fn is_user() -> bool {
+    !rustix::process::geteuid().is_root() || orc_base::bridge_net::is_separate()
+}
+
+/// systemd delegates to users only with cgroup v2.
+fn has_user_manager() -> bool {
+    Path::new("/sys/fs/cgroup/cgroup.controllers").exists()
+        && paths::runtime_dir().is_some_and(|path| path.join("systemd/private").exists())
+}
+
+fn is_below_user_manager() -> bool {
+    std::fs::read_to_string("/proc/self/cgroup").is_ok_and(|path| path.contains("/user@"))
+}
+
+/// Runs this program again in a scope of the user's manager, if there is one. A process in a login session may not
+/// move anything into the cgroups that are delegated to its user.
+pub(super) fn enter_user_manager() {
+    if !is_user() || !has_user_manager() || is_below_user_manager() {
+        return;
+    }
+    let scope = || {
+        let mut command = tool("systemd-run");
+        command.args([
+            "--scope",
+            "--quiet",
+            "--collect",
+            "--description=orc daemon",
+        ]);
+        command
+    };
+    let probe = output(scope().args(["cat", "/proc/self/cgroup"]));
+    if let (Ok(program), true) = (
+        std::env::current_exe(),
+        probe.is_ok_and(|path| path.contains("/user@")),
+    ) {
+        let _ = scope()
+            .arg(program)
+            .args(std::env::args_os().skip(1))
+            .exec();
+    }
+}
+
+fn tool(name: &str) -> Command {
+    let mut command = Command::new(name);
+    if is_user() {
+        command
+            .arg("--user")
+            .envs(paths::runtime_dir().map(|path| ("XDG_RUNTIME_DIR", path)));
+    }
+    command
+}
+
+/// Whether systemd runs, and its services would run in our namespaces.
 pub(crate) fn is_available() -> bool {
+    if is_user() {
+        return has_user_manager() && is_below_user_manager();
+    }
     let shared = |kind: &str| {
         let of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/{kind}")).ok();
         of("1") == of("self")
@@ -56,7 +114,7 @@ pub(crate) fn is_available() -> bool {
 
 /// Runs `systemctl` and returns its output.
 pub(crate) fn systemctl(arguments: &[&str]) -> Result<String> {
-    output(Command::new("systemctl").args(arguments))
+    output(tool("systemctl").args(arguments))
 }
 
 /// Runs one of the host's administration tools and returns its output.
@@ -137,7 +195,7 @@ impl ContainersUnit<'_> {
         let mut directory = OsString::from("--working-directory=");
         directory.push(self.0.run());
         output(
-            Command::new("systemd-run")
+            tool("systemd-run")
                 .args(["--quiet", "--unit", &self.name()])
                 .args(PROPERTIES.map(|property| format!("--property={property}")))
                 .args([mounts, directory])

@@ -21,7 +21,26 @@ pub(crate) struct Wanted<'a> {
 /// Where to listen and where others reach it. `Invalid` when the machine has several addresses and nobody says
 /// which.
 pub(crate) fn choose(wanted: &Wanted<'_>) -> Result<(SocketAddr, SocketAddr)> {
+    // No other node could reach the pods of a rootless one, so it does not offer to be joined.
+    if orc_base::bridge_net::is_separate() {
+        let given = [wanted.listen, wanted.advertise].into_iter().flatten();
+        let is_local =
+            |address: SocketAddr| address.ip().is_loopback() || address.ip().is_unspecified();
+        if wanted.interface.is_some() || !given.clone().all(is_local) {
+            return Err(single_node());
+        }
+        let port = given.map(|address| address.port()).find(|port| *port != 0);
+        let address = (Ipv4Addr::LOCALHOST, port.unwrap_or(PORT)).into();
+        return Ok((address, address));
+    }
     decide(wanted, &interfaces::addresses()?, interfaces::outward())
+}
+
+/// The error of a rootless daemon that is asked for more.
+pub(crate) fn single_node() -> Error {
+    Error::unsupported(
+        "a rootless cluster has one node, which listens on 127.0.0.1: use `orc swarm init` without an address, or a daemon that runs as root",
+    )
 }
 
 /// Whether this machine has the address. If that cannot be found out, it is assumed.

@@ -496,6 +496,9 @@ impl Membership for Member {
         let mut part = self.part.lock().await;
         taken(&part)?;
         check_node()?;
+        if orc_base::bridge_net::is_separate() {
+            return Err(addresses::single_node());
+        }
         let token: JoinToken = spec.token.parse()?;
         let (listen, address) = addresses::choose(&Wanted {
             listen: spec.listen,

@@ -27,7 +27,7 @@ impl Listeners {
     pub(crate) async fn bind(listen: SocketAddr, is_restart: bool) -> Result<Self> {
         let main = match TcpListener::bind(listen).await {
             Err(error) if is_restart && error.kind() == ErrorKind::AddrNotAvailable => {
-                free_bind(listen)
+                TcpSocket::new_v4().and_then(|socket| free_bind(socket, listen))
             }
             bound => bound,
         };
@@ -61,7 +61,8 @@ pub(crate) async fn serve_pods(
             .into_iter()
             .find(|(name, _)| *name == node);
         let (_, own) = own.ok_or_else(|| Error::not_found("this node was removed"))?;
-        let socket = free_bind((networks.gateway_of(own.share), port).into())?;
+        let gateway = (networks.gateway_of(own.share), port).into();
+        let socket = free_bind(orc_base::bridge_net::tcp_socket(gateway)?, gateway)?;
         Ok((socket, networks.pods_of(own.share)))
     };
     let (socket, pods) = loop {
@@ -81,8 +82,7 @@ pub(crate) async fn serve_pods(
 }
 
 /// Listens on an IPv4 address that no interface has yet (`IP_FREEBIND` in ip(7)).
-fn free_bind(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = TcpSocket::new_v4()?;
+fn free_bind(socket: TcpSocket, address: SocketAddr) -> std::io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     rustix::net::sockopt::set_ip_freebind(&socket, true)?;
     socket.bind(address)?;

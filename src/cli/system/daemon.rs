@@ -3,7 +3,7 @@
 //! Stopping the daemon stops no container.
 
 use clap::{Args, Subcommand};
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_client::exit::{Failure, OK, Outcome};
 use orc_node::lock;
 use orc_ui::out;
@@ -36,6 +36,9 @@ enum Command {
     Proxy {
         /// Path of its control socket
         control: std::path::PathBuf,
+        /// Network namespace of the containers' bridges [default: the current one]
+        #[arg(long)]
+        network: Option<std::path::PathBuf>,
         #[command(flatten)]
         listen: daemon::ingress::Listen,
     },
@@ -68,7 +71,7 @@ impl Run {
             return Ok(OK);
         }
         if !rustix::process::geteuid().is_root() {
-            return Err(Error::denied("only root can run the daemon: use sudo").into());
+            place.prepare_rootless()?;
         }
         let (config, mode) = if self.shutdown {
             (place.config_without_registries(), Mode::Shutdown)
@@ -100,17 +103,24 @@ impl Daemon {
         let run = match &self.command {
             None => &Run::default(),
             Some(Command::Run(run)) => run.as_ref(),
-            Some(Command::Proxy { control, listen }) => {
+            Some(Command::Proxy {
+                control,
+                network,
+                listen,
+            }) => {
                 return Some(
                     listen
-                        .serve(control.clone())
+                        .serve(control.clone(), network.as_deref())
                         .map(|()| OK)
                         .map_err(Failure::from),
                 );
             }
             Some(_) => return None,
         };
-        Some(run.run(&run.place.clone().or(self.place.clone()).or(place.clone())))
+        let mut place = run.place.clone().or(self.place.clone()).or(place.clone());
+        // Access to the system's daemon does not make it this user's to run.
+        place.rootless |= !rustix::process::geteuid().is_root() && !run.validate;
+        Some(run.run(&place))
     }
 
     /// Everything but running it here.
@@ -156,7 +166,10 @@ async fn status(place: &DaemonEndpoint) -> Outcome {
     let pid = lock::holder(&dirs.lock())?;
     let is_service = install::is_installed(&socket);
     let log = if is_service {
-        "`journalctl -u orc`".to_owned()
+        format!(
+            "`journalctl {}-u orc`",
+            if place.is_rootless() { "--user " } else { "" }
+        )
     } else {
         dirs.daemon_log().display().to_string()
     };

@@ -1,5 +1,6 @@
 //! `orc system install` and `orc system uninstall`.
 
+use clap::Args;
 use orc_base::{Error, Result};
 use orc_client::exit::{OK, Outcome};
 use orc_host::System as _;
@@ -7,9 +8,41 @@ use orc_ui::out;
 
 use crate::cli::connect;
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::daemon::{self, config};
+use crate::daemon;
 
-pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
+/// Whose service is meant.
+#[derive(Debug, Args)]
+pub(crate) struct Scope {
+    /// Your own rootless daemon, as a systemd user service
+    #[arg(long)]
+    user: bool,
+}
+
+impl Scope {
+    fn endpoint(&self, place: &DaemonEndpoint) -> DaemonEndpoint {
+        DaemonEndpoint {
+            rootless: self.user,
+            ..place.clone()
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Install {
+    #[command(flatten)]
+    scope: Scope,
+    /// Install only the AppArmor profile that Ubuntu requires for rootless use
+    #[arg(long, conflicts_with = "user")]
+    apparmor: bool,
+}
+
+pub(crate) async fn install(flags: &Install, place: &DaemonEndpoint) -> Outcome {
+    if flags.apparmor {
+        daemon::install::install_apparmor()?;
+        out::line("The AppArmor profile is installed. Users can run orc without root.");
+        return Ok(OK);
+    }
+    let place = &flags.scope.endpoint(place);
     place.require_local("system install")?;
     refuse_flags(place)?;
     let dirs = place.config()?.engine.dirs;
@@ -19,10 +52,19 @@ pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
             return Err(Error::conflict(format!(
                 "the running daemon keeps its data in {data_root}, but the service would use {}: set \"data-root\" in {}",
                 dirs.data().display(),
-                config::DEFAULT_PATH
+                place.default_file("daemon.json")?.display()
             ))
             .into());
         }
+    }
+    if flags.scope.user {
+        out::warnings(&daemon::install::install_user()?);
+        out::line("orc.service is running and starts when you log in.");
+        out::line(&format!(
+            "For Docker's clients, set DOCKER_HOST=unix://{}",
+            dirs.socket().display()
+        ));
+        return Ok(OK);
     }
     for warning in daemon::install::install()? {
         out::warning(&warning);
@@ -33,10 +75,15 @@ pub(crate) async fn install(place: &DaemonEndpoint) -> Outcome {
     Ok(OK)
 }
 
-pub(crate) fn uninstall(place: &DaemonEndpoint) -> Outcome {
+pub(crate) fn uninstall(scope: &Scope, place: &DaemonEndpoint) -> Outcome {
+    let place = &scope.endpoint(place);
     place.require_local("system uninstall")?;
     refuse_flags(place)?;
-    daemon::install::uninstall()?;
+    if scope.user {
+        daemon::install::uninstall_user()?;
+    } else {
+        daemon::install::uninstall()?;
+    }
     out::line("orc.service is disabled and all containers are stopped. Their data is kept.");
     Ok(OK)
 }
@@ -45,7 +92,7 @@ fn refuse_flags(place: &DaemonEndpoint) -> Result<()> {
     match place.arguments()?.first() {
         Some(flag) => Err(Error::invalid(format!(
             "the service reads its settings from {}: remove {} or unset its ORC_ variable",
-            config::DEFAULT_PATH,
+            place.default_file("daemon.json")?.display(),
             flag.display()
         ))),
         None => Ok(()),

@@ -1,0 +1,137 @@
+//! Runs the daemon as an ordinary user: root in a user namespace, with mounts and a bridge network of its own.
+//!
+//! The namespaces outlive the daemon, as its containers do. The keeper and the shims are in them, and the next daemon
+//! joins through any of these.
+
+pub(crate) mod keeper;
+pub(crate) mod paths;
+mod subordinate;
+
+use std::fs::File;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::PathBuf;
+
+use orc_base::dirs::Dirs;
+use orc_base::{Context, Error, Result, bridge_net, fs};
+use orc_host::doctor::{Check, Status};
+use orc_linux::userns::{self, Holder, open_namespace};
+use rustix::process::Pid;
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space};
+
+/// Where the bridges' namespace is pinned, in the daemon's mount namespace.
+pub(crate) fn network_file(dirs: &Dirs) -> PathBuf {
+    dirs.rootless().join("netns")
+}
+
+/// Moves this process, which has one thread, into the namespaces. The keeper goes into `cgroup`.
+///
+/// Returns the checks of what a rootless daemon needs from its host.
+pub(super) fn enter(dirs: &Dirs, cgroup: Option<&str>) -> Result<orc_engine::HostChecks> {
+    fs::create_dir_all(&dirs.rootless(), 0o700)?;
+    let network = network_file(dirs);
+    let keeper = keeper::find(dirs)?;
+    match keeper.or_else(|| orc_runtime::find_shim(&dirs.run().join("containers"))) {
+        Some(member) => {
+            join(open_user_and_mount(member)?).context(|| "join the rootless namespaces")?;
+        }
+        None => create(&network).map_err(explain_restriction)?,
+    }
+    if keeper.is_none() {
+        keeper::start(dirs, cgroup)?;
+    }
+    bridge_net::set(File::open(network)?.into())?;
+    let dirs = dirs.clone();
+    Ok(Box::new(move || {
+        vec![
+            Check::new("subordinate IDs", Status::Warning, subordinate::check()),
+            Check::new("outbound network", Status::Warning, keeper::check(&dirs)),
+        ]
+    }))
+}
+
+fn open_user_and_mount(process: Pid) -> Result<[OwnedFd; 2]> {
+    Ok([
+        open_namespace(process, "user")?,
+        open_namespace(process, "mnt")?,
+    ])
+}
+
+fn join([user, mount]: [OwnedFd; 2]) -> Result<()> {
+    move_into_link_name_space(user.as_fd(), Some(LinkNameSpaceType::User))?;
+    move_into_link_name_space(mount.as_fd(), Some(LinkNameSpaceType::Mount))?;
+    userns::refresh();
+    Ok(())
+}
+
+/// The new mount namespace gets the host's later mounts, and the host none of its own.
+fn create(network: &std::path::Path) -> Result<()> {
+    let holder = Holder::new(UnshareFlags::NEWNS | UnshareFlags::NEWNET)?;
+    subordinate::map(&holder)?;
+    let (files, source) = (open_user_and_mount(holder.pid())?, holder.path("ns/net"));
+    join(files)?;
+    orc_net::pin_namespace(&source, network)
+}
+
+/// Names the setting by which the host forbids user namespaces, or the capabilities in them.
+fn explain_restriction(error: Error) -> Error {
+    let error = error.within("create a user namespace");
+    match restriction(&|name| std::fs::read_to_string(format!("/proc/sys/{name}")).ok()) {
+        Some(fix) => Error::denied(format!("{error}: {fix}")),
+        None => error,
+    }
+}
+
+fn restriction(sysctl: &dyn Fn(&str) -> Option<String>) -> Option<&'static str> {
+    const RESTRICTIONS: [(&str, &str, &str); 3] = [
+        (
+            "kernel/unprivileged_userns_clone",
+            "0",
+            "run `sudo sysctl kernel.unprivileged_userns_clone=1`",
+        ),
+        (
+            "user/max_user_namespaces",
+            "0",
+            "run `sudo sysctl user.max_user_namespaces=28633`",
+        ),
+        (
+            "kernel/apparmor_restrict_unprivileged_userns",
+            "1",
+            "AppArmor allows it only to programs with a profile: install orc's Debian package, or run `sudo orc system install --apparmor`",
+        ),
+    ];
+    let mut found = RESTRICTIONS.into_iter();
+    let found =
+        found.find(|(name, value, _)| sysctl(name).is_some_and(|text| text.trim() == *value));
+    found.map(|(.., fix)| fix)
+}
+
+/// Ends the namespaces with this process, unless a container runs. The caller holds the daemon's lock.
+pub(super) fn leave_if_empty(dirs: &Dirs) -> Result<()> {
+    if bridge_net::is_separate() && fs::list(&dirs.run().join("containers"))?.is_empty() {
+        keeper::stop(dirs)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_restrictions_of_ubuntu_and_debian_are_named() {
+        let on = |setting: &'static str, value: &'static str| {
+            restriction(&|name| name.ends_with(setting).then(|| format!("{value}\n")))
+        };
+        assert!(
+            on("apparmor_restrict_unprivileged_userns", "1")
+                .unwrap()
+                .contains("--apparmor")
+        );
+        assert!(
+            on("unprivileged_userns_clone", "0")
+                .unwrap()
+                .contains("clone=1")
+        );
+        assert_eq!(on("apparmor_restrict_unprivileged_userns", "0"), None);
+    }
+}

@@ -1,0 +1,114 @@
+//! The process that keeps a rootless daemon's namespaces, and runs pasta(1) for their outbound traffic.
+//!
+//! It starts pasta again whenever that is missing, so a host that was offline, or lacked the package, needs no restart.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use orc_base::dirs::Dirs;
+use orc_base::{Context, Error, Result};
+use orc_node::lock;
+use orc_runtime::cgroup::{Cgroup, Layout};
+use rustix::process::{Pid, Signal, WaitOptions};
+
+use crate::daemon::systemd::output;
+
+/// The first argument of the process. The second is [`Dirs::rootless`].
+pub(crate) const WORD: &str = "rootless-keeper";
+const LOCK: &str = "keeper.lock";
+const PASTA_PID: &str = "pasta.pid";
+/// Why pasta does not run, or empty.
+const PASTA_ERROR: &str = "pasta.error";
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+/// The daemon publishes ports itself. The link-local address leaves all of the host's addresses reachable.
+const PASTA_OPTIONS: &str = "--config-net --quiet --no-map-gw -t none -u none -T none -U none -a 169.254.2.1 -n 30 -g 169.254.2.2";
+
+pub(super) fn find(dirs: &Dirs) -> Result<Option<Pid>> {
+    lock::holder(&dirs.rootless().join(LOCK))
+}
+
+/// Returns after its first attempt to start pasta.
+pub(super) fn start(dirs: &Dirs, cgroup: Option<&str>) -> Result<()> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg0("orc").arg(WORD).arg(dirs.rootless());
+    command
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
+    let mut keeper = command
+        .spawn()
+        .context(|| "start the keeper of the rootless namespaces")?;
+    if let Some(cgroup) = cgroup {
+        Cgroup::new(&Layout::below(cgroup)?, cgroup)?.add_process(keeper.id())?;
+    }
+    drop(keeper.stdin.take());
+    keeper.stdout.take().map(|mut ready| ready.read(&mut [0]));
+    std::thread::Builder::new().spawn(move || keeper.wait())?;
+    Ok(())
+}
+
+pub(super) fn stop(dirs: &Dirs) -> Result<()> {
+    let pasta = std::fs::read_to_string(dirs.rootless().join(PASTA_PID)).unwrap_or_default();
+    let pasta = pasta.trim().parse().ok().and_then(Pid::from_raw);
+    if let Some(keeper) = find(dirs)? {
+        for pid in [keeper].into_iter().chain(pasta) {
+            let _ = rustix::process::kill_process(pid, Signal::KILL);
+        }
+    }
+    Ok(())
+}
+
+/// Whether containers reach other hosts.
+pub(super) fn check(dirs: &Dirs) -> Result<String> {
+    match std::fs::read_to_string(dirs.rootless().join(PASTA_ERROR))? {
+        error if error.is_empty() => Ok("pasta".into()),
+        error => Err(Error::unavailable(format!(
+            "containers cannot reach other hosts: {error}"
+        ))),
+    }
+}
+
+/// The `main` of the process.
+pub(crate) fn run(directory: Option<PathBuf>) -> i32 {
+    directory.map_or(2, |directory| keep(&directory).map_or(1, |()| 0))
+}
+
+fn keep(directory: &Path) -> Result<()> {
+    orc_runtime::process_state::reset()?;
+    let _ = rustix::thread::set_name(c"orc-keeper");
+    std::env::set_current_dir(directory)?;
+    let Some(_lock) = lock::acquire(LOCK.as_ref())? else {
+        return Ok(());
+    };
+    // Until the daemon has put it into its cgroup, which pasta inherits.
+    std::io::stdin().read_to_end(&mut Vec::new())?;
+    rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
+    while Path::new(LOCK).exists() {
+        let mut pasta = Command::new("pasta");
+        pasta
+            .args(PASTA_OPTIONS.split(' '))
+            .arg("--pid")
+            .arg(directory.join(PASTA_PID));
+        let error = match output(pasta.arg("--netns").arg(directory.join("netns"))) {
+            Ok(_) => String::new(),
+            Err(error) if error.kind() == orc_base::Kind::NotFound => {
+                "install the package passt".into()
+            }
+            Err(error) => error.to_string(),
+        };
+        std::fs::write(PASTA_ERROR, error)?;
+        rustix::stdio::dup2_stdout(File::open("/dev/null")?)?;
+        // pasta has daemonized, and is a child of this subreaper until it exits.
+        while rustix::process::wait(WaitOptions::empty()).is_ok() {}
+        orc_base::fs::remove_file(PASTA_PID.as_ref())?;
+        std::thread::sleep(RETRY_DELAY);
+    }
+    Ok(())
+}

@@ -1,0 +1,66 @@
+//! Where a user's own daemon keeps its files: the XDG Base Directory Specification.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use orc_base::dirs::Dirs;
+use orc_base::{Context, Error, Result, fs};
+use rustix::process::geteuid;
+
+/// The specification ignores relative paths.
+fn variable(name: &str) -> Option<PathBuf> {
+    std::env::var_os(name)
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute())
+}
+
+fn home(name: &str, default: &str) -> Result<PathBuf> {
+    let path = variable(name).or_else(|| Some(variable("HOME")?.join(default)));
+    path.ok_or_else(|| Error::invalid("cannot locate the rootless daemon's files: set HOME"))
+}
+
+/// `XDG_CONFIG_HOME`.
+pub(crate) fn config_home() -> Result<PathBuf> {
+    home("XDG_CONFIG_HOME", ".config")
+}
+
+fn is_own(path: &Path) -> bool {
+    path.symlink_metadata()
+        .is_ok_and(|file| file.is_dir() && file.uid() == geteuid().as_raw())
+}
+
+/// `XDG_RUNTIME_DIR`. cron does not set it, and `su` keeps that of another user.
+pub(crate) fn runtime_dir() -> Option<PathBuf> {
+    let usual = PathBuf::from(format!("/run/user/{}", geteuid().as_raw()));
+    variable("XDG_RUNTIME_DIR")
+        .into_iter()
+        .chain([usual])
+        .find(|path| is_own(path))
+}
+
+/// The default run root. Without a login session it is on the one tmpfs that everybody may write.
+pub(crate) fn run_root() -> Result<PathBuf> {
+    let shared = PathBuf::from(format!("/dev/shm/orc-{}", geteuid().as_raw()));
+    // A daemon that was started there stays in use after a login.
+    if let Some(directory) = runtime_dir().filter(|_| !is_own(&shared)) {
+        return Ok(directory.join("orc"));
+    }
+    fs::create_dir_all(&shared, 0o700).context(|| "set XDG_RUNTIME_DIR")?;
+    if !is_own(&shared) {
+        return Err(Error::denied(format!(
+            "{} belongs to another user: set XDG_RUNTIME_DIR",
+            shared.display()
+        )));
+    }
+    Ok(shared)
+}
+
+/// The default data root.
+pub(crate) fn data_root() -> Result<PathBuf> {
+    Ok(home("XDG_DATA_HOME", ".local/share")?.join("orc"))
+}
+
+/// Both.
+pub(crate) fn dirs() -> Result<Dirs> {
+    Ok(Dirs::new(data_root()?, run_root()?))
+}

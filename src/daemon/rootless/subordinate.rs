@@ -1,0 +1,94 @@
+//! Maps the user to root, and their subordinate IDs to the other users: subuid(5), newuidmap(1).
+
+use std::process::Command;
+
+use orc_base::{Context, Error, Result};
+use orc_linux::userns::{self, Holder, IdMap, IdMaps};
+
+use crate::daemon::systemd::output;
+
+/// The kernel takes 340 lines, in less than a page.
+const MAX_RANGES: usize = 100;
+
+/// Writes the maps of a new namespace. Without subordinate IDs or the setuid helpers, it has only root.
+pub(super) fn map(holder: &Holder) -> Result<()> {
+    let (uid, gid) = (
+        rustix::process::geteuid().as_raw(),
+        rustix::process::getegid().as_raw(),
+    );
+    // The static binary has no NSS modules for the names of LDAP users.
+    let name = output(Command::new("id").arg("-un")).unwrap_or_default();
+    let of = |file, own| {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        IdMap::of(
+            [(own, 1)]
+                .into_iter()
+                .chain(ranges(&text, &[&name, &uid.to_string()])),
+        )
+    };
+    let helper = |program, map: IdMap| {
+        let mut command = Command::new(program);
+        output(
+            command
+                .arg(holder.pid().to_string())
+                .args(map.to_string().split_whitespace()),
+        )
+    };
+    let (uids, gids) = (of("/etc/subuid", uid), of("/etc/subgid", gid));
+    if uids.count() > 1 && gids.count() > 1 {
+        match helper("newuidmap", uids) {
+            Ok(_) => return helper("newgidmap", gids).map(drop),
+            Err(error) => tracing::warn!(%error, "cannot map the subordinate IDs"),
+        }
+    }
+    std::fs::write(holder.path("setgroups"), "deny").context(|| "write setgroups")?;
+    holder.map(&IdMaps {
+        uids: IdMap::of([(uid, 1)]),
+        gids: IdMap::of([(gid, 1)]),
+    })
+}
+
+/// The first IDs and lengths of an owner's lines, without overlaps, which the kernel refuses.
+fn ranges(text: &str, owners: &[&str]) -> Vec<(u32, u32)> {
+    let parse = |line: &str| {
+        let [owner, first, count] = line.trim().split(':').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let (first, count): (u32, u32) = (first.parse().ok()?, count.parse().ok()?);
+        (owners.contains(&owner) && first.checked_add(count).is_some()).then_some((first, count))
+    };
+    let mut ranges: Vec<(u32, u32)> = Vec::new();
+    for (first, count) in text.lines().filter_map(parse).take(MAX_RANGES) {
+        if ranges
+            .iter()
+            .all(|(other, length)| first >= other + length || first + count <= *other)
+        {
+            ranges.push((first, count));
+        }
+    }
+    ranges
+}
+
+/// How many IDs containers have.
+pub(super) fn check() -> Result<String> {
+    match userns::current().map_or(0, |maps| maps.uids.count()) {
+        0 | 1 => Err(Error::unsupported(
+            "containers can run only as root, and lose the owners of their files: install the package uidmap (shadow-utils on Fedora), and give your user a range in /etc/subuid and /etc/subgid",
+        )),
+        count => Ok(count.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_count_by_name_or_number() {
+        let text = "bob:100000:65536\r\nann:165536:65536\n# ann:1:1\n1000:165536:9\n1000:300000:10\nann:4294967290:9\nann:x:1";
+        assert_eq!(
+            ranges(text, &["ann", "1000"]),
+            [(165_536, 65_536), (300_000, 10)]
+        );
+    }
+}
