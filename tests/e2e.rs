@@ -27,6 +27,7 @@ mod flags;
 mod foreground;
 mod hostile;
 mod images;
+mod isolation;
 mod kernel;
 mod lab;
 mod log_driver;

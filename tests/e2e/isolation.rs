@@ -1,0 +1,103 @@
+//! Rootless daemons, user namespaces, other runtimes, and what no container may get through.
+
+use super::examples::{example, script};
+use crate::support::lab::Lab;
+use crate::support::session;
+
+const LOG_IN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/isolation/login.sh");
+const ROOT: &[&str] = &["bash"];
+const USER: &[&str] = &["unshare", "--mount", LOG_IN];
+const BARE_USER: &[&str] = &["unshare", "--mount", LOG_IN, "bare"];
+const ESCAPES: &str = include_str!("isolation/escapes.txt");
+
+fn replay(test: &str, shell: &[&str], texts: &[&str]) {
+    let lab = Lab::new(test);
+    let mut shell = lab.command(shell);
+    shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
+    let all = [&[include_str!("isolation/prelude.txt")], texts].concat();
+    let all: Vec<String> = all.into_iter().map(String::from).collect();
+    session::replay(&mut shell, lab.path().into(), &all);
+}
+
+#[test]
+fn known_escapes_fail_under_root() {
+    replay("escapes", ROOT, &[ESCAPES]);
+}
+
+#[test]
+fn known_escapes_fail_in_a_user_namespace() {
+    replay("escapes-userns", ROOT, &["$ MODE='--userns auto'", ESCAPES]);
+}
+
+#[test]
+fn known_escapes_fail_rootless() {
+    replay("escapes-rootless", USER, &[ESCAPES]);
+}
+
+#[test]
+fn user_namespaces() {
+    replay("userns", ROOT, &[include_str!("isolation/users.txt")]);
+}
+
+#[test]
+fn limits_in_proc_bandwidth_and_other_runtimes() {
+    let runtime = include_str!("isolation/runtime.txt");
+    let texts = [
+        include_str!("isolation/options.txt"),
+        "$ RUNTIME=crun PROGRAM=crun",
+        runtime,
+        "$ RUNTIME=real-runc PROGRAM=runc",
+        runtime,
+    ];
+    // crun refuses hybrid cgroups.
+    let shell = "umount -q /sys/fs/cgroup/unified; exec bash";
+    replay(
+        "runtimes",
+        &["unshare", "--mount", "sh", "-c", shell],
+        &texts,
+    );
+}
+
+#[test]
+fn pods() {
+    replay("pod-userns", ROOT, &[include_str!("isolation/pods.txt")]);
+}
+
+#[test]
+fn rootless() {
+    replay("rootless", USER, &[include_str!("isolation/rootless.txt")]);
+}
+
+#[test]
+fn rootless_on_a_host_that_has_nothing_for_it() {
+    replay("bare", BARE_USER, &[include_str!("isolation/bare.txt")]);
+}
+
+/// Half of the examples, with only their standard output compared.
+fn examples_run_rootless(half: usize) {
+    let entries = std::fs::read_dir(example("")).expect("the examples");
+    let directories = entries.flatten().filter(|entry| entry.path().is_dir());
+    let mut names: Vec<_> = directories.map(|entry| entry.file_name()).collect();
+    names.sort();
+    let mut text =
+        "$ image python example/python:bookworm; image redis example/redis:7\n".to_owned();
+    for name in names.iter().skip(half).step_by(2) {
+        let name = name.to_string_lossy();
+        text += &format!("$ cp -r $SOURCE/compose-examples/{name} ~ && cd ~/{name}\n");
+        for (command, output) in script(&name) {
+            let command = command.replace('\'', r"'\''");
+            text += &format!("$ sh -c '{command}' 2>~/errors || ! cat ~/errors\n{output}");
+        }
+    }
+    replay(&format!("examples-{half}"), USER, &[&text]);
+}
+
+#[test]
+fn examples_run_rootless_first_half() {
+    examples_run_rootless(0);
+}
+
+#[test]
+fn examples_run_rootless_second_half() {
+    examples_run_rootless(1);
+}
