@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 mkdir -p "$1"
 cd "$1"
 
-system=systemd-sysv,dbus,libpam-systemd,kmod,sudo,openssh-server,procps,iproute2,apparmor,ufw,docker.io
+system=systemd-sysv,dbus,libpam-systemd,kmod,sudo,openssh-server,procps,iproute2,apparmor,ufw,docker.io,dbus-user-session,passt,uidmap
 tools=binutils,busybox-static,curl,docker-registry,e2fsprogs,nftables,openssl,strace
 
 # QEMU is unpacked rather than installed: Debian 12's package conflicts with the backported qemu-utils.
