@@ -23,6 +23,8 @@ TEST_PACKAGES += postgresql-client
 TEST_PACKAGES += chromium fonts-dejavu-core
 # The ACME server of the tests of routes.
 TEST_PACKAGES += pebble procps
+# Rootless daemons, and other OCI runtimes.
+TEST_PACKAGES += crun passt runc uidmap
 WEB = src/dashboard/web
 
 export DEBIAN_FRONTEND = noninteractive
@@ -190,7 +192,7 @@ fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd drivers wireguard package app power
+VM_STAGES ?= runtime engine systemd isolation drivers wireguard package app power
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils
 
 vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
@@ -200,12 +202,15 @@ vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with syste
 
 # etcd is only what the store is measured beside: in runlevel 1 no package starts it.
 deps-bench: deps-test
-	$(call install,aardvark-dns dnsperf wrk)
+	$(call install,aardvark-dns catatonit dnsperf netavark slirp4netns wrk)
+	@command -v podman-compose >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends podman podman-compose >/dev/null; }
 	@command -v nginx >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends nginx-light >/dev/null; }
 	@command -v etcd >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends etcd-server >/dev/null; }
 
 bench: deps-bench images ## Prints the measured ratios
 	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
+	$(CARGO) build --release --locked --bin orc
+	benches/rootless/run.sh $(or $(CARGO_TARGET_DIR),target)/release/orc
 	$(CARGO) bench -p orc-proxy --bench proxy --locked
 	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked

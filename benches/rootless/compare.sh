@@ -1,0 +1,43 @@
+# shellcheck shell=bash
+# What run.sh runs as the ordinary user: whole commands in alternating rounds, and their medians.
+set -euo pipefail
+image=localhost/busybox:1
+
+measure() { # NAME COMMAND...
+    local start=${EPOCHREALTIME/./}
+    "${@:2}" </dev/null >log 2>&1 || { cat log; exit 1; }
+    echo $((${EPOCHREALTIME/./} - start)) >>"$1.times"
+}
+
+median() { sort -n "$1.times" | awk '{ times[NR] = $1 } END { print times[int(NR / 2) + 1] / 1000 }'; }
+
+report() { # NAME TITLE
+    awk -v title="$2" -v orc="$(median "orc-$1")" -v podman="$(median "podman-$1")" \
+        'BEGIN { printf "  %-24s orc %6.0f ms  Podman %6.0f ms  %5.1f×\n", title, orc, podman, podman / orc }'
+}
+
+mkdir project && cd project
+echo services: >compose.yaml
+for number in {1..10}; do
+    echo "  s$number: {image: '$image', command: sleep 999, stop_signal: SIGKILL}" >>compose.yaml
+done
+for engine in orc podman; do
+    measure import $engine import "$SOURCE/target/images/busybox.tar" $image
+    measure first $engine run --rm $image true
+done
+for _ in {1..21}; do
+    for engine in orc podman; do measure $engine-run $engine run --rm $image true; done
+done
+for _ in {1..5}; do
+    for engine in orc podman; do
+        compose=${engine/podman/podman-compose}
+        measure $engine-up "$compose" up -d
+        [ "$($engine ps -q | wc -l)" = 10 ]
+        measure $engine-down "$compose" down -t 0
+    done
+done
+echo "rootless, beside $(podman --version) with $(podman info --format '{{.Store.GraphDriverName}} and {{.Host.OCIRuntime.Name}}'):"
+report run 'run --rm true'
+report up 'up -d of 10 services'
+report down 'down -t 0'
+orc daemon stop >/dev/null
