@@ -52,19 +52,21 @@ pub fn set(namespace: OwnedFd) -> Result<()> {
     };
     let separate = SEPARATE.get_or_init(|| separate);
     separate.sockets.run(enter)?;
-    let none = CapabilitySets {
-        effective: CapabilitySet::empty(),
-        permitted: CapabilitySet::empty(),
+    // libc changes the IDs of all threads, and aborts if some of them may not.
+    let kept = CapabilitySet::SETUID | CapabilitySet::SETGID;
+    let sets = CapabilitySets {
+        effective: kept,
+        permitted: kept,
         inheritable: CapabilitySet::empty(),
     };
     [&separate.sockets, &separate.host]
         .into_iter()
         .try_for_each(
-            |thread| Ok(thread.run(move || rustix::thread::set_capabilities(None, none))?),
+            |thread| Ok(thread.run(move || rustix::thread::set_capabilities(None, sets))?),
         )
 }
 
-/// Runs `work` in the host's namespace, without capabilities if that is another one.
+/// Runs `work` in the host's namespace, from a thread that may have entered the other.
 pub fn on_host<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match SEPARATE.get() {
         Some(separate) => separate.host.run(work),

@@ -177,7 +177,7 @@ impl Machine for Daemon {
             .stderr(log)
             .spawn()?;
         if let (Some(cgroup), Some(pid)) = (&self.cgroup, child.id()) {
-            Cgroup::new(&Layout::detect()?, cgroup)?.add_process(pid)?;
+            Cgroup::new(&Layout::below(cgroup)?, cgroup)?.add_process(pid)?;
         }
         Ok(())
     }
