@@ -166,9 +166,11 @@ impl Work {
                 attach(&shm, &self.dev_directory("shm")?)
             }
             Step::Queues => {
-                let queues =
-                    host::kernel_filesystem("mqueue", "/dev/mqueue", NOSUID | NODEV | NOEXEC)?;
-                attach(&queues, &self.dev_directory("mqueue")?)
+                match host::kernel_filesystem("mqueue", "/dev/mqueue", NOSUID | NODEV | NOEXEC) {
+                    // The host has not mounted its own. mq_open(3) works without it.
+                    Err(error) if error.kind() == Kind::NotFound => Ok(()),
+                    queues => attach(&queues?, &self.dev_directory("mqueue")?),
+                }
             }
             Step::Console { size } => self.console(*size, site.channel),
             Step::EnterCgroups => {
