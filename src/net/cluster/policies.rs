@@ -1,4 +1,4 @@
-//! The rules of Kubernetes network policies, for the pods of this node. Pure.
+//! The rules of Kubernetes network policies, for the pods of this node.
 //!
 //! They are in the forward hook, where a Service's address is already that of its endpoint and the source is still
 //! the client's. Not every kernel tracks connections on a bridge, so packets between an isolated pod and its
@@ -104,7 +104,7 @@ pub(crate) fn render(
     Ruleset {
         tables: [table]
             .into_iter()
-            .chain(own.bridge_filter.then(|| detour(name, pods, own)))
+            .chain(own.bridge_filter.then(|| detour(name, pods, own, ipv6)))
             .collect(),
     }
 }
@@ -155,7 +155,7 @@ fn within<A: Copy + Into<IpAddr>>(peer: Field, block: &Block<A>) -> Rule {
         .collect()
 }
 
-fn detour(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own) -> Table {
+fn detour(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own, ipv6: bool) -> Table {
     let isolated = |field| Statement::In(vec![field], "isolated".into());
     let to_host = |field| {
         let neighbours = [Field::Source, Field::Destination]
@@ -167,11 +167,32 @@ fn detour(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own) -> Table {
             .collect()
     };
     // What is still bridged is a broadcast, or has a forged destination.
-    let bridged = vec![
-        Statement::Carries(Frame::Ip),
-        isolated(Field::Source),
+    let bridged = |field| {
+        vec![
+            Statement::Carries(Frame::Ip),
+            isolated(field),
+            Statement::Do(Verdict::Drop),
+        ]
+    };
+    // Recent kernels let no rule rewrite a frame in a user namespace. The host answers ARP for all pods instead.
+    let arp = vec![
+        Statement::Carries(Frame::Arp),
+        Statement::Within(Field::ArpSource, own.pods.into()),
         Statement::Do(Verdict::Drop),
     ];
+    let (rewrites, drops) = match orc_base::bridge_net::is_separate() {
+        true => (
+            Vec::new(),
+            [bridged(Field::Source), bridged(Field::Destination)]
+                .into_iter()
+                .chain((!ipv6).then_some(arp))
+                .collect(),
+        ),
+        false => (
+            vec![to_host(Field::Source), to_host(Field::Destination)],
+            vec![bridged(Field::Source)],
+        ),
+    };
     Table {
         family: Family::Bridge,
         name: name.to_owned(),
@@ -182,15 +203,9 @@ fn detour(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own) -> Table {
                 HookKind::Filter,
                 HookPoint::Prerouting,
                 FIRST,
-                vec![to_host(Field::Source), to_host(Field::Destination)],
+                rewrites,
             ),
-            Chain::base(
-                "forward",
-                HookKind::Filter,
-                HookPoint::Forward,
-                0,
-                vec![bridged],
-            ),
+            Chain::base("forward", HookKind::Filter, HookPoint::Forward, 0, drops),
         ],
     }
 }

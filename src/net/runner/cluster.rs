@@ -244,10 +244,25 @@ impl Runner {
         };
         let table = policies::table(&self.settings.table);
         let own = self.own_pods();
+        if let Some(own) = own.filter(|_| orc_base::bridge_net::is_separate() && !pods.is_empty()) {
+            self.answer_arp_for_pods(own.gateway)?;
+        }
         self.replace_tables(&table, self.ipv6_prefix(), |ipv6| {
             own.map(|own| policies::render(&table, &pods, own, ipv6))
                 .unwrap_or_default()
         })
+    }
+
+    /// Draws the traffic between neighbours to the host, which routes it.
+    fn answer_arp_for_pods(&mut self, gateway: Ipv4Addr) -> Result<()> {
+        let registry = self.registry();
+        let networks = registry.networks.values();
+        for network in networks.filter(|network| network.gateway == gateway) {
+            let bridge = &network.bridge;
+            netns::sysctl(&format!("net/ipv4/conf/{bridge}/proxy_arp_pvlan"), "1")?;
+            netns::sysctl(&format!("net/ipv4/neigh/{bridge}/proxy_delay"), "0")?;
+        }
+        Ok(())
     }
 
     /// Makes these the names of the cluster.
