@@ -4,21 +4,23 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, bridge_net};
 use orc_kube::json::text;
 use orc_kube::kinds::SERVICE;
 use orc_kube::pki::foreign;
 use orc_kube::{Objects, Target};
-use reqwest::{Client, Method, RequestBuilder};
+use reqwest::{Client, ClientBuilder, Method, RequestBuilder};
 use rustls::client::ResolvesClientCert;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
+use tokio::runtime::Runtime;
+use tower::util::MapFutureLayer;
 
 /// Room for the conversion of a long list.
 const MAX_ANSWER: usize = 64 << 20;
@@ -41,7 +43,7 @@ pub(crate) enum Trust {
 pub(crate) struct Endpoint {
     pub(crate) url: String,
     pub(crate) trust: Trust,
-    /// A Service's DNS name, which only pods can resolve, and its cluster IP.
+    /// A Service's DNS name, which only pods can resolve, and its cluster IP; or a pod's address as both.
     service: Option<(String, IpAddr)>,
 }
 
@@ -51,6 +53,15 @@ impl Endpoint {
             url,
             trust,
             service: None,
+        }
+    }
+
+    /// Pods have no certificates for their addresses.
+    pub(crate) fn of_pod(url: String, address: IpAddr) -> Self {
+        Self {
+            url,
+            trust: Trust::Anyone,
+            service: Some((address.to_string(), address)),
         }
     }
 
@@ -152,9 +163,29 @@ impl Outbound {
             .pool_idle_timeout(Duration::from_secs(2));
         if let Some((host, address)) = &endpoint.service {
             builder = builder.resolve(host, SocketAddr::new(*address, 0));
+            if bridge_net::is_separate() {
+                builder = connecting_from_bridges(builder)?;
+            }
         }
         builder.build().map_err(|error| explain(&error))
     }
+}
+
+/// A rootless daemon reaches pods only from the network namespace of its bridges, so a thread there connects.
+fn connecting_from_bridges(builder: ClientBuilder) -> Result<ClientBuilder> {
+    static RUNTIME: LazyLock<std::io::Result<Runtime>> = LazyLock::new(|| {
+        let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        runtime.on_thread_start(|| drop(bridge_net::enter()));
+        runtime.worker_threads(1).enable_all().build()
+    });
+    let runtime = RUNTIME
+        .as_ref()
+        .map_err(|error| Error::internal(format!("start a runtime: {error}")))?;
+    Ok(
+        builder.connector_layer(MapFutureLayer::new(move |connect| async move {
+            runtime.spawn(connect).await?
+        })),
+    )
 }
 
 /// An error with its root cause.

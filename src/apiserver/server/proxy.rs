@@ -20,7 +20,7 @@ use orc_kube::{
 };
 use reqwest::RequestBuilder;
 
-use crate::outbound::{Endpoint, Trust, explain};
+use crate::outbound::{Endpoint, explain};
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
 
@@ -101,7 +101,7 @@ pub(super) async fn to_workload(
     let request = objects
         .context
         .outbound
-        .request(head.method.clone(), &Endpoint::new(url, Trust::Anyone))?;
+        .request(head.method.clone(), &Endpoint::of_pod(url, address.ip()))?;
     let prefix = head
         .uri
         .path()
