@@ -34,7 +34,11 @@ pub(crate) fn boot_warning(core: &Core, spec: &ContainerSpec) -> Option<String> 
         .warned_projects
         .lock()
         .unwrap_or_else(PoisonError::into_inner);
+    let install = match orc_base::bridge_net::is_separate() {
+        true => "orc system install --user",
+        false => "sudo orc system install",
+    };
     warned.insert(project.clone()).then(|| {
-        "restart policies will not survive a reboot, because the daemon does not start at boot: run `sudo orc system install`".into()
+        format!("restart policies will not survive a reboot, because the daemon does not start at boot: run `{install}`")
     })
 }
