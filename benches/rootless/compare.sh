@@ -2,6 +2,8 @@
 # What run.sh runs as the ordinary user: whole commands in alternating rounds, and their medians.
 set -euo pipefail
 image=localhost/busybox:1
+# Podman 4.3 would otherwise copy the image for each container.
+export STORAGE_DRIVER=overlay
 
 measure() { # NAME COMMAND...
     local start=${EPOCHREALTIME/./}
