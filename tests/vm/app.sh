@@ -48,7 +48,7 @@ vm root 'docker run -d --name beside --restart always --stop-signal KILL -p 8081
 
 step "install the package, join the group and log in again"
 install_deb
-expect_failure group vm user 'orc ps'
+expect 1 vm user 'orc ps 2>&1 | grep -c "rootless daemon.*group" && orc daemon stop >/dev/null'
 vm user 'sudo usermod -aG orc user'
 vm logout
 vm user 'orc doctor'
