@@ -343,7 +343,7 @@ async fn monitors_are_small(bed: Bed) {
     }
     let sizes: Vec<u64> = monitors
         .iter()
-        .map(|monitor| proportional_kib(parent_of(monitor.pid())))
+        .map(|monitor| private_kib(parent_of(monitor.pid())))
         .collect();
     let mean = sizes.iter().sum::<u64>() / sizes.len() as u64;
     println!("monitors: {mean} KiB each");
@@ -353,15 +353,14 @@ async fn monitors_are_small(bed: Bed) {
     for monitor in &monitors {
         monitor.wait().await;
     }
-    // Unoptimised code is larger; optimised it is half of that.
-    assert!(mean < 512, "{sizes:?}");
+    assert!(mean < 384, "{sizes:?}");
 }
 
-fn proportional_kib(pid: i32) -> u64 {
+fn private_kib(pid: i32) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
     let line = text
         .lines()
-        .find_map(|line| line.strip_prefix("Pss:"))
+        .find_map(|line| line.strip_prefix("Private_Dirty:"))
         .unwrap();
     line.trim().trim_end_matches(" kB").trim().parse().unwrap()
 }
