@@ -78,7 +78,7 @@ impl Child<'_> {
             self.alone,
             &spec.namespaces,
             cgroup_namespace.as_ref(),
-            &opened.users,
+            opened.users.file(),
             spec.process
                 .capabilities
                 .contains(Capability::parse("SYS_ADMIN")?),
@@ -131,7 +131,7 @@ impl Child<'_> {
             terminal.as_ref(),
             &opened.users,
         )?;
-        opened.users.enter(self.alone)?;
+        namespaces::enter_users(self.alone, opened.users.file())?;
         self.confine(&spec.process, &prepared, &opened)?;
         self.execute(&prepared.program)
     }

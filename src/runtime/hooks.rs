@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use orc_base::fs::{self, Durability};
@@ -14,10 +15,12 @@ use rustix::process::{Pid, PidfdFlags, WaitOptions};
 use serde_json::json;
 
 use crate::init::exit_code;
-use crate::spec::{ContainerSpec, Hook, HookStage, Hooks, Namespace, Namespaces};
+use crate::spec::{ContainerSpec, Hook, HookStage, Hooks, Namespace, Namespaces, OciRuntime};
 use crate::sys::linux::{self, Alone};
-use crate::{disposition, namespaces, oci, signal};
+use crate::{disposition, namespaces, signal};
 
+/// The environment of programs that the shim starts on the host.
+pub(crate) const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const OCI_VERSION: &str = "1.2.0";
 /// For a hook without a timeout.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -34,10 +37,7 @@ pub(crate) struct HookRunner {
 impl HookRunner {
     /// `None` for a container without hooks. Another runtime runs them itself, and is only told to clean up.
     pub(crate) fn of(spec: &ContainerSpec) -> Option<Self> {
-        let delete = spec
-            .runtime
-            .as_ref()
-            .map(|runtime| oci::delete(runtime, spec));
+        let delete = spec.runtime.as_ref().map(|runtime| delete(runtime, spec));
         Some(Self {
             hooks: delete.or_else(|| spec.hooks.clone())?,
             id: spec.id.clone(),
@@ -150,7 +150,7 @@ fn execute(hook: &Hook, input: &OwnedFd, output: &OwnedFd) -> Result<Infallible>
         }
         items.iter().map(|item| c_string(item)).collect()
     };
-    let (args, env) = (list(&hook.args, &hook.path)?, list(&hook.env, oci::PATH)?);
+    let (args, env) = (list(&hook.args, &hook.path)?, list(&hook.env, PATH)?);
     rustix::stdio::dup2_stdin(input)?;
     rustix::stdio::dup2_stdout(output)?;
     rustix::stdio::dup2_stderr(output)?;
@@ -189,4 +189,28 @@ fn wait(pid: Pid, output: OwnedFd, timeout: Duration) -> Result<Vec<u8>> {
         "did not finish within {}s",
         timeout.as_secs()
     )))
+}
+
+/// Another OCI runtime with its global options. Its state goes with the container's.
+pub(crate) fn runtime_command(runtime: &OciRuntime, state_dir: &Path) -> Vec<String> {
+    let root = format!("--root={}", state_dir.join("runtime").display());
+    let program = runtime.path.display().to_string();
+    [&[program, root], &runtime.args[..]].concat()
+}
+
+/// The hook that lets the runtime clean up after the container.
+fn delete(runtime: &OciRuntime, spec: &ContainerSpec) -> Hooks {
+    let mut args = runtime_command(runtime, &spec.state_dir);
+    args.extend(["delete".into(), "--force".into(), spec.id.to_string()]);
+    let hook = Hook {
+        stage: HookStage::Poststop,
+        path: args[0].clone(),
+        args,
+        env: Vec::new(),
+        timeout: None,
+    };
+    Hooks {
+        bundle: spec.state_dir.join("bundle"),
+        list: vec![hook],
+    }
 }

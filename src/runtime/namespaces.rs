@@ -9,13 +9,12 @@ use orc_linux::userns::is_nested;
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::thread::{
-    LinkNameSpaceType, ThreadNameSpaceType, UnshareFlags, move_into_link_name_space,
+    Gid, LinkNameSpaceType, ThreadNameSpaceType, Uid, UnshareFlags, move_into_link_name_space,
     move_into_thread_name_spaces,
 };
 
 use crate::spec::{Namespace, Namespaces};
 use crate::sys::linux::{self, Alone};
-use crate::users::Users;
 
 /// `NSFS_MAGIC`
 const NSFS_MAGIC: u32 = 0x6e73_6673;
@@ -99,21 +98,33 @@ pub(crate) fn enter_with_users(
     alone: &Alone,
     namespaces: &Namespaces,
     cgroup: Option<&OwnedFd>,
-    users: &Users<'_>,
+    users: Option<BorrowedFd<'_>>,
     is_admin: bool,
 ) -> Result<()> {
     if let Some(other) = cgroup {
         enter(other.as_fd(), LinkNameSpaceType::ControlGroup)
             .context(|| "join a cgroup namespace")?;
     }
-    users.enter(alone)?;
+    enter_users(alone, users)?;
     let mut new = UnshareFlags::empty();
     new.set(UnshareFlags::NEWCGROUP, namespaces.cgroup == Namespace::New);
-    if users.is_own() && is_admin {
+    if users.is_some() && is_admin {
         new |= UnshareFlags::NEWNS;
         new.set(UnshareFlags::NEWUTS, namespaces.uts == Namespace::New);
     }
     linux::unshare(alone, new).context(|| "create the container's namespaces")
+}
+
+/// Becomes root in a user namespace, with no privilege outside.
+pub(crate) fn enter_users(_alone: &Alone, users: Option<BorrowedFd<'_>>) -> Result<()> {
+    let enter = |users| {
+        move_into_link_name_space(users, Some(LinkNameSpaceType::User))?;
+        rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
+        rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)
+    };
+    users
+        .map_or(Ok(()), enter)
+        .context(|| "enter the user namespace")
 }
 
 /// In the monitor of an exec: its children are in the container's PID namespace.

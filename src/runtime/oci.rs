@@ -18,11 +18,12 @@ use rustix::thread::UnshareFlags;
 
 use crate::cgroup::Layout;
 use crate::handshake::{Channel, ChildMessage};
+use crate::hooks::{PATH, runtime_command};
 use crate::init::exit_code;
 use crate::rootfs::build::build_sources;
 use crate::rootfs::{self, mount::attach, target};
 use crate::spawn::{Born, Spawn};
-use crate::spec::{ContainerSpec, ExecSpec, Hook, HookStage, Hooks, OciRuntime, Stdio};
+use crate::spec::{ContainerSpec, ExecSpec, OciRuntime, Stdio};
 use crate::state::StateDir;
 use crate::stdio::{self, ProgramSide};
 use crate::sys::linux::{self, Alone};
@@ -30,37 +31,11 @@ use crate::{disposition, namespaces, terminal, user, wire};
 
 mod bundle;
 
-/// The environment of programs that the shim starts on the host.
-pub(crate) const PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// In the working directory of one call of the runtime.
 const CONSOLE: &str = "console.sock";
 const LOG: &str = "log.json";
 const PID: &str = "pid";
 const MAX_LOG_BYTES: u64 = 1 << 20;
-
-/// The runtime with its global options. Its state goes with the container's.
-fn command(runtime: &OciRuntime, state_dir: &Path) -> Vec<String> {
-    let root = format!("--root={}", state_dir.join("runtime").display());
-    let program = runtime.path.display().to_string();
-    [&[program, root], &runtime.args[..]].concat()
-}
-
-/// The hook that lets the runtime clean up after the container.
-pub(crate) fn delete(runtime: &OciRuntime, spec: &ContainerSpec) -> Hooks {
-    let mut args = command(runtime, &spec.state_dir);
-    args.extend(["delete".into(), "--force".into(), spec.id.to_string()]);
-    let hook = Hook {
-        stage: HookStage::Poststop,
-        path: args[0].clone(),
-        args,
-        env: Vec::new(),
-        timeout: None,
-    };
-    Hooks {
-        bundle: spec.state_dir.join("bundle"),
-        list: vec![hook],
-    }
-}
 
 /// One start by another runtime.
 pub(crate) struct Delegate<'a> {
@@ -144,7 +119,7 @@ impl Delegate<'_> {
             .then(|| UnixListener::bind(CONSOLE))
             .transpose()?;
         let file = |name| -> PathBuf { directory.join(name) };
-        let mut line = command(self.runtime, self.state.path());
+        let mut line = runtime_command(self.runtime, self.state.path());
         line.extend([
             format!("--log={}", file(LOG).display()),
             "--log-format=json".into(),

@@ -9,11 +9,10 @@ use std::path::Path;
 use orc_base::{Context, Error, Result};
 use orc_linux::userns::{self, IdMaps};
 use rustix::io::Errno;
-use rustix::thread::{Gid, LinkNameSpaceType, Uid};
 
 use crate::namespaces;
 use crate::spec::UserNamespace;
-use crate::sys::linux::{self, Alone};
+use crate::sys::linux;
 use crate::user::Identity;
 
 /// The user namespace of a container, which may be the daemon's.
@@ -30,10 +29,6 @@ impl<'a> Users<'a> {
         let users = Self(Some((namespace, file)));
         userns::create_files_as((users.uid(0)?, users.gid(0)?))?;
         Ok(users)
-    }
-
-    pub(crate) fn is_own(&self) -> bool {
-        self.0.is_some()
     }
 
     fn maps(&self) -> Option<&IdMaps> {
@@ -75,20 +70,8 @@ impl<'a> Users<'a> {
         }
     }
 
-    /// Becomes root in the namespace, with no privilege outside.
-    pub(crate) fn enter(&self, _alone: &Alone) -> Result<()> {
-        let Some((_, namespace)) = &self.0 else {
-            return Ok(());
-        };
-        let enter = || {
-            rustix::thread::move_into_link_name_space(
-                namespace.as_fd(),
-                Some(LinkNameSpaceType::User),
-            )?;
-            rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
-            rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)
-        };
-        enter().context(|| "enter the user namespace")
+    pub(crate) fn file(&self) -> Option<BorrowedFd<'_>> {
+        self.0.as_ref().map(|(_, file)| file.as_fd())
     }
 }
 

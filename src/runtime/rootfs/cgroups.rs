@@ -69,7 +69,7 @@ pub(super) fn mount(
 /// Gives a cgroup to the root of the container's user namespace.
 pub(super) fn delegate(path: &Path, users: &Users<'_>) -> Result<()> {
     let files = DELEGATED.iter().map(|name| path.join(name));
-    for file in files.filter(|file| users.is_own() && file.exists()) {
+    for file in files.filter(|file| users.file().is_some() && file.exists()) {
         std::os::unix::fs::chown(&file, Some(users.uid(0)?), Some(users.gid(0)?))
             .context(|| format!("chown {}", file.display()))?;
     }
