@@ -49,16 +49,29 @@ fn every_example_is_run() {
     for entry in std::fs::read_dir(directory).expect("the examples") {
         let entry = entry.expect("an entry");
         let name = entry.file_name().to_string_lossy().into_owned();
-        let is_run = this.contains(&format!(", \"{name}\");"));
+        let is_run = this.contains(&format!(", \"{name}\");")) || WITH_SERVERS.contains(&&*name);
         assert!(is_run || !entry.path().is_dir(), "{name} is not run");
     }
 }
 
-fn with_servers(test: &str) -> Lab {
-    let lab = Lab::with_busybox(test);
+/// The examples that need Python or Redis. They share a host, because importing these takes longer than they do.
+const WITH_SERVERS: [&str; 6] = [
+    "counter",
+    "visits",
+    "flask-dev",
+    "migrate",
+    "volumes",
+    "workers",
+];
+
+#[test]
+fn those_with_servers() {
+    let lab = Lab::with_busybox("servers");
     lab.import("python", "example/python:bookworm");
     lab.import("redis", "example/redis:7");
-    lab
+    for name in WITH_SERVERS {
+        keeps_its_promise(&lab, name);
+    }
 }
 
 #[test]
@@ -82,34 +95,13 @@ fn scale() {
 }
 
 #[test]
-fn counter() {
-    keeps_its_promise(&with_servers("counter"), "counter");
-}
-
-/// E13: the image is built from a Dockerfile.
-#[test]
-fn visits() {
-    keeps_its_promise(&with_servers("visits"), "visits");
-}
-
-#[test]
 fn contexts() {
     keeps_its_promise(&Lab::with_busybox("contexts"), "contexts");
 }
 
 #[test]
-fn flask_dev() {
-    keeps_its_promise(&with_servers("flask-dev"), "flask-dev");
-}
-
-#[test]
 fn limits() {
     keeps_its_promise(&Lab::with_busybox("limits"), "limits");
-}
-
-#[test]
-fn migrate() {
-    keeps_its_promise(&with_servers("migrate"), "migrate");
 }
 
 #[test]
@@ -148,18 +140,8 @@ fn sidecar() {
 }
 
 #[test]
-fn volumes() {
-    keeps_its_promise(&with_servers("volumes"), "volumes");
-}
-
-#[test]
 fn watch() {
     keeps_its_promise(&Lab::with_busybox("watch"), "watch");
-}
-
-#[test]
-fn workers() {
-    keeps_its_promise(&with_servers("workers"), "workers");
 }
 
 #[test]

@@ -73,31 +73,19 @@ fn rootless_on_a_host_that_has_nothing_for_it() {
     replay("bare", BARE_USER, &[include_str!("isolation/bare.txt")]);
 }
 
-/// Half of the examples, with only their standard output compared.
-fn examples_run_rootless(half: usize) {
+/// Compares only their standard output, as under root.
+#[test]
+fn examples_run_rootless() {
     let entries = std::fs::read_dir(example("")).expect("the examples");
-    let directories = entries.flatten().filter(|entry| entry.path().is_dir());
-    let mut names: Vec<_> = directories.map(|entry| entry.file_name()).collect();
-    names.sort();
     let mut text =
         "$ image python example/python:bookworm; image redis example/redis:7\n".to_owned();
-    for name in names.iter().skip(half).step_by(2) {
-        let name = name.to_string_lossy();
+    for entry in entries.flatten().filter(|entry| entry.path().is_dir()) {
+        let name = entry.file_name().to_string_lossy().into_owned();
         text += &format!("$ cp -r $SOURCE/compose-examples/{name} ~ && cd ~/{name}\n");
         for (command, output) in script(&name) {
             let command = command.replace('\'', r"'\''");
             text += &format!("$ sh -c '{command}' 2>~/errors || ! cat ~/errors\n{output}");
         }
     }
-    replay(&format!("examples-{half}"), USER, &[&text]);
-}
-
-#[test]
-fn examples_run_rootless_first_half() {
-    examples_run_rootless(0);
-}
-
-#[test]
-fn examples_run_rootless_second_half() {
-    examples_run_rootless(1);
+    replay("examples-rootless", USER, &[&text]);
 }

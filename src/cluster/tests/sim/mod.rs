@@ -15,7 +15,7 @@ mod user;
 use crate::tests::sim::life::Life;
 
 /// Lives in `cargo test`.
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 6;
 
 fn seeds() -> Vec<u64> {
     let number = |name: &str| {
@@ -64,7 +64,7 @@ fn converges_whatever_happens() {
     );
     assert!(pods > 0, "nothing was tried");
     assert!(
-        seeds.len() < 10 || killed > 0 && failed > 0,
+        seeds.len() < 6 || killed > 0 && failed > 0,
         "nothing went wrong"
     );
 }

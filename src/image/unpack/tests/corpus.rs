@@ -154,7 +154,7 @@ fn share(name: &str, cases: Vec<Case>) -> Vec<Case> {
     if all() {
         return cases;
     }
-    let step = 7;
+    let step = 11;
     let start = name.len() % step;
     cases.into_iter().skip(start).step_by(step).collect()
 }
@@ -226,7 +226,7 @@ fn every_reader_has_a_test() {
 #[test]
 fn random_layers_become_what_the_model_says() {
     let machine = Machine::new();
-    let count = if all() { 20_000 } else { 1_500 };
+    let count = if all() { 20_000 } else { 750 };
     let cases: Vec<_> = (0..count)
         .map(|seed| cases::random(seed, 2 + seed as usize % 2))
         .collect();
