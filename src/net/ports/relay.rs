@@ -35,11 +35,20 @@ mod door;
 mod targets;
 
 /// Clients that the kernel lets wait.
-const BACKLOG: i32 = 4096;
+const BACKLOG: u16 = 128;
 /// Connections of one container at a time.
-const CONNECTIONS: usize = 8192;
+const CONNECTIONS: u16 = 512;
 /// How long a container may take to accept a connection.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// A rootless daemon relays all traffic of its ports, so its limits are higher.
+fn scaled(limit: u16) -> u16 {
+    if orc_base::bridge_net::is_separate() {
+        limit * 16
+    } else {
+        limit
+    }
+}
 /// A pause after an error that will not be gone at once, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -60,7 +69,7 @@ impl Relays {
             targets: Arc::default(),
             doors: Vec::new(),
             tasks: Tasks::default(),
-            slots: Arc::new(Semaphore::new(CONNECTIONS)),
+            slots: Arc::new(Semaphore::new(scaled(CONNECTIONS).into())),
         };
         let mut kept = Vec::with_capacity(reservations.len());
         for reservation in reservations {
@@ -117,7 +126,7 @@ fn hear(socket: OwnedFd) -> Result<UdpSocket> {
 }
 
 fn listen(socket: OwnedFd) -> Result<TcpListener> {
-    rustix::net::listen(&socket, BACKLOG)?;
+    rustix::net::listen(&socket, scaled(BACKLOG).into())?;
     let listener = std::net::TcpListener::from(socket);
     listener.set_nonblocking(true)?;
     Ok(TcpListener::from_std(listener)?)
