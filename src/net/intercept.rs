@@ -3,17 +3,21 @@
 //! The destination becomes the network's gateway and the proxy's port, and the proxy reads the original one from
 //! connection tracking. A frame for a neighbour on the same bridge is first handed to the host. The proxy's own
 //! connections do not pass these hooks.
+//!
+//! Recent kernels let no rule rewrite a frame in a user namespace, so a rootless host answers ARP for the targets
+//! instead, and drops the calls that are still bridged.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use orc_base::Result;
 use orc_base::subnet::Subnet;
+use orc_base::{Result, bridge_net};
 
 use crate::addressing::address::Mac;
+use crate::cluster::vip;
 use crate::firewall::ruleset::{
     By, Chain, Elements, Family, Field, Frame, HookKind, HookPoint, MapTo, Ruleset, Set, Statement,
-    Table, Type, Value,
+    Table, Type, Value, Verdict,
 };
 use crate::kernel::nft::Nft;
 use crate::model::Protocol;
@@ -46,16 +50,28 @@ impl Interceptor {
     pub fn set(&mut self, networks: &[Calls<'_>], port: u16) -> Result<()> {
         let (ruleset, mut nft) = (
             render(&self.table, networks, port),
-            orc_base::bridge_net::inside(Nft::open)?,
+            bridge_net::inside(Nft::open)?,
         );
         if self.applied.as_ref() != Some(&ruleset)
             || !networks.is_empty() && !nft.has_table(Family::Ip, &self.table)?
         {
             nft.replace(&self.table, &ruleset)?;
+            if bridge_net::is_separate() {
+                let mut targets = networks.iter().flat_map(neighbours);
+                bridge_net::inside(|| targets.try_for_each(vip::proxy))?;
+            }
             self.applied = Some(ruleset);
         }
         Ok(())
     }
+}
+
+/// The targets on the callers' own bridge.
+fn neighbours((subnet, _, targets): &Calls<'_>) -> BTreeSet<Ipv4Addr> {
+    let addresses = targets.iter().map(|target| *target.ip());
+    addresses
+        .filter(|address| subnet.contains(*address))
+        .collect()
 }
 
 fn render(name: &str, networks: &[Calls<'_>], port: u16) -> Ruleset {
@@ -76,7 +92,8 @@ fn render(name: &str, networks: &[Calls<'_>], port: u16) -> Ruleset {
     };
     let mut routed = table(Family::Ip, HookKind::Nat, PRIORITY);
     let mut bridged = table(Family::Bridge, HookKind::Filter, BRIDGE_PRIORITY);
-    for (index, (subnet, gateway, targets)) in networks.iter().enumerate() {
+    let mut drops = Vec::new();
+    for (index, calls @ (subnet, gateway, targets)) in networks.iter().enumerate() {
         let (set, map) = (format!("targets_{index}"), format!("proxy_{index}"));
         let key = |target: &SocketAddrV4| {
             vec![
@@ -95,13 +112,33 @@ fn render(name: &str, networks: &[Calls<'_>], port: u16) -> Ruleset {
             vec![Field::Destination, Field::Protocol, Field::DestinationPort],
             set.into(),
         );
-        let to_host = Statement::ToHost(Mac::from_address(*gateway));
-        bridged.chains[0].rules.push(vec![
-            Statement::Carries(Frame::Ip),
-            from.clone(),
-            to.clone(),
-            to_host,
-        ]);
+        let call = |action| {
+            vec![
+                Statement::Carries(Frame::Ip),
+                from.clone(),
+                to.clone(),
+                action,
+            ]
+        };
+        if bridge_net::is_separate() {
+            let name = format!("neighbours_{index}");
+            let addresses = neighbours(calls).into_iter();
+            let addresses = addresses.map(|address| vec![Value::Address(address.into())]);
+            bridged.sets.push(Set::keys(
+                name.clone(),
+                &[Type::Address],
+                addresses.collect(),
+            ));
+            drops.push(call(Statement::Do(Verdict::Drop)));
+            drops.push(vec![
+                Statement::Carries(Frame::Arp),
+                Statement::In(vec![Field::ArpSource], name.into()),
+                Statement::Do(Verdict::Drop),
+            ]);
+        } else {
+            let to_host = Statement::ToHost(Mac::from_address(*gateway));
+            bridged.chains[0].rules.push(call(to_host));
+        }
         bridged.sets.push(keys.clone());
         routed.chains[0].rules.push(vec![
             from,
@@ -116,6 +153,15 @@ fn render(name: &str, networks: &[Calls<'_>], port: u16) -> Ruleset {
             elements: Elements::Data(vec![(vec![Value::Number(0)], proxy)]),
         };
         routed.sets.extend([keys, proxy]);
+    }
+    if !drops.is_empty() {
+        bridged.chains = vec![Chain::base(
+            "forward",
+            HookKind::Filter,
+            HookPoint::Forward,
+            0,
+            drops,
+        )];
     }
     Ruleset {
         tables: vec![routed, bridged],

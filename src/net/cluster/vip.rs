@@ -8,6 +8,7 @@ use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Result};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
+use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes};
 
 /// The label that marks the address as orc's.
@@ -30,6 +31,12 @@ pub fn hold(address: Ipv4Addr, lease: Option<Duration>) -> Result<()> {
 /// Removes the virtual IP, if this host has one.
 pub fn release() -> Result<()> {
     Routes::open()?.delete_labelled(LABEL)
+}
+
+/// Draws a neighbour's traffic to this host, which routes it on.
+pub(crate) fn proxy(address: Ipv4Addr) -> Result<()> {
+    netns::enable_proxy_arp(&interface(&mut Routes::open()?, address)?.name)?;
+    announce(address)
 }
 
 /// Updates the neighbours' ARP caches with an announcement (RFC 5227, 2.3).

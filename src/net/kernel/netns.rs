@@ -143,6 +143,12 @@ pub(crate) fn sysctl(name: &str, value: &str) -> Result<()> {
     std::fs::write(&path, value).context(|| format!("set {} to {value}", name.replace('/', ".")))
 }
 
+/// Makes the host answer ARP requests on `bridge` for the other addresses of its subnet, without delay.
+pub(crate) fn enable_proxy_arp(bridge: &str) -> Result<()> {
+    sysctl(&format!("net/ipv4/conf/{bridge}/proxy_arp_pvlan"), "1")?;
+    sysctl(&format!("net/ipv4/neigh/{bridge}/proxy_delay"), "0")
+}
+
 /// A parameter of the calling thread's namespace; `None` when this kernel has no such parameter.
 pub(crate) fn read_sysctl(name: &str) -> Option<String> {
     let value = std::fs::read(Path::new("/proc/sys").join(name)).ok()?;

@@ -258,9 +258,7 @@ impl Runner {
         let registry = self.registry();
         let networks = registry.networks.values();
         for network in networks.filter(|network| network.gateway == gateway) {
-            let bridge = &network.bridge;
-            netns::sysctl(&format!("net/ipv4/conf/{bridge}/proxy_arp_pvlan"), "1")?;
-            netns::sysctl(&format!("net/ipv4/neigh/{bridge}/proxy_delay"), "0")?;
+            netns::enable_proxy_arp(&network.bridge)?;
         }
         Ok(())
     }
