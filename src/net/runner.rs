@@ -7,9 +7,10 @@
 //! ```
 //!
 //! A step that fails undoes the steps before it. What is recorded is what the rules and names are
-//! made of: they are always made anew from all of it, never changed in part.
+//! made of. Attaching and detaching change only the container's part; all else rebuilds them.
 
 pub(crate) mod cluster;
+mod publish;
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,11 +30,9 @@ use crate::cluster::wireguard::userspace::Userspace;
 use crate::cluster::{policies, services};
 use crate::dns::cluster::Cluster;
 use crate::dns::listeners::Listeners;
-use crate::dns::zone::Zone;
 use crate::driver::underlay::UnderlayDriver;
 use crate::driver::{Driver, EndpointTarget};
 use crate::firewall::host::HostAccess;
-use crate::firewall::rules::{self, Model};
 use crate::firewall::ruleset::Ruleset;
 use crate::kernel::conntrack;
 use crate::kernel::netns;
@@ -69,6 +68,8 @@ pub(crate) struct Runner {
     bridge_filter: bool,
     /// Off when the kernel lacks `CONFIG_NFT_FIB_IPV6`, as some of WSL2 do.
     fib_ipv6: bool,
+    /// Whether the last replacement of the rules succeeded, so that changes can build on it.
+    has_rules: bool,
     host: HostAccess,
     dns: Listeners,
     ports: BTreeMap<Id, Ports>,
@@ -111,6 +112,7 @@ impl Runner {
             nft: Nft::open()?,
             bridge_filter: true,
             fib_ipv6: true,
+            has_rules: false,
             host,
             dns,
             ports: BTreeMap::new(),
@@ -337,7 +339,10 @@ impl Runner {
             return Err(error);
         }
         self.record(sandbox.clone());
-        if let Err(error) = self.dns.add_sandbox(&sandbox).and_then(|()| self.publish()) {
+        if let Err(error) = self
+            .publish_sandbox(&sandbox)
+            .and_then(|()| self.dns.add_sandbox(&sandbox))
+        {
             log_undo(self.detach(&sandbox.container));
             return Err(error);
         }
@@ -429,7 +434,7 @@ impl Runner {
         let Some(sandbox) = self.registry().sandboxes.remove(container) else {
             return Ok(());
         };
-        let mut outcomes = vec![self.publish()];
+        let mut outcomes = vec![self.withdraw_sandbox(&sandbox)];
         self.forget_conversations(&sandbox);
         for endpoint in &sandbox.endpoints {
             outcomes.push(self.remove_interface(&sandbox, endpoint));
@@ -673,60 +678,6 @@ impl Runner {
         }
     }
 
-    /// Sets rules and names to what is recorded.
-    pub(crate) fn publish(&mut self) -> Result<()> {
-        self.publish_names();
-        self.set_rules()
-    }
-
-    fn publish_names(&self) {
-        let zone = {
-            let registry = self.registry();
-            Zone::new(
-                &registry.networks,
-                &registry.sandboxes,
-                self.cluster.clone(),
-            )
-        };
-        let segments = self.segments.clone().unwrap_or_default();
-        self.dns.publish(zone.with_segments(segments));
-    }
-
-    /// Sets the rules, which somebody else may have removed.
-    pub(crate) fn set_rules(&mut self) -> Result<()> {
-        let ruleset = self.ruleset();
-        match self.nft.replace(&self.settings.table, &ruleset) {
-            Err(error) if error.kind() == Kind::Unsupported && self.bridge_filter => {
-                tracing::warn!(
-                    %error,
-                    "this kernel does not support bridge filtering: containers can spoof source addresses"
-                );
-                self.bridge_filter = false;
-                self.set_rules()
-            }
-            // The kernel reports an expression that it lacks as ENOENT.
-            Err(error) if error.kind() == Kind::NotFound && self.fib_ipv6 => {
-                self.fib_ipv6 = false;
-                self.set_rules().inspect_err(|_| self.fib_ipv6 = true)?;
-                tracing::warn!(
-                    "this kernel lacks nft_fib_ipv6: the daemon proxies ports published on IPv6"
-                );
-                Ok(())
-            }
-            other => other,
-        }
-    }
-
-    /// Sets all rules again, after somebody else changed some.
-    pub(crate) fn restore_rules(&mut self) -> Result<()> {
-        self.set_guard_rules()?;
-        self.set_rules()?;
-        self.set_service_rules()?;
-        self.set_segment_rules()?;
-        self.set_policy_rules()?;
-        self.reconcile_host()
-    }
-
     fn reconcile_host(&mut self) -> Result<()> {
         let networks: Vec<_> = self
             .registry()
@@ -770,26 +721,6 @@ impl Runner {
                 "no interface on this host has the address {address}"
             ))
         })
-    }
-
-    /// The rules for what is recorded.
-    pub(crate) fn ruleset(&self) -> Ruleset {
-        let all = self.registry();
-        let registry = all.bridged();
-        let resolvers = self.dns.gateway_ports(&registry);
-        let ruleset = rules::render(&Model {
-            table: &self.settings.table,
-            networks: &registry.networks,
-            sandboxes: &registry.sandboxes,
-            resolvers: &resolvers,
-            bridge_filter: self.bridge_filter,
-            overlay: self.overlay.as_ref(),
-        });
-        if self.fib_ipv6 {
-            ruleset
-        } else {
-            rules::without_ipv6_fib(ruleset)
-        }
     }
 }
 

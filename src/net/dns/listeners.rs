@@ -57,9 +57,9 @@ impl Listeners {
         }
     }
 
-    /// Answers from `zone` from now on.
-    pub(crate) fn publish(&self, zone: Zone) {
-        self.zone.send_replace(zone);
+    /// Changes the zone that all listeners answer from.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Zone)) {
+        self.zone.send_modify(change);
     }
 
     /// Listens on the gateway of a network.

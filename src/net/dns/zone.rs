@@ -1,12 +1,12 @@
 //! Who may know which names.
 //!
-//! Pure: built anew from networks and sandboxes after every change.
 //! A container knows the containers that it shares a network
 //! with, by name, short id and the names given on that network; the first of its networks that
 //! knows a name answers. What a container links to under a name of its own, it alone knows by that
 //! name, and before all others. Names of containers are never asked upstream, and containers on internal
 //! networks only ask nothing upstream at all.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use orc_host::cluster::POD_NETWORK;
 use crate::cluster::segments::Segment;
 use crate::dns::answer::{Answer, Upstream};
 use crate::dns::cluster::Cluster;
-use crate::model::{Network, Sandbox};
+use crate::model::{Endpoint, Network, Sandbox};
 
 /// The names of all networks of a daemon.
 #[derive(Debug, Default)]
@@ -28,6 +28,8 @@ pub(crate) struct Zone {
     clients: HashMap<IpAddr, Arc<Client>>,
     containers: HashMap<Id, Arc<Client>>,
     networks: Vec<Names>,
+    /// By network ID, the index in `networks`.
+    index_of: HashMap<Id, usize>,
     cluster: Option<Arc<Cluster>>,
     segments: Arc<[Segment]>,
 }
@@ -79,9 +81,9 @@ impl Zone {
             cluster,
             ..Self::default()
         };
-        let mut index_of = HashMap::new();
         for network in networks.values() {
-            index_of.insert(&network.id, zone.networks.len());
+            zone.index_of
+                .insert(network.id.clone(), zone.networks.len());
             let host = Client {
                 networks: vec![zone.networks.len()],
                 addresses: Vec::new(),
@@ -97,7 +99,7 @@ impl Zone {
             zone.networks.push(Names::new(network));
         }
         for sandbox in sandboxes.values() {
-            zone.add(sandbox, &index_of);
+            zone.add(sandbox);
         }
         zone
     }
@@ -107,7 +109,12 @@ impl Zone {
         Self { segments, ..self }
     }
 
-    fn add(&mut self, sandbox: &Sandbox, index_of: &HashMap<&Id, usize>) {
+    pub(crate) fn set_cluster(&mut self, cluster: Option<Arc<Cluster>>, segments: Arc<[Segment]>) {
+        (self.cluster, self.segments) = (cluster, segments);
+    }
+
+    pub(crate) fn add(&mut self, sandbox: &Sandbox) {
+        let index_of = &self.index_of;
         let client = Arc::new(Client {
             networks: sandbox
                 .endpoints
@@ -134,11 +141,7 @@ impl Zone {
             };
             self.clients
                 .insert(endpoint.address.into(), Arc::clone(&client));
-            let own = [sandbox.name.as_str(), sandbox.container.short()];
-            let names = own
-                .into_iter()
-                .chain(endpoint.names.iter().map(String::as_str));
-            let names: Vec<&str> = names.collect();
+            let names = names(sandbox, endpoint);
             let network = &mut self.networks[index];
             network.add(endpoint.address.into(), &names);
             if let Some(place) = endpoint.ipv6 {
@@ -146,6 +149,23 @@ impl Zone {
             }
             let id = sandbox.container.to_string();
             network.ids.insert(id, sandbox.container.short().to_owned());
+        }
+    }
+
+    /// Undoes [`Zone::add`].
+    pub(crate) fn remove(&mut self, sandbox: &Sandbox) {
+        self.containers.remove(&sandbox.container);
+        for endpoint in &sandbox.endpoints {
+            let Some(&index) = self.index_of.get(&endpoint.network) else {
+                continue;
+            };
+            self.clients.remove(&endpoint.address.into());
+            let (network, names) = (&mut self.networks[index], names(sandbox, endpoint));
+            network.remove(endpoint.address.into(), &names);
+            if let Some(place) = endpoint.ipv6 {
+                network.remove(place.address.into(), &names);
+            }
+            network.ids.remove(sandbox.container.as_str());
         }
     }
 
@@ -241,9 +261,15 @@ impl Zone {
     }
 }
 
+fn names<'a>(sandbox: &'a Sandbox, endpoint: &'a Endpoint) -> Vec<&'a str> {
+    let mut names = vec![sandbox.name.as_str(), sandbox.container.short()];
+    names.extend(endpoint.names.iter().map(String::as_str));
+    names
+}
+
 fn links(
     sandbox: &Sandbox,
-    index_of: &HashMap<&Id, usize>,
+    index_of: &HashMap<Id, usize>,
 ) -> HashMap<String, Vec<(usize, String)>> {
     let mut links: HashMap<String, Vec<(usize, String)>> = HashMap::new();
     for endpoint in &sandbox.endpoints {
@@ -344,6 +370,18 @@ impl Names {
             let addresses = self.forward.entry(name).or_default();
             if !addresses.contains(&address) {
                 addresses.push(address);
+            }
+        }
+    }
+
+    fn remove(&mut self, address: IpAddr, names: &[&str]) {
+        self.reverse.remove(&address);
+        for name in names {
+            if let Entry::Occupied(mut addresses) = self.forward.entry(lower(name)) {
+                addresses.get_mut().retain(|other| *other != address);
+                if addresses.get().is_empty() {
+                    addresses.remove();
+                }
             }
         }
     }

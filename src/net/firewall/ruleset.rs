@@ -287,7 +287,7 @@ pub(crate) enum Frame {
     Arp,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Verdict {
     Accept,
     Drop,

@@ -1,9 +1,12 @@
 //! Hands a ruleset to the kernel in one nftables transaction, by netlink.
 //!
-//! The tables are deleted and made anew in the same transaction: packets see all of the old rules or
+//! The tables are replaced or changed in one transaction: packets see all of the old rules or
 //! all of the new, and a refused ruleset leaves the old. Byte for byte what the `nft` program would
 //! send; the attribute numbers are those of `linux/netfilter/nf_tables.h`.
 
+mod delta;
+
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -49,21 +52,29 @@ const FAMILIES: [Family; 3] = [Family::Ip, Family::Ip6, Family::Bridge];
 
 /// The rules of the namespace it was opened in.
 #[derive(Debug)]
-pub(crate) struct Nft(Socket);
+pub(crate) struct Nft {
+    socket: Socket,
+    /// What [`Nft::update`] set last, by table name.
+    applied: HashMap<String, Ruleset>,
+}
 
 impl Nft {
     pub(crate) fn open() -> Result<Self> {
-        Socket::open(Some(NETFILTER), 0).map(Self)
+        Ok(Self {
+            socket: Socket::open(Some(NETFILTER), 0)?,
+            applied: HashMap::new(),
+        })
     }
 
     /// Its number in the messages that [`crate::kernel::watch`] hears.
     pub(crate) fn port(&self) -> u32 {
-        self.0.port()
+        self.socket.port()
     }
 
     /// Replaces the tables of that name, of all families, by those of `ruleset`. Without one of the
     /// families in this kernel, that is [`Kind::Unsupported`] when the ruleset has such a table.
     pub(crate) fn replace(&mut self, table: &str, ruleset: &Ruleset) -> Result<()> {
+        self.applied.remove(table);
         let needed: Vec<Family> = ruleset.tables.iter().map(|table| table.family).collect();
         self.transact(table, ruleset, &FAMILIES)
             .or_else(|failure| match unsupported(failure.0) {
@@ -83,9 +94,33 @@ impl Nft {
             })
     }
 
+    /// [`Nft::replace`], which sends only the difference from the last update if it can.
+    pub(crate) fn update(&mut self, table: &str, ruleset: Ruleset) -> Result<()> {
+        let before = self.applied.remove(table);
+        if !before.is_some_and(|before| self.try_change(&before, &ruleset)) {
+            self.replace(table, &ruleset)?;
+        }
+        self.applied.insert(table.to_owned(), ruleset);
+        Ok(())
+    }
+
+    /// Makes the next update of each table replace it, as another program may have changed it.
+    pub(crate) fn forget_updates(&mut self) {
+        self.applied.clear();
+    }
+
+    /// Applies the difference between two rulesets. If this returns false, nothing has changed.
+    pub(crate) fn try_change(&mut self, before: &Ruleset, after: &Ruleset) -> bool {
+        delta::requests(before, after).is_some_and(|requests| {
+            self.commit(requests)
+                .inspect_err(|error| tracing::debug!(%error, "change firewall rules in place"))
+                .is_ok()
+        })
+    }
+
     /// The answers to a dump request.
     pub(crate) fn dump(&mut self, request: &Message) -> Result<Vec<Vec<u8>>> {
-        self.0.dump_with(request)
+        self.socket.dump_with(request)
     }
 
     /// Applies all of the requests or none.
@@ -97,7 +132,7 @@ impl Nft {
     pub(crate) fn has_table(&mut self, family: Family, table: &str) -> Result<bool> {
         let mut message = message(SUBSYSTEM | 1, 0, number(family), 0);
         message.put_str(1, table);
-        Ok(self.0.get(message)?.is_some())
+        Ok(self.socket.get(message)?.is_some())
     }
 
     fn transact(
@@ -117,8 +152,8 @@ impl Nft {
         requests.insert(0, Request::new("begin", message(BATCH_BEGIN, 0, 0, 10)));
         requests.push(Request::new("end", message(BATCH_END, 0, 0, 10)));
         let room = requests.len().saturating_mul(BYTES_PER_REQUEST);
-        self.0.reserve(room.clamp(1 << 20, BYTES_LIMIT));
-        self.0.transaction(requests)
+        self.socket.reserve(room.clamp(1 << 20, BYTES_LIMIT));
+        self.socket.transaction(requests)
     }
 }
 
@@ -168,7 +203,7 @@ fn add_table(table: &Table, out: &mut Vec<Request>) {
     }
     for (index, set) in table.sets.iter().enumerate() {
         out.push(set_request(table, set, index as u32 + 1));
-        add_elements(table, set, out);
+        element_requests(NEW_ELEMENTS, table, set, &encode(&set.elements), out);
     }
     for chain in &table.chains {
         for rule in &chain.rules {
@@ -260,10 +295,16 @@ fn registers(kind: Type) -> u32 {
     }
 }
 
-fn add_elements(table: &Table, set: &Set, out: &mut Vec<Request>) {
-    let elements = encode(&set.elements);
+fn element_requests(
+    kind: u16,
+    table: &Table,
+    set: &Set,
+    elements: &[Element<'_>],
+    out: &mut Vec<Request>,
+) {
+    let flags = if kind == NEW_ELEMENTS { CREATE } else { 0 };
     for chunk in elements.chunks(ELEMENTS_PER_MESSAGE) {
-        let mut message = message(NEW_ELEMENTS, CREATE, number(table.family), 0);
+        let mut message = message(kind, flags, number(table.family), 0);
         message
             .put_str(1, &table.name)
             .put_str(2, &set.name)
@@ -277,12 +318,14 @@ fn add_elements(table: &Table, set: &Set, out: &mut Vec<Request>) {
 }
 
 /// An element as the kernel sees it.
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Element<'a> {
     key: Vec<u8>,
     ends_interval: bool,
     value: Option<ElementValue<'a>>,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash)]
 enum ElementValue<'a> {
     Data(Vec<u8>),
     Verdict(&'a Verdict),

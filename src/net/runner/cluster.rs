@@ -62,7 +62,7 @@ impl Runner {
                 }
             }
         }
-        self.restore_rules()
+        self.set_all_rules()
     }
 
     /// Makes the rules allow for an overlay that an earlier daemon set up.
@@ -100,21 +100,21 @@ impl Runner {
 
     pub(crate) fn guard(&mut self, pods: Subnet, ipv6: Option<Ipv6Prefix>) -> Result<()> {
         let table = guard::table(&self.settings.table);
-        self.replace_tables(&table, ipv6, |_| guard::render(&table, pods))
+        self.update_tables(&table, ipv6, |_| guard::render(&table, pods))
     }
 
     fn ipv6_prefix(&self) -> Option<Ipv6Prefix> {
         self.overlay.as_ref()?.ipv6
     }
 
-    /// Replaces a table and, in a dual-stack cluster, its IPv6 twin. `render` is told whether it is for the twin.
-    fn replace_tables(
+    /// Updates a table and, in a dual-stack cluster, its IPv6 twin. `render` is told whether it is for the twin.
+    fn update_tables(
         &mut self,
         table: &str,
         prefix: Option<Ipv6Prefix>,
         render: impl Fn(bool) -> Ruleset,
     ) -> Result<()> {
-        self.nft.replace(table, &render(false))?;
+        self.nft.update(table, render(false))?;
         let Some(prefix) = prefix else {
             return Ok(());
         };
@@ -122,7 +122,7 @@ impl Runner {
         if !self.fib_ipv6 {
             ruleset = rules::without_ipv6_fib(ruleset);
         }
-        self.nft.replace(&ipv6::table(table), &ruleset)
+        self.nft.update(&ipv6::table(table), ruleset)
     }
 
     /// Changes the MTU of a bridge network and of the containers that are on it.
@@ -192,7 +192,7 @@ impl Runner {
         let before = self.segments.replace(segments.into());
         self.set_segment_rules()
             .inspect_err(|_| self.segments = before)?;
-        self.publish_names();
+        self.publish_cluster_names();
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl Runner {
         };
         let table = segments::table(&self.settings.table);
         let own = self.own_pods();
-        self.replace_tables(&table, self.ipv6_prefix(), |_| {
+        self.update_tables(&table, self.ipv6_prefix(), |_| {
             own.map(|own| segments::render(&table, &segments, own))
                 .unwrap_or_default()
         })
@@ -247,7 +247,7 @@ impl Runner {
         if let Some(own) = own.filter(|_| orc_base::bridge_net::is_separate() && !pods.is_empty()) {
             self.answer_arp_for_pods(own.gateway)?;
         }
-        self.replace_tables(&table, self.ipv6_prefix(), |ipv6| {
+        self.update_tables(&table, self.ipv6_prefix(), |ipv6| {
             own.map(|own| policies::render(&table, &pods, own, ipv6))
                 .unwrap_or_default()
         })
@@ -266,7 +266,13 @@ impl Runner {
     /// Makes these the names of the cluster.
     pub(crate) fn set_cluster_names(&mut self, names: Option<&ClusterNames>) {
         self.cluster = names.map(|names| Arc::new(Cluster::new(names)));
-        self.publish_names();
+        self.publish_cluster_names();
+    }
+
+    fn publish_cluster_names(&self) {
+        let segments = self.segments.clone().unwrap_or_default();
+        self.dns
+            .change(|zone| zone.set_cluster(self.cluster.clone(), segments));
     }
 
     pub(super) fn set_service_rules(&mut self) -> Result<()> {
@@ -276,7 +282,7 @@ impl Runner {
         let table = services::table(&self.settings.table);
         let interface = self.overlay.as_ref().map(Overlay::interface);
         let cluster = self.overlay.as_ref().map(|overlay| overlay.cluster);
-        self.replace_tables(&table, self.ipv6_prefix(), |ipv6| {
+        self.update_tables(&table, self.ipv6_prefix(), |ipv6| {
             let services = if ipv6 { &services.ipv6 } else { &services.ipv4 };
             services::render(&table, services, cluster, interface.as_deref())
         })

@@ -1,0 +1,97 @@
+//! The requests that turn one ruleset into another, so that the kernel's work follows the size of a change.
+
+use std::collections::{HashMap, HashSet};
+
+use crate::firewall::ruleset::{Chain, Elements, Ruleset, Set, Table};
+use crate::kernel::netlink::Request;
+use crate::kernel::nft::{
+    Element, NEW_ELEMENTS, SUBSYSTEM, chain_request, element_requests, encode, message, number,
+    rule_request, set_request,
+};
+
+/// Each is a message type, and the attribute that names the chain or set.
+const DELETE_CHAIN: (u16, u16) = (SUBSYSTEM | 5, 3);
+const DELETE_RULES: (u16, u16) = (SUBSYSTEM | 8, 2);
+const DELETE_SET: (u16, u16) = (SUBSYSTEM | 11, 2);
+const DELETE_ELEMENTS: u16 = SUBSYSTEM | 14;
+
+/// `None` if the tables have to be replaced: the list of them, a hook, a set's type or an interval set differs.
+pub(super) fn requests(before: &Ruleset, after: &Ruleset) -> Option<Vec<Request>> {
+    let family = |table: &Table| table.family;
+    if !before
+        .tables
+        .iter()
+        .map(family)
+        .eq(after.tables.iter().map(family))
+    {
+        return None;
+    }
+    let mut out = Vec::new();
+    for (before, after) in before.tables.iter().zip(&after.tables) {
+        change_table(before, after, &mut out)?;
+    }
+    Some(out)
+}
+
+/// Creates each object before the first reference to it, and deletes it after the last.
+fn change_table(before: &Table, table: &Table, out: &mut Vec<Request>) -> Option<()> {
+    let delete = |(kind, attribute), name: &str| {
+        let mut message = message(kind, 0, number(table.family), 0);
+        message.put_str(1, &table.name).put_str(attribute, name);
+        Request::new(format!("delete {name}"), message)
+    };
+    let mut chains: HashMap<&str, &Chain> = before
+        .chains
+        .iter()
+        .map(|chain| (&*chain.name, chain))
+        .collect();
+    let mut sets: HashMap<&str, &Set> = before.sets.iter().map(|set| (&*set.name, set)).collect();
+    let mut rules = Vec::new();
+    for chain in &table.chains {
+        match chains.remove(&*chain.name) {
+            Some(old) if old == chain => continue,
+            Some(old) if old.hook != chain.hook => return None,
+            Some(_) => out.push(delete(DELETE_RULES, &chain.name)),
+            None => out.push(chain_request(table, chain)),
+        }
+        rules.extend(
+            chain
+                .rules
+                .iter()
+                .map(|rule| rule_request(table, chain, rule)),
+        );
+    }
+    for (set, id) in table.sets.iter().zip(1..) {
+        let old = match sets.remove(&*set.name) {
+            Some(old) if old == set => continue,
+            Some(old) if (&old.key, &old.to) != (&set.key, &set.to) => return None,
+            Some(_) if matches!(set.elements, Elements::Subnets(_)) => return None,
+            Some(old) => encode(&old.elements),
+            None => {
+                out.push(set_request(table, set, id));
+                Vec::new()
+            }
+        };
+        let new = encode(&set.elements);
+        let mut gone = difference(&old, &new);
+        for element in &mut gone {
+            element.value = None;
+        }
+        element_requests(DELETE_ELEMENTS, table, set, &gone, out);
+        element_requests(NEW_ELEMENTS, table, set, &difference(&new, &old), out);
+    }
+    out.extend(rules);
+    out.extend(chains.keys().map(|name| delete(DELETE_RULES, name)));
+    out.extend(sets.keys().map(|name| delete(DELETE_SET, name)));
+    out.extend(chains.keys().map(|name| delete(DELETE_CHAIN, name)));
+    Some(())
+}
+
+/// In order and once each.
+fn difference<'a>(all: &[Element<'a>], others: &[Element<'a>]) -> Vec<Element<'a>> {
+    let mut seen: HashSet<_> = others.iter().collect();
+    all.iter()
+        .filter(|one| seen.insert(*one))
+        .cloned()
+        .collect()
+}

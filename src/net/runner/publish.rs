@@ -1,0 +1,140 @@
+//! Derives the firewall rules and DNS names from the runner's records.
+
+use orc_base::{Kind, Result};
+
+use crate::dns::zone::Zone;
+use crate::firewall::rules::{self, DNS_PORT, Model};
+use crate::firewall::ruleset::Ruleset;
+use crate::model::Sandbox;
+use crate::registry::Registry;
+use crate::runner::Runner;
+
+impl Runner {
+    /// [`Runner::publish`] after one sandbox was recorded.
+    pub(super) fn publish_sandbox(&mut self, sandbox: &Sandbox) -> Result<()> {
+        self.dns.change(|zone| zone.add(sandbox));
+        match self.rules_without_and_with(sandbox) {
+            Some([without, with]) if self.nft.try_change(&without, &with) => Ok(()),
+            _ => self.set_rules(),
+        }
+    }
+
+    /// [`Runner::publish`] after one sandbox was removed.
+    pub(super) fn withdraw_sandbox(&mut self, sandbox: &Sandbox) -> Result<()> {
+        self.dns.change(|zone| zone.remove(sandbox));
+        match self.rules_without_and_with(sandbox) {
+            Some([without, with]) if self.nft.try_change(&with, &without) => Ok(()),
+            _ => self.set_rules(),
+        }
+    }
+
+    /// The rules of a host that has only the sandbox's networks. They differ by its set elements. `None` if it
+    /// can affect other elements, which are those of a gateway's DNS port.
+    fn rules_without_and_with(&self, sandbox: &Sandbox) -> Option<[Ruleset; 2]> {
+        let all = self.registry();
+        let is_gateway = |server| {
+            all.networks
+                .values()
+                .any(|network| network.gateway == server)
+        };
+        if !self.has_rules
+            || sandbox.dns.iter().copied().any(is_gateway)
+            || sandbox.ports.iter().any(|port| port.host_port == DNS_PORT)
+        {
+            return None;
+        }
+        let mut part = Registry::default();
+        for endpoint in &sandbox.endpoints {
+            let network = all.networks.get(&endpoint.network)?;
+            part.networks.insert(network.id.clone(), network.clone());
+        }
+        let without = self.render(&part);
+        part.sandboxes
+            .insert(sandbox.container.clone(), sandbox.clone());
+        Some([without, self.render(&part)])
+    }
+
+    /// Sets rules and names to what is recorded.
+    pub(crate) fn publish(&mut self) -> Result<()> {
+        self.publish_names();
+        self.set_rules()
+    }
+
+    pub(super) fn publish_names(&self) {
+        let zone = {
+            let registry = self.registry();
+            Zone::new(
+                &registry.networks,
+                &registry.sandboxes,
+                self.cluster.clone(),
+            )
+        };
+        let segments = self.segments.clone().unwrap_or_default();
+        self.dns.change(|old| *old = zone.with_segments(segments));
+    }
+
+    /// Sets the rules, which somebody else may have removed.
+    pub(crate) fn set_rules(&mut self) -> Result<()> {
+        let ruleset = self.ruleset();
+        let replaced = self.nft.replace(&self.settings.table, &ruleset);
+        self.has_rules = replaced.is_ok();
+        match replaced {
+            Err(error) if error.kind() == Kind::Unsupported && self.bridge_filter => {
+                tracing::warn!(
+                    %error,
+                    "this kernel does not support bridge filtering: containers can spoof source addresses"
+                );
+                self.bridge_filter = false;
+                self.set_rules()
+            }
+            // The kernel reports an expression that it lacks as ENOENT.
+            Err(error) if error.kind() == Kind::NotFound && self.fib_ipv6 => {
+                self.fib_ipv6 = false;
+                self.set_rules().inspect_err(|_| self.fib_ipv6 = true)?;
+                tracing::warn!(
+                    "this kernel lacks nft_fib_ipv6: the daemon proxies ports published on IPv6"
+                );
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    /// Sets all rules again, after somebody else changed some.
+    pub(crate) fn restore_rules(&mut self) -> Result<()> {
+        self.nft.forget_updates();
+        self.set_all_rules()
+    }
+
+    pub(super) fn set_all_rules(&mut self) -> Result<()> {
+        self.set_guard_rules()?;
+        self.set_rules()?;
+        self.set_service_rules()?;
+        self.set_segment_rules()?;
+        self.set_policy_rules()?;
+        self.reconcile_host()
+    }
+
+    /// The rules for what is recorded.
+    pub(crate) fn ruleset(&self) -> Ruleset {
+        self.render(&self.registry())
+    }
+
+    fn render(&self, all: &Registry) -> Ruleset {
+        let registry = all.bridged();
+        let resolvers = self.dns.gateway_ports(&registry);
+        let ruleset = rules::render(&Model {
+            table: &self.settings.table,
+            networks: &registry.networks,
+            sandboxes: &registry.sandboxes,
+            resolvers: &resolvers,
+            bridge_filter: self.bridge_filter,
+            overlay: self.overlay.as_ref(),
+        });
+        if self.fib_ipv6 {
+            ruleset
+        } else {
+            rules::without_ipv6_fib(ruleset)
+        }
+    }
+}
