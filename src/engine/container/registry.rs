@@ -68,6 +68,12 @@ impl Registry {
     /// What people call a container: full id, name, or the beginning of the id.
     pub(crate) fn find(&self, typed: &str) -> Result<Arc<Cell>> {
         let entries = self.lock();
+        let bare = typed.trim_start_matches('/');
+        let by_id = bare.parse().ok().and_then(|id| entries.cells.get(&id));
+        let by_name = || entries.cells.get(entries.names.get(&bare.parse().ok()?)?);
+        if let Some(cell) = by_id.or_else(by_name) {
+            return Ok(cell.clone());
+        }
         let whole = entries
             .names
             .iter()
