@@ -6,7 +6,10 @@ use std::str::FromStr;
 
 use orc_base::{Error, Result};
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
+};
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 
 /// The fields to keep, such as `{"items":{"metadata":{"name":{}}}}`. `{}` keeps everything, and
@@ -28,8 +31,68 @@ impl FromStr for Projection {
 }
 
 impl Projection {
-    pub(crate) fn apply(&self, json: &str) -> Result<Value> {
-        Ok(self.deserialize(&mut serde_json::Deserializer::from_str(json))?)
+    /// The kept fields, after `edit`. That gets the items of a Kubernetes list one by one, because all of
+    /// them as a `Value` would take twenty times their size.
+    pub(crate) fn apply(&self, json: &str, edit: &dyn Fn(&mut Value)) -> Result<String> {
+        let mut json = serde_json::Deserializer::from_str(json);
+        let text = if self.0.keys().eq(["items", "metadata"]) {
+            List(self, edit).deserialize(&mut json)?
+        } else {
+            edited(self.deserialize(&mut json)?, edit)
+        };
+        Ok(Box::<str>::from(text).into())
+    }
+}
+
+fn edited(mut value: Value, edit: &dyn Fn(&mut Value)) -> Box<RawValue> {
+    edit(&mut value);
+    to_raw_value(&value).expect("a value is valid JSON")
+}
+
+/// Reads a list, or its `items`.
+struct List<'a>(&'a Projection, &'a dyn Fn(&mut Value));
+
+impl<'de> DeserializeSeed<'de> for List<'_> {
+    type Value = Box<RawValue>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for List<'_> {
+    type Value = Box<RawValue>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
+        let mut kept = Vec::new();
+        while let Some(item) = items.next_element_seed(self.0)? {
+            // `edit` may judge the strings of an array by their neighbours.
+            if !item.is_object() {
+                return Err(A::Error::custom("an item of the list is not an object"));
+            }
+            kept.push(edited(item, self.1));
+        }
+        to_raw_value(&kept).map_err(A::Error::custom)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
+        let (Self(Projection(wanted), edit), mut kept) = (self, BTreeMap::new());
+        while let Some(Key(key)) = fields.next_key()? {
+            let value = match (&*key, wanted.get(&*key)) {
+                ("items", Some(inner)) => fields.next_value_seed(List(inner, edit))?,
+                ("metadata", Some(inner)) => edited(fields.next_value_seed(inner)?, edit),
+                _ => {
+                    fields.next_value::<IgnoredAny>()?;
+                    continue;
+                }
+            };
+            kept.insert(key, value);
+        }
+        to_raw_value(&kept).map_err(A::Error::custom)
     }
 }
 

@@ -110,9 +110,7 @@ impl Read {
         let Some(secrets) = self.secrets else {
             return Ok(json);
         };
-        let mut value = self.fields.apply(&json)?;
-        redact(&mut value, secrets);
-        Ok(serde_json::to_string(&value)?)
+        self.fields.apply(&json, &|value| redact(value, secrets))
     }
 
     pub(crate) async fn whole(self, backend: &Backend) -> Result<Reply> {
@@ -185,6 +183,20 @@ mod tests {
         ] {
             assert!(Read::parse(path, &[]).is_err(), "{path}");
         }
+    }
+
+    #[test]
+    fn projects_and_redacts_each_item_of_a_list() {
+        let fields = (
+            "fields".into(),
+            r#"{"metadata":{},"items":{"data":{}}}"#.into(),
+        );
+        let read = Read::parse("/api/kube/api/v1/secrets", &[fields]).unwrap();
+        let list = r#"{"kind":"SecretList","metadata":{"resourceVersion":"7"},"items":[{"data":{"a":"b"},"type":"x"},{}]}"#;
+        assert_eq!(
+            read.filter(list.into()).unwrap(),
+            r#"{"items":[{"data":{"a":"<hidden>"}},{}],"metadata":{"resourceVersion":"7"}}"#
+        );
     }
 
     #[test]

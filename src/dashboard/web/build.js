@@ -9,7 +9,7 @@ import { build } from "esbuild";
 const MAX_COMPRESSED = 500 * 1024;
 
 const result = await build({
-  entryPoints: { app: "src/main.tsx" },
+  entryPoints: { app: "src/start.ts" },
   outdir: "../dist",
   bundle: true,
   minify: true,

@@ -8,7 +8,7 @@ import { Empty, Failure, Heading } from "./components/basics";
 import { Logs } from "./components/logs";
 import { messageOf, takeToken } from "./data/api";
 import { build, type Instance, type Model, path } from "./data/model";
-import { isManager, start, store, subscribe } from "./data/store";
+import { isManager, store, subscribe } from "./data/store";
 import { navigate, useAbortable, useRerender } from "./hooks";
 import { Cluster } from "./pages/cluster";
 import { InstancePage } from "./pages/instance";
@@ -111,10 +111,9 @@ function App(): VNode {
       : location.pathname;
   useAbortable((signal) => {
     // Until the first lists are complete, a page would claim that things do not exist.
-    signal.addEventListener(
-      "abort",
-      subscribe(() => (store.loading.size === 0 ? setModel(build()) : rerender())),
-    );
+    const update = (): void => (store.loading.size === 0 ? setModel(build()) : rerender());
+    signal.addEventListener("abort", subscribe(update));
+    update();
     addEventListener("popstate", () => rerender(), { signal });
     addEventListener("hashchange", takeToken, { signal });
     addEventListener("click", followLink, { signal });
@@ -168,6 +167,4 @@ function App(): VNode {
   );
 }
 
-takeToken();
-start();
 render(<App />, document.body.appendChild(document.createElement("div")));

@@ -122,6 +122,8 @@ const uniquePorts = (ports: Port[]): Port[] => unique(ports, (one) => `${one.por
 class Builder {
   readonly projects = new Map<string, Project>();
   readonly instances = new Map<string, Instance>();
+  /** The services of the pods so far, by namespace and owner. */
+  private readonly owners = new Map<string, Service>();
 
   service(isCluster: boolean, projectName: string, kind: Service["kind"], name: string): Service {
     const href = isCluster
@@ -234,9 +236,12 @@ class Builder {
       owner?.kind === "ReplicaSet" && hash
         ? `Deployment/${owner.name.slice(0, -hash.length - 1)}`
         : `${owner?.kind}/${owner?.name}`;
+    const id = `${namespace}/${key}`;
     const service =
+      this.owners.get(id) ??
       this.projects.get(path("namespaces", namespace))?.services.get(key) ??
       this.service(true, namespace, "Group", "pods");
+    this.owners.set(id, service);
     service.desired += Number(service.kind === "Group");
     const statuses = status?.containerStatuses ?? [];
     const idOf = (name: string): string | undefined =>

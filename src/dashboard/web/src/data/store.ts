@@ -179,7 +179,8 @@ async function readManagers(): Promise<void> {
   );
 }
 
-export function start(): void {
+/** Calls `onRequested` once the first lists have been requested. */
+export function start(onRequested: () => void): void {
   let cluster: AbortController | undefined;
   poll("membership", async () => {
     const [session, membership] = await Promise.all([
@@ -196,6 +197,7 @@ export function start(): void {
         (error) => (store.managers.forEach((one) => (one.isLeader = false)), settle("managers", error)),
       );
     else settle("managers");
+    onRequested();
   });
   run("containers", new AbortController().signal, followContainers);
   poll("samples", async () => {
