@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::{ArgAction, CommandFactory, Parser, Subcommand};
+use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use orc_base::Context;
 use orc_client::exit::Outcome;
 use orc_host::swarm::SourceKind;
@@ -226,7 +226,8 @@ enum Command {
 
 /// Runs what was typed and ends the process.
 pub(crate) fn main(words: &[OsString]) -> ! {
-    let mut cli: Cli = match usage::parse(help::command::<Cli>, words) {
+    let parse = || usage::parse(help::command::<Cli>, words);
+    let mut cli = match parse_frequent(words).map_or_else(parse, Ok) {
         Ok(cli) => cli,
         Err(code) => out::exit(code.into()),
     };
@@ -249,6 +250,26 @@ pub(crate) fn main(words: &[OsString]) -> ! {
         }
     };
     out::exit(code.into())
+}
+
+/// Parses a frequent command without defining the others, which would take a third of the program's start.
+/// Help, errors and everything else are left to the full parser.
+fn parse_frequent(words: &[OsString]) -> Option<Cli> {
+    let command = match words.get(1)?.to_str()? {
+        "run" => run::Run::augment_args(clap::Command::new("run")),
+        "exec" => exec::Exec::augment_args(clap::Command::new("exec")),
+        "ps" => ps::Ps::augment_args(clap::Command::new("ps")),
+        _ => return None,
+    };
+    let root = clap::Command::new("orc").args_override_self(true);
+    let root = ClientFlags::augment_args(DaemonEndpoint::augment_args(root));
+    let mut matches = root.subcommand(command).try_get_matches_from(words).ok()?;
+    Some(Cli {
+        version: None,
+        place: FromArgMatches::from_arg_matches_mut(&mut matches).ok()?,
+        client: FromArgMatches::from_arg_matches_mut(&mut matches).ok()?,
+        command: FromArgMatches::from_arg_matches_mut(&mut matches).ok()?,
+    })
 }
 
 /// The daemon makes its own threads, so it runs before there are any.
@@ -348,6 +369,32 @@ impl Command {
             Self::Daemon(verb) => verb.run(place).await,
             Self::Completion(verb) => verb.run(Cli::command()),
             Self::Man(verb) => verb.run(Cli::command()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frequent_commands_parse_as_with_all_definitions() {
+        for line in [
+            "orc run --rm -it -h name -v /a:/b -l a=b --name a --name b image sh -c true",
+            "orc run --run-root /a image --help",
+            "orc run --help",
+            "orc run --unknown image",
+            "orc exec -u 1 -e A=b web ls -l",
+            "orc exec",
+            "orc ps -aq --filter name=a",
+        ] {
+            let words = Vec::from_iter(line.split(' ').map(OsString::from));
+            let expected = Cli::try_parse_from(&words).ok();
+            assert_eq!(
+                format!("{:?}", parse_frequent(&words)),
+                format!("{expected:?}"),
+                "{line}"
+            );
         }
     }
 }
