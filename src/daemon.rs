@@ -8,6 +8,7 @@ mod exporter;
 pub(crate) mod ingress;
 pub(crate) mod install;
 mod log;
+mod memory;
 mod network_config;
 pub(crate) mod rootless;
 pub(crate) mod socket;
@@ -171,6 +172,7 @@ async fn serve(
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     let tasks = orc_base::task::Tasks::default();
     let ingress = ingress.open(&dirs, &tag, shim_cgroup, engine.clone(), member.clone());
+    tasks.spawn("heap trim", memory::trim_when_idle());
     tasks.spawn("ingress", ingress.clone().run());
     if let Some(address) = metrics_address {
         tasks.spawn(

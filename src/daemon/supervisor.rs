@@ -53,6 +53,7 @@ pub(super) fn run(config: &Config, flags: &[OsString]) -> Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    orc_runtime::process_state::trim_heap();
     let code = runtime.block_on(supervise(dirs, flags, &held));
     if !in_unit {
         cgroup.leave();

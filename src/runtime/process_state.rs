@@ -78,3 +78,9 @@ pub fn raise_file_limit() {
 pub(crate) fn reset_oom_score() {
     let _ = std::fs::write(OOM_SCORE_FILE, "0");
 }
+
+/// Returns the free pages of the heap to the kernel.
+pub fn trim_heap() {
+    #[cfg(target_env = "gnu")]
+    linux::malloc_trim();
+}

@@ -53,6 +53,7 @@ pub(crate) fn run(alone: &Alone, common: &Common, task: Task) -> ! {
     });
     match started {
         Ok(watch) => {
+            crate::process_state::trim_heap();
             watch.run(alone, control);
             linux::exit(0)
         }

@@ -161,6 +161,13 @@ pub(crate) fn execve(path: &CStr, args: &[CString], env: &[CString]) -> Errno {
     }
 }
 
+/// malloc_trim(3).
+#[cfg(target_env = "gnu")]
+pub(crate) fn malloc_trim() {
+    // SAFETY: it is thread-safe, and touches only free memory.
+    unsafe { libc::malloc_trim(0) };
+}
+
 /// _exit(2): ends the process at once, without running what was registered for exit.
 pub(crate) fn exit(code: i32) -> ! {
     // SAFETY: always allowed; does not return.

@@ -1,0 +1,23 @@
+//! Returns the daemon's free heap to the kernel after each burst of work. glibc would keep it for reuse.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The CPU time in one interval from which the daemon counts as busy.
+const BUSY: Duration = Duration::from_millis(150);
+
+/// Trimming locks the heap, so it waits for a quiet interval.
+pub(super) async fn trim_when_idle() {
+    let (mut last, mut trimmed) = (Duration::ZERO, None);
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or(last);
+        if used - last < BUSY && trimmed.is_none_or(|at| used - at >= BUSY) {
+            orc_runtime::process_state::trim_heap();
+            trimmed = Some(used);
+        }
+        last = used;
+    }
+}
