@@ -20,7 +20,7 @@ use orc_kube::pki::peer::Peer;
 use orc_kube::pki::tls::explain;
 
 /// Connections at once, at most.
-const MAX_CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 16_384;
 /// How long a handshake may take.
 const HANDSHAKE: Duration = Duration::from_secs(5);
 /// How long connections may go on when the port closes.

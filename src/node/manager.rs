@@ -28,8 +28,8 @@ use crate::metrics;
 use crate::node::OtherDaemon;
 use crate::record::Identity;
 
-/// Watches of the API at once, at most.
-const MAX_WATCHES: usize = 10_000;
+/// Watches of the API at once, at most. Each node has about ten.
+const MAX_WATCHES: usize = 60_000;
 /// The free space that the store needs to open.
 const MIN_FREE_MIB: u64 = 8;
 

@@ -66,6 +66,7 @@ async fn told(watch: &mut Watch, count: usize) -> Vec<String> {
 pub async fn check(store: &dyn Store) {
     reads_and_guards(store).await;
     watches(store).await;
+    hints(store).await;
     forgetting(store).await;
 }
 
@@ -139,6 +140,42 @@ async fn watches(store: &dyn Store) {
     let middle = Revision(last.0 + 1);
     let mut inside = store.watch("w/", middle).await.unwrap();
     assert_eq!(told(&mut inside, 1).await, all[3..]);
+}
+
+/// An entry is followed as it gains and loses a value. The watch outlasts the history while others change.
+async fn hints(store: &dyn Store) {
+    let index = crate::Index {
+        prefix: "h/".into(),
+        member: "node",
+    };
+    let hint = Some(crate::Hint {
+        index,
+        value: "a".into(),
+    });
+    let range = Range {
+        prefix: "h/".into(),
+        hint: hint.clone(),
+        ..Range::default()
+    };
+    let keys = async |read| {
+        let entries = store.list(&range, read).await.unwrap().entries;
+        Vec::from_iter(entries.iter().map(|entry| entry.key.to_string()))
+    };
+    let (on_a, on_ab) = (r#"{"labels":{"node":"x"},"node":"a"}"#, r#"{"node":"ab"}"#);
+    let start = put(store, "h/2", on_ab).await;
+    put(store, "h/1", on_a).await;
+    assert_eq!(keys(Read::Latest).await, ["h/1"]);
+    let mut watch = store.watch_hinted("h/", hint, start).await.unwrap();
+    assert_eq!(told(&mut watch, 1).await, [format!("h/1={on_a}")]);
+    for _ in 0..=LIMITS.events {
+        put(store, "h/2", on_ab).await;
+    }
+    let both = put(store, "h/2", on_a).await;
+    assert_eq!(told(&mut watch, 1).await, [format!("h/2={on_a}")]);
+    put(store, "h/1", on_ab).await;
+    assert_eq!(told(&mut watch, 1).await, [format!("h/1={on_ab}")]);
+    assert_eq!(keys(Read::Latest).await, ["h/2"]);
+    assert_eq!(keys(Read::Exactly(both)).await, ["h/1", "h/2"]);
 }
 
 async fn forgetting(store: &dyn Store) {

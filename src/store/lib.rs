@@ -2,11 +2,12 @@
 //!
 //! [`Store`] is the seam: read at a revision, change under guards, watch from a revision. `map` is what
 //! all of it means, without disk or network; every implementation of [`Store`] keeps one.
-//! Knows nothing of what the values say.
+//! Knows nothing of what the values mean.
 
 mod disk;
 mod frame;
 mod history;
+mod index;
 mod keys;
 #[cfg(any(test, feature = "fake"))]
 mod loopback;
@@ -21,6 +22,7 @@ mod raft;
 mod sim;
 mod snapshot;
 mod transport;
+mod waiters;
 mod wal;
 mod watch;
 mod writer;
@@ -38,8 +40,8 @@ pub use map::{Limits, Map};
 #[cfg(any(test, feature = "fake"))]
 pub use memory::MemoryStore;
 pub use model::{
-    Change, Entry, Event, Found, Guard, Key, Listing, Range, Read, Revision, Transaction, Update,
-    Verdict,
+    Change, Entry, Event, Found, Guard, Hint, Index, Key, Listing, Range, Read, Revision,
+    Transaction, Update, Verdict,
 };
 pub use raft::{
     Backup, ClusterId, Extent, Lost, Member, Options, RaftStore, Role, Status, Survivor, Timing,
@@ -69,7 +71,17 @@ pub trait Store: Send + Sync {
     /// All changes below `prefix` after revision `after`, in order and without gaps, until dropped or an
     /// error, which is the last item. `Expired` when changes after `after` are no longer kept, at
     /// once or because the reader fell behind.
-    async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch>;
+    async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch> {
+        self.watch_hinted(prefix, None, after).await
+    }
+
+    /// [`Store::watch`], which may leave out a change if the entry fits the hint neither before nor after it.
+    async fn watch_hinted(
+        &self,
+        prefix: &str,
+        hint: Option<Hint>,
+        after: Revision,
+    ) -> Result<Watch>;
 
     /// Forgets the history up to and including `revision`; what is current stays.
     async fn compact(&self, revision: Revision) -> Result<()>;

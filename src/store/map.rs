@@ -4,6 +4,7 @@
 //! same verdicts and the same history on every member. A copy costs next to nothing: it shares all
 //! entries with the original.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use imbl::OrdMap;
@@ -11,8 +12,9 @@ use orc_base::{Error, Kind, Result};
 
 use crate::history::History;
 pub use crate::history::Limits;
+use crate::index::KeysByValue;
 use crate::model::{
-    Change, Entry, Event, Found, Guard, Key, Listing, Range, Revision, Transaction, Verdict,
+    Change, Entry, Event, Found, Guard, Index, Key, Listing, Range, Revision, Transaction, Verdict,
 };
 
 /// Entries by key, with history.
@@ -21,6 +23,7 @@ pub struct Map {
     entries: OrdMap<Key, Entry>,
     revision: Revision,
     history: History,
+    indexes: BTreeMap<Index, KeysByValue>,
 }
 
 impl Map {
@@ -30,6 +33,7 @@ impl Map {
             entries: OrdMap::new(),
             revision: Revision::default(),
             history: History::new(Revision::default(), limits),
+            indexes: BTreeMap::new(),
         }
     }
 
@@ -45,6 +49,7 @@ impl Map {
             entries: entries.map(|entry| (entry.key.clone(), entry)).collect(),
             revision,
             history: History::restore(floor, limits, events),
+            indexes: BTreeMap::new(),
         }
     }
 
@@ -122,7 +127,19 @@ impl Map {
             },
         };
         self.revision = next;
+        for (index, keys) in &mut self.indexes {
+            keys.apply(index, &event);
+        }
         self.history.push(event);
+    }
+
+    pub(crate) fn has_index(&self, index: &Index) -> bool {
+        self.indexes.contains_key(index)
+    }
+
+    pub(crate) fn add_index(&mut self, index: &Index) {
+        let build = || KeysByValue::new(index, self.entries.values());
+        self.indexes.entry(index.clone()).or_insert_with(build);
     }
 
     /// The value of a key, now or right after a revision. `Expired` and `Invalid` as
@@ -142,11 +159,7 @@ impl Map {
     /// The entries of a range, now or right after a revision.
     pub fn list(&self, range: &Range, at: Option<Revision>) -> Result<Listing> {
         let at = self.kept(at)?;
-        let mut past = None;
-        if at < self.revision {
-            past = Some(self.before(&range.prefix, at));
-        }
-        let entries = past.as_ref().unwrap_or(&self.entries);
+        let entries = self.before(range, at);
         let from = match &range.after {
             Some(key) if key.as_str() >= range.prefix.as_str() => Bound::Excluded(key.as_str()),
             _ => Bound::Included(range.prefix.as_str()),
@@ -166,10 +179,18 @@ impl Map {
         })
     }
 
-    /// The entries below a prefix, with all that happened after a revision undone, the last first.
-    fn before(&self, prefix: &str, at: Revision) -> OrdMap<Key, Entry> {
-        let mut entries = self.entries.clone();
-        let inside = |event: &&std::sync::Arc<Event>| event.key().as_str().starts_with(prefix);
+    /// The candidates for a range, with all that happened after a revision undone, the last first.
+    fn before(&self, range: &Range, at: Revision) -> OrdMap<Key, Entry> {
+        let hinted = range.hint.as_ref().and_then(|hint| {
+            let keys = self.indexes.get(&hint.index)?.get(&hint.value);
+            Some(
+                keys.map(|key| (key.clone(), self.entries[key].clone()))
+                    .collect(),
+            )
+        });
+        let mut entries = hinted.unwrap_or_else(|| self.entries.clone());
+        let inside =
+            |event: &&std::sync::Arc<Event>| event.key().as_str().starts_with(&range.prefix);
         for event in self.history.after(at).rev().filter(inside) {
             match event.previous() {
                 Some(previous) => entries.insert(previous.key.clone(), previous.clone()),
@@ -355,6 +376,7 @@ mod tests {
             prefix: "p/".to_owned(),
             after: None,
             limit: 4,
+            hint: None,
         };
         let mut pages = Vec::new();
         loop {

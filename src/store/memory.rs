@@ -5,7 +5,7 @@ use orc_base::Result;
 
 use crate::Store;
 use crate::map::{Limits, Map};
-use crate::model::{Found, Key, Listing, Range, Read, Revision, Transaction, Verdict};
+use crate::model::{Found, Hint, Key, Listing, Range, Read, Revision, Transaction, Verdict};
 use crate::watch::{Shared, Watch};
 
 /// Forgets everything when dropped.
@@ -42,7 +42,7 @@ impl Store for MemoryStore {
 
     async fn list(&self, range: &Range, read: Read) -> Result<Listing> {
         let at = self.at(read).await?;
-        self.0.read(|map| map.list(range, at))
+        self.0.list(range, at)
     }
 
     async fn commit(&self, transaction: Transaction) -> Result<Verdict> {
@@ -50,8 +50,13 @@ impl Store for MemoryStore {
         Ok(self.0.write(|map| map.apply(&transaction)))
     }
 
-    async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch> {
-        self.0.watch(prefix, after)
+    async fn watch_hinted(
+        &self,
+        prefix: &str,
+        hint: Option<Hint>,
+        after: Revision,
+    ) -> Result<Watch> {
+        self.0.watch(prefix, hint, after)
     }
 
     async fn compact(&self, revision: Revision) -> Result<()> {

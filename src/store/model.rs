@@ -131,6 +131,26 @@ pub struct Range {
     pub after: Option<Key>,
     /// How many entries at most; all when zero.
     pub limit: usize,
+    /// Which of the entries the reader wants.
+    pub hint: Option<Hint>,
+}
+
+/// A string member by which entries in compact JSON are found. It is built in memory on first use.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Index {
+    /// What the keys of these entries begin with.
+    pub prefix: String,
+    /// The member's name.
+    pub member: &'static str,
+}
+
+/// Lets a list or watch leave out the entries that do not have a value. It may still return some of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hint {
+    /// Where to look.
+    pub index: Index,
+    /// The value, which must need no escapes in JSON.
+    pub value: String,
 }
 
 /// The answer to a read of a range.

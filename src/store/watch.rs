@@ -5,23 +5,41 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use orc_base::{Error, Result};
+use tokio::sync::oneshot;
 
 use crate::map::Map;
-use crate::model::{Revision, Update};
+use crate::model::{Hint, Listing, Range, Revision, Update};
 use crate::news;
+use crate::waiters::Waiters;
 
 /// Changes that are taken from the history at once.
 const BATCH: usize = 256;
+/// How often a watch gets a bookmark while only other keys change.
+const IDLE_BOOKMARK: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+struct State {
+    map: RwLock<Map>,
+    /// Added to and woken only with the map locked, so that no change falls in between.
+    waiters: Mutex<Waiters>,
+}
+
+impl State {
+    fn waiters(&self) -> MutexGuard<'_, Waiters> {
+        self.waiters.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// A map that is shared, and the news that it has changed.
 #[derive(Debug, Clone)]
 pub(crate) struct Shared {
-    map: Arc<RwLock<Map>>,
+    state: Arc<State>,
     changed: news::Sender<Revision>,
 }
 
@@ -29,24 +47,56 @@ impl Shared {
     pub(crate) fn new(map: Map) -> Self {
         let (changed, _) = news::channel(map.revision());
         Self {
-            map: Arc::new(RwLock::new(map)),
+            state: Arc::new(State {
+                map: RwLock::new(map),
+                waiters: Mutex::default(),
+            }),
             changed,
         }
     }
 
     /// Looks at the map.
     pub(crate) fn read<T>(&self, look: impl FnOnce(&Map) -> T) -> T {
-        look(&self.map.read().unwrap_or_else(PoisonError::into_inner))
+        look(
+            &self
+                .state
+                .map
+                .read()
+                .unwrap_or_else(PoisonError::into_inner),
+        )
     }
 
     /// Changes the map, and tells everyone who waits.
     pub(crate) fn write<T>(&self, change: impl FnOnce(&mut Map) -> T) -> T {
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self
+            .state
+            .map
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let before = map.revision();
         let result = change(&mut map);
+        let mut waiters = self.state.waiters();
+        if before < map.floor() {
+            waiters.wake_all(before);
+        } else {
+            map.events_after(before)
+                .for_each(|event| waiters.wake(event));
+        }
+        drop(waiters);
         let revision = map.revision();
         drop(map);
         self.changed.send_replace(revision);
         result
+    }
+
+    /// [`Map::list`], which first builds the index of a hint.
+    pub(crate) fn list(&self, range: &Range, at: Option<Revision>) -> Result<Listing> {
+        if let Some(hint) = &range.hint
+            && !self.read(|map| map.has_index(&hint.index))
+        {
+            self.write(|map| map.add_index(&hint.index));
+        }
+        self.read(|map| map.list(range, at))
     }
 
     /// Waits until the map has reached a revision. `Unavailable` when it never will.
@@ -60,13 +110,12 @@ impl Shared {
     }
 
     /// All changes below a prefix after a revision.
-    pub(crate) fn watch(&self, prefix: &str, after: Revision) -> Result<Watch> {
-        let mut news = self.changed.subscribe();
-        news.mark_changed();
+    pub(crate) fn watch(&self, prefix: &str, hint: Option<Hint>, after: Revision) -> Result<Watch> {
         self.read(|map| map.changes(prefix, after, 0))?;
         let reader = Reader {
-            shared: Arc::downgrade(&self.map),
-            news,
+            state: Arc::downgrade(&self.state),
+            waiting: None,
+            hint,
             prefix: prefix.to_owned(),
             told: after,
             ready: VecDeque::new(),
@@ -95,8 +144,10 @@ impl Stream for Watch {
 
 /// Where one reader is.
 struct Reader {
-    shared: std::sync::Weak<RwLock<Map>>,
-    news: news::Receiver<Revision>,
+    state: Weak<State>,
+    /// Set once it has caught up.
+    waiting: Option<oneshot::Receiver<Revision>>,
+    hint: Option<Hint>,
     prefix: String,
     /// All up to here has been told or is ready.
     told: Revision,
@@ -122,18 +173,41 @@ impl Reader {
 
     /// Waits for changes and makes them ready, with a bookmark behind.
     async fn take(&mut self) -> Result<()> {
-        self.news
-            .wait_for(|now| *now > self.told)
-            .await
-            .map(drop)
-            .map_err(closed)?;
-        let map = self.shared.upgrade().ok_or_else(|| closed(()))?;
-        let map = map.read().unwrap_or_else(PoisonError::into_inner);
-        let (events, told) = map.changes(&self.prefix, self.told, BATCH)?;
-        self.told = told;
-        self.ready.extend(events.into_iter().map(Update::Event));
-        self.ready.push_back(Update::Bookmark(told));
+        let mut woken = None;
+        if let Some(waiting) = &mut self.waiting {
+            woken = tokio::time::timeout(IDLE_BOOKMARK, waiting)
+                .await
+                .ok()
+                .transpose()
+                .map_err(closed)?;
+        }
+        let state = self.state.upgrade().ok_or_else(|| closed(()))?;
+        let map = state.map.read().unwrap_or_else(PoisonError::into_inner);
+        let mut from = self.told;
+        if let Some(waiting) = &mut self.waiting {
+            let woken = woken.or_else(|| waiting.try_recv().ok());
+            from = from.max(woken.unwrap_or(map.revision()));
+            self.waiting.take_if(|_| woken.is_some());
+        }
+        let (events, told) = map.changes(&self.prefix, from, BATCH)?;
+        if self.waiting.is_none() && told >= map.revision() {
+            self.waiting = Some(state.waiters().add(&self.prefix, self.hint.as_ref()));
+        }
+        if told > self.told {
+            self.told = told;
+            self.ready.extend(events.into_iter().map(Update::Event));
+            self.ready.push_back(Update::Bookmark(told));
+        }
         Ok(())
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.waiting = None;
+        if let Some(state) = self.state.upgrade() {
+            state.waiters().prune(&self.prefix, self.hint.as_ref());
+        }
     }
 }
 

@@ -5,13 +5,14 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use orc_base::Kind;
-use orc_store::{Key, Listing, Range, Read, Revision};
+use orc_store::{Hint, Index, Key, Listing, Range, Read, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::local::context::Cluster;
 use crate::local::keys;
 use orc_kube::Object;
 use orc_kube::kind::ObjectKind;
+use orc_kube::kinds::POD;
 use orc_kube::selector::{FieldSelector, LabelSelector};
 use orc_kube::{List, ListOptions, Scope, Target, VersionMatch};
 use orc_kube::{Result, Status};
@@ -67,6 +68,7 @@ impl Reader {
         loop {
             let range = Range {
                 prefix: prefix.clone(),
+                hint: hint(scope, &options.fields),
                 after: after
                     .as_ref()
                     .map(|start| Key::new(format!("{}{start}", base(scope))))
@@ -210,6 +212,22 @@ pub(crate) fn prefix(scope: &Scope, fields: &FieldSelector) -> String {
         Some(name) if whole => format!("{}{name}", base(scope)),
         _ => base(scope),
     }
+}
+
+/// Every node lists and watches the pods that are bound to it, so those are indexed.
+pub(crate) fn hint(scope: &Scope, fields: &FieldSelector) -> Option<Hint> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let (_, value) = fields.equalities().into_iter().find(|(field, value)| {
+        scope.kind == &POD
+            && field == "spec.nodeName"
+            && !value.is_empty()
+            && value.bytes().all(is_plain)
+    })?;
+    let index = Index {
+        prefix: keys::prefix(&POD, ""),
+        member: "nodeName",
+    };
+    Some(Hint { index, value })
 }
 
 /// Whether selectors want an object.

@@ -22,7 +22,7 @@ use crate::Store;
 use crate::disk::{Directory, Disk};
 use crate::keys::Keys;
 use crate::metrics;
-use crate::model::{Found, Key, Listing, Range, Read, Revision, Transaction, Verdict};
+use crate::model::{Found, Hint, Key, Listing, Range, Read, Revision, Transaction, Verdict};
 use crate::raft::calls::{Calls, unexpected};
 use crate::raft::lead::{Proposed, Raft, propose, read_index, stopped};
 use crate::raft::log::{Kept, LogStore};
@@ -598,7 +598,7 @@ impl Store for RaftStore {
 
     async fn list(&self, range: &Range, read: Read) -> Result<Listing> {
         let at = self.ready(read).await?;
-        self.0.machine.map().read(|map| map.list(range, at))
+        self.0.machine.map().list(range, at)
     }
 
     async fn commit(&self, transaction: Transaction) -> Result<Verdict> {
@@ -609,8 +609,13 @@ impl Store for RaftStore {
         }
     }
 
-    async fn watch(&self, prefix: &str, after: Revision) -> Result<Watch> {
-        self.0.machine.map().watch(prefix, after)
+    async fn watch_hinted(
+        &self,
+        prefix: &str,
+        hint: Option<Hint>,
+        after: Revision,
+    ) -> Result<Watch> {
+        self.0.machine.map().watch(prefix, hint, after)
     }
 
     async fn compact(&self, revision: Revision) -> Result<()> {
