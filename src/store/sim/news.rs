@@ -125,10 +125,6 @@ impl<T> Receiver<T> {
         value
     }
 
-    pub(crate) fn mark_changed(&mut self) {
-        self.seen = u64::MAX;
-    }
-
     pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
         loop {
             let mut change = pin!(self.shared.changed.notified());
