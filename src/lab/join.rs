@@ -39,14 +39,14 @@ pub async fn join(site: &Site, pods: Option<&str>) -> Result<()> {
     let begun = leader.init(&spec).await;
     begun.context(|| format!("initialize the swarm on node `{}`", first.name))?;
     let cluster = leader.cluster().await?;
-    let joins = others.iter().map(|(node, member)| {
-        let token = match node.role {
-            Role::Manager => &cluster.manager_token,
-            Role::Worker => &cluster.worker_token,
-        };
-        join_one(node, &**member, token, first)
-    });
-    try_join_all(joins).await?;
+    // Managers first: on a host that many joining workers keep busy, a manager may not catch up in time.
+    for (role, token) in [
+        (Role::Manager, &cluster.manager_token),
+        (Role::Worker, &cluster.worker_token),
+    ] {
+        let nodes = others.iter().filter(|(node, _)| node.role == role);
+        try_join_all(nodes.map(|(node, member)| join_one(node, &**member, token, first))).await?;
+    }
     for (node, _) in members.iter().filter(|(node, _)| !node.labels.is_empty()) {
         let spec = NodeSpec {
             labels: node.labels.clone(),

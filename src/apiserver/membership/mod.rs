@@ -54,7 +54,7 @@ pub const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Faster ones would keep the managers busy.
 const FASTEST: Duration = Duration::from_millis(250);
 /// How often a change is tried against others that come first.
-const TRIES: usize = 10;
+const TRIES: usize = 200;
 /// Certificates of one node that are good at once: the current one, and the next until it is shown.
 const CERTIFICATES: usize = 2;
 
@@ -137,12 +137,18 @@ impl Founding {
 pub struct Members {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
+    /// Changes conflict with each other, so those of this manager take turns.
+    changing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Members {
     /// Those that a store knows.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
-        Self { store, clock }
+        Self {
+            store,
+            clock,
+            changing: Arc::default(),
+        }
     }
 
     /// Begins a cluster in this store. `Conflict` when it has one already.
@@ -462,6 +468,7 @@ impl Members {
         &self,
         decide: impl Fn(&Records, Time) -> Result<(T, Vec<Guard>, Vec<Change>)>,
     ) -> Result<T> {
+        let mut turn = None;
         for _ in 0..TRIES {
             let records = self.read().await?;
             let (result, guards, changes) = decide(&records, self.clock.now())?;
@@ -471,6 +478,10 @@ impl Members {
             let transaction = Transaction { guards, changes };
             if let Verdict::Made { .. } = self.store.commit(transaction).await? {
                 return Ok(result);
+            }
+            // Only after a conflict, or changes would wait for each other's timeouts while there is no quorum.
+            if turn.is_none() {
+                turn = Some(self.changing.lock().await);
             }
         }
         Err(Error::conflict(

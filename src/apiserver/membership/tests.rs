@@ -2,13 +2,17 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::clock::FakeClock;
 use orc_base::{Clock, Kind, Time};
-use orc_store::{MemoryStore, Store};
+use orc_store::{
+    Found, Hint, Key, Listing, MemoryStore, Range, Read, Revision, Store, Transaction, Verdict,
+    Watch,
+};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
@@ -293,4 +297,49 @@ async fn a_new_root_replaces_the_old_one() {
     let after = world.members.roots().await.unwrap();
     assert_eq!(after.trusted().len(), 1);
     assert_ne!(after.trusted(), before.trusted());
+}
+
+/// Lets other tasks run during a commit, as raft does, and counts the commits.
+struct Yielding(Arc<dyn Store>, AtomicUsize);
+
+#[async_trait::async_trait]
+impl Store for Yielding {
+    async fn get(&self, key: &Key, read: Read) -> orc_base::Result<Found> {
+        self.0.get(key, read).await
+    }
+
+    async fn list(&self, range: &Range, read: Read) -> orc_base::Result<Listing> {
+        self.0.list(range, read).await
+    }
+
+    async fn commit(&self, transaction: Transaction) -> orc_base::Result<Verdict> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        tokio::task::yield_now().await;
+        self.0.commit(transaction).await
+    }
+
+    async fn watch_hinted(
+        &self,
+        prefix: &str,
+        hint: Option<Hint>,
+        after: Revision,
+    ) -> orc_base::Result<Watch> {
+        self.0.watch_hinted(prefix, hint, after).await
+    }
+
+    async fn compact(&self, revision: Revision) -> orc_base::Result<()> {
+        self.0.compact(revision).await
+    }
+}
+
+#[tokio::test]
+async fn nodes_that_join_at_once_all_succeed_with_one_retry_each() {
+    let mut world = World::new().await;
+    let token = world.worker_token().await;
+    let store = Arc::new(Yielding(world.store.clone(), AtomicUsize::new(0)));
+    world.members = Members::new(store.clone(), world.clock.clone());
+    let names = Vec::from_iter((0..30).map(|number| format!("w{number}")));
+    let joins = names.iter().map(|name| world.join(&token, name));
+    futures_util::future::try_join_all(joins).await.unwrap();
+    assert!(store.1.load(Ordering::Relaxed) <= 2 * names.len());
 }
