@@ -24,6 +24,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use serde_json::json;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::node::{members, silence};
 use crate::record::{Fellow, Identity};
@@ -172,18 +173,30 @@ impl Follower {
             ..WatchOptions::default()
         };
         let mut watch = self.objects.watch(&scope, &options).await?;
+        let (own, mut due) = (self.identity.record().node, Instant::now());
         loop {
-            if self.learn(&nodes).await? {
-                return Ok(true);
+            if due <= Instant::now() {
+                if self.learn(&nodes).await? {
+                    return Ok(true);
+                }
+                due = Instant::now() + KEY_CHECK;
             }
-            let Ok(event) = tokio::time::timeout(KEY_CHECK, watch.next()).await else {
+            let Ok(event) = tokio::time::timeout_at(due, watch.next()).await else {
                 continue;
             };
             match event.transpose()? {
                 None => return Ok(false),
                 Some(WatchEvent::Bookmark(_)) => {}
-                Some(WatchEvent::Deleted(node)) => drop(nodes.remove(node.name())),
+                Some(WatchEvent::Deleted(node)) => {
+                    nodes.remove(node.name());
+                    due = Instant::now();
+                }
                 Some(WatchEvent::Added(node) | WatchEvent::Modified(node)) => {
+                    if node.name() == own
+                        || nodes.get(node.name()).map(summary) != Some(summary(&node))
+                    {
+                        due = Instant::now();
+                    }
                     nodes.insert(node.name().to_owned(), node);
                 }
             }
@@ -305,6 +318,15 @@ impl Follower {
         self.identity.take(welcome, key)?;
         Ok((!is_same).then_some(Turn::Role))
     }
+}
+
+/// All that [`Follower::learn`] reads of another node. Most changes of a Node leave it as it is.
+fn summary(node: &Object) -> (Fellow, Option<&str>, bool) {
+    (
+        fellow(node).1,
+        node.annotation(node_keys::ADDRESS),
+        is_ready(node),
+    )
 }
 
 /// A node as its Node tells it.
