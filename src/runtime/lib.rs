@@ -32,6 +32,8 @@ mod disposition;
 mod exec;
 #[cfg(test)]
 mod format_tests;
+#[cfg(feature = "fuzz")]
+mod fuzz;
 mod handshake;
 mod hooks;
 mod init;
@@ -58,6 +60,8 @@ pub mod visit;
 mod wire;
 
 pub use crate::exec::Exec;
+#[cfg(feature = "fuzz")]
+pub use crate::fuzz::fuzz;
 pub use crate::launcher::process::run_launcher;
 pub use crate::monitor::Monitor;
 pub use crate::runtime::{Adopted, Config, Runtime};

@@ -43,6 +43,8 @@ pub use model::{
     Change, Entry, Event, Found, Guard, Hint, Index, Key, Listing, Range, Read, Revision,
     Transaction, Update, Verdict,
 };
+#[cfg(feature = "fuzz")]
+pub use raft::fuzz::fuzz;
 pub use raft::{
     Backup, ClusterId, Extent, Lost, Member, Options, RaftStore, Role, Status, Survivor, Timing,
     new_backup_key, recover, restore,

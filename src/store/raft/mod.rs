@@ -4,6 +4,8 @@ mod calls;
 mod format;
 #[cfg(test)]
 mod format_tests;
+#[cfg(feature = "fuzz")]
+pub(crate) mod fuzz;
 mod lead;
 mod log;
 mod machine;

@@ -1,0 +1,14 @@
+//! Any bytes as a request body in Kubernetes' protobuf encoding.
+
+#![no_main]
+
+#[path = "../../src/apiserver/protobuf/mod.rs"]
+mod protobuf;
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| {
+    if let Ok(object) = protobuf::decode::object(bytes) {
+        assert!(object["kind"].is_string());
+    }
+});

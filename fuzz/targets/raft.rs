@@ -1,0 +1,18 @@
+//! Any bytes as a raft message, and as a stream of frames with such messages.
+
+#![no_main]
+
+#[path = "../../src/apiserver/frame.rs"]
+#[expect(dead_code, reason = "only the reader takes input")]
+mod frame;
+
+use futures_util::FutureExt as _;
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| {
+    orc_store::fuzz(bytes);
+    let mut stream = bytes;
+    while let Some(Ok(frame)) = frame::read(&mut stream).now_or_never() {
+        orc_store::fuzz(&frame.bytes);
+    }
+});
