@@ -171,7 +171,7 @@ sim: ## The cluster's store and controllers under faults, in simulated time, fro
 
 # How long each target runs, and which. Wants the nightly toolchain and `cargo install cargo-fuzz --locked`.
 FUZZ_SECONDS ?= 300
-FUZZ_TARGETS ?= tar pax manifest config reference dockerfile ignore words compose
+FUZZ_TARGETS ?= tar pax manifest config reference dockerfile ignore words compose protobuf spdy patch raft shim
 DOCKERFILES = src/build/testdata/dockerfile/plans src/build/testdata/dockerfile/instructions
 
 fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
@@ -200,17 +200,28 @@ vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with syste
 	tests/vm/disk.sh target/vm/base
 	$(LINTED) ORC=$(ORC) tests/vm/run.sh $(VM_STAGES)
 
-# etcd is only what the store is measured beside: in runlevel 1 no package starts it.
+# In runlevel 1, no package starts its service.
 deps-bench: deps-test
-	$(call install,aardvark-dns catatonit dnsperf netavark slirp4netns wrk)
+	$(call install,aardvark-dns catatonit dnsperf isal netavark slirp4netns wrk)
 	@command -v podman-compose >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends podman podman-compose >/dev/null; }
 	@command -v nginx >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends nginx-light >/dev/null; }
-	@command -v etcd >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends etcd-server >/dev/null; }
 
-bench: deps-bench images ## Prints the measured ratios
+PEERS = $(CURDIR)/target/bench/peers
+RELEASE = $(or $(CARGO_TARGET_DIR),target)/release/orc
+
+$(PEERS):
+	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server traefik
+
+bench: deps-bench images $(PEERS) ## Runs the benchmarks, and writes the table and chart of docs/benchmarks.md
+	PATH="$(PEERS)/bin:$$PATH" bash -o pipefail -c '$(MAKE) --no-print-directory measure | tee target/bench/log'
+	benches/report.sh target/bench/log
+
+.PHONY: measure
+measure: all
+	benches/host/run.sh $(RELEASE)
+	benches/rootless/run.sh $(RELEASE)
+	benches/nodes/run.sh $(RELEASE)
 	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
-	$(CARGO) build --release --locked --bin orc
-	benches/rootless/run.sh $(or $(CARGO_TARGET_DIR),target)/release/orc
 	$(CARGO) bench -p orc-proxy --bench proxy --locked
 	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked

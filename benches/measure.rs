@@ -44,3 +44,19 @@ pub(crate) fn print_limit(what: &str, times: &[Duration], limit_ms: f64) {
         part * 100.0
     );
 }
+
+/// Prints a line for `report.sh`. `target` is `<= NUMBER`, `>= NUMBER` or empty.
+pub(crate) fn figure(title: &str, value: f64, unit: &str, target: &str, details: &str) {
+    let value = (value * 100.0).round() / 100.0;
+    println!("figure | {title} | {value} | {unit} | {target} | {details}");
+}
+
+/// The memory of a process, with its part of what is shared.
+pub(crate) fn pss_mib(pid: &str) -> f64 {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).expect("a process");
+    let kib = text
+        .split_whitespace()
+        .skip_while(|word| *word != "Pss:")
+        .nth(1);
+    kib.expect("the PSS").parse::<f64>().expect("a number") / 1024.0
+}

@@ -11,6 +11,7 @@
 #[path = "../start/floor.rs"]
 mod floor;
 #[path = "../measure.rs"]
+#[expect(dead_code, reason = "it prints no figure for the report")]
 mod measure;
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]

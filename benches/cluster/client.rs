@@ -38,6 +38,7 @@ pub(crate) async fn run(words: &[String]) {
     match question.as_str() {
         "replicas" => replicas(&*objects, number).await,
         "pods" => pods(&*objects, number).await,
+        "agents" => crate::agents::simulate(file, number as usize).await,
         "writes" => writes(&*objects).await,
         "watches" => watches(&objects, number).await,
         "loss" => loss(&*objects, &format!("n{number}")).await,
@@ -45,7 +46,7 @@ pub(crate) async fn run(words: &[String]) {
     }
 }
 
-fn open(file: &str) -> RemoteObjects {
+pub(crate) fn open(file: &str) -> RemoteObjects {
     let text = std::fs::read_to_string(file).expect("a kubeconfig");
     let config: Value = serde_json::from_str(&text).expect("JSON");
     let (cluster, user) = (

@@ -4,6 +4,8 @@
 //! its disk. Times are those that a client sees who speaks to one manager over TLS. The limits are promises of the
 //! design. `BENCH_RUNS` says how often the leader is killed.
 
+mod agents;
+mod apiserver;
 mod client;
 #[path = "../measure.rs"]
 #[expect(dead_code, reason = "nothing here has the kernel's floor beside it")]
@@ -56,7 +58,7 @@ fn main() {
 
 /// Each part has a cluster of its own. `cargo bench --bench cluster -- loss` is that part alone.
 fn compare(words: &[String]) {
-    let parts: [(&str, fn()); 7] = [
+    let parts: [(&str, fn()); 9] = [
         ("load", load),
         ("admission", admission),
         ("loss", loss),
@@ -64,6 +66,8 @@ fn compare(words: &[String]) {
         ("vip", vip),
         ("overlay", overlay::compare),
         ("wake", wake::compare),
+        ("apiserver", apiserver::compare),
+        ("agents", agents::compare),
     ];
     let only = parts
         .iter()

@@ -12,6 +12,7 @@ mod durability;
 #[path = "../start/floor.rs"]
 mod floor;
 #[path = "../measure.rs"]
+#[expect(dead_code, reason = "it prints no figure for the report")]
 mod measure;
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]

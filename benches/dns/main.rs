@@ -4,6 +4,9 @@
 //! aardvark-dns sits behind a bare veth pair, without the bridge and firewall rules that it has
 //! under Podman. `ORC_BIN` and `AARDVARK_DNS` select other binaries, by absolute path.
 
+#[path = "../measure.rs"]
+#[expect(dead_code, reason = "only rates are measured here")]
+mod measure;
 #[path = "../../tests/support/mod.rs"]
 #[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
 mod support;
@@ -26,11 +29,7 @@ fn main() {
     std::fs::write(lab.path().join("queries"), "web A\n").expect("a file");
 
     let version = peer.host([&aardvark, "--version"]).ok();
-    println!(
-        "DNS queries per second beside {}, median of {ROUNDS}:",
-        version.trim()
-    );
-    for load @ (clients, in_flight) in LOADS {
+    for load @ (_, in_flight) in LOADS {
         let mut rates = [Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
             rates[0].push(dnsperf(&lab, pid, "127.0.0.11", load));
@@ -40,10 +39,9 @@ fn main() {
             rates.sort_by(f64::total_cmp);
             rates[ROUNDS / 2]
         });
-        println!(
-            "  clients {clients:2}, in flight {in_flight:3}: orc {ours:7.0}  aardvark-dns {theirs:7.0}  {:5.2}×",
-            ours / theirs
-        );
+        let title = format!("DNS queries, {in_flight} in flight: orc / aardvark-dns");
+        let details = format!("{ours:.0} / {theirs:.0} a second, {}", version.trim());
+        measure::figure(&title, ours / theirs, "x", ">= 2", &details);
     }
 }
 

@@ -1,11 +1,8 @@
 //! Pull and unpack of two images from the real `docker-registry`, and how much memory that takes.
 //!
-//! Beside orc, in one run and in turns: `skopeo copy` into a directory, which only downloads and
-//! verifies, and `zcat layer | tar x` of all layers, which only inflates and writes. The slower of the
-//! two is the measure. Every round gets a daemon and a data root of its own, so nothing is there
-//! before. Nothing is deleted before the end: ext4 makes files several times slower right after as
-//! many were removed. That takes 7 GB of disk. `igzip | tar x` is measured too where igzip (package
-//! `isal`) is installed.
+//! The baseline is `igzip | tar x`, two layers at a time, which neither downloads, verifies nor syncs. Every round
+//! gets a daemon and a data root of its own. Nothing is deleted before the end: ext4 makes files several times slower
+//! right after as many were removed. That takes 7 GB of disk.
 
 mod images;
 #[path = "../measure.rs"]
@@ -20,7 +17,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::images::{Layout, Shape};
-use crate::measure::{median, print_row};
+use crate::measure::{figure, median};
 use crate::support::lab::{Lab, run, until};
 use crate::support::registry::Registry;
 
@@ -38,7 +35,7 @@ const SHAPES: [Shape; 2] = [
     Shape {
         name: "ten",
         layers: 10,
-        files: 4_000,
+        files: 5_600,
         layer_bytes: 50_000_000,
     },
 ];
@@ -65,46 +62,29 @@ fn main() {
 }
 
 fn compare(lab: &Lab, shape: &Shape, layout: &Layout, name: &str) {
-    let (mut download, mut unpack, mut igzip, mut orc) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let has_igzip = Command::new("igzip").arg("--version").output().is_ok();
-    let mut peaks = Vec::new();
+    let (mut igzip, mut orc, mut peak) = (Vec::new(), Vec::new(), 0);
     for round in 0..ROUNDS {
         let place = |side: &str| lab.path().join(format!("{}-{side}-{round}", shape.name));
-        download.push(timed(|| skopeo(lab, name, &place("skopeo"))));
-        unpack.push(timed(|| unpack_all(layout, "zcat", &place("zcat"))));
-        if has_igzip {
-            let place = place("igzip");
-            igzip.push(timed(|| unpack_all(layout, "igzip -dc", &place)));
-        }
-        let (time, peak) = pull(lab, name, &place("orc"));
+        igzip.push(timed(|| unpack_all(layout, &place("igzip"))));
+        let (time, kib) = pull(lab, name, &place("orc"));
         orc.push(time);
-        peaks.push(peak);
+        peak = peak.max(kib);
     }
-    println!(
-        "pull and unpack of {} layers, {} files, {} MB packed, {} MB unpacked; median of {ROUNDS}:",
-        shape.layers,
+    let [ours, theirs] = [orc, igzip].map(|times| median(&times).as_secs_f64());
+    let details = format!(
+        "{ours:.2} s / {theirs:.2} s; {} files, {} MB, {} MB unpacked; peak RSS {} MiB",
         shape.layers * shape.files,
         layout.packed_bytes / 1_000_000,
         layout.bytes / 1_000_000,
+        peak / 1024
     );
-    let slower = median(&download).max(median(&unpack));
-    for (what, side) in [
-        ("skopeo copy (download only)", &download),
-        ("zcat | tar x (inflate and write only)", &unpack),
-        ("igzip | tar x (inflate and write only)", &igzip),
-        ("orc pull", &orc),
-    ] {
-        if !side.is_empty() {
-            print_row(what, side, slower);
-        }
-    }
-    let peak = peaks.iter().max().copied().unwrap_or_default();
-    println!(
-        "  {:44} {:7.1} MiB",
-        "the daemon's peak",
-        peak as f64 / 1024.0
-    );
+    let (layers, target) = if shape.layers == 1 {
+        ("layer", "<= 0.85")
+    } else {
+        ("layers", "<= 1")
+    };
+    let title = format!("pull of {} {layers}: orc / igzip and tar", shape.name);
+    figure(&title, ours / theirs, "x", target, &details);
 }
 
 /// How long `work` takes on a disk that has nothing else left to write.
@@ -115,31 +95,14 @@ fn timed(work: impl FnOnce()) -> Duration {
     start.elapsed()
 }
 
-fn skopeo(lab: &Lab, name: &str, place: &Path) {
-    let source = format!("docker://{name}");
-    let target = format!("dir:{}", place.display());
-    lab.host([
-        "skopeo",
-        "copy",
-        "-q",
-        "--src-tls-verify=false",
-        &source,
-        &target,
-    ])
+fn unpack_all(layout: &Layout, place: &Path) {
+    std::fs::create_dir_all(place).expect("a directory");
+    let script = r#"printf '%s\0' "$@" | xargs -0 -P2 -n1 sh -c 'igzip -dc <"$0" | tar x -C "$(mktemp -dp .)"'"#;
+    run(Command::new("sh")
+        .args(["-c", script, "sh"])
+        .args(&layout.layers)
+        .current_dir(place))
     .ok();
-}
-
-fn unpack_all(layout: &Layout, inflate: &str, place: &Path) {
-    for (index, layer) in layout.layers.iter().enumerate() {
-        let target = place.join(index.to_string());
-        std::fs::create_dir_all(&target).expect("a directory");
-        let line = format!(
-            "{inflate} {} | tar x -C {}",
-            layer.display(),
-            target.display()
-        );
-        run(Command::new("sh").args(["-c", &line])).ok();
-    }
 }
 
 /// Pulls with a daemon of its own; the time from the command to its end, and the most memory that the

@@ -5,13 +5,8 @@ image=localhost/busybox:1
 # Podman 4.3 would otherwise copy the image for each container.
 export STORAGE_DRIVER=overlay
 
-measure() { # NAME COMMAND...
-    local start=${EPOCHREALTIME/./}
-    "${@:2}" </dev/null >log 2>&1 || { cat log; exit 1; }
-    echo $((${EPOCHREALTIME/./} - start)) >>"$1.times"
-}
-
-median() { sort -n "$1.times" | awk '{ times[NR] = $1 } END { print times[int(NR / 2) + 1] / 1000 }'; }
+# shellcheck source=benches/measure.sh
+. "$SOURCE/benches/measure.sh"
 
 report() { # NAME TITLE
     awk -v title="$2" -v orc="$(median "orc-$1")" -v podman="$(median "podman-$1")" \

@@ -13,7 +13,7 @@ for program in mmdebstrap micromamba pip3 npm; do
 done
 
 packages=(
-    docker.io docker-cli docker-buildx docker-compose docker-registry busybox-static ca-certificates curl git
+    docker.io docker-cli docker-buildx docker-compose docker-registry busybox-static ca-certificates crun curl git
     iproute2 iptables jq mount nodejs openssh-client openssh-server procps python3 util-linux xz-utils
 )
 if [ ! -d "$root" ]; then

@@ -1,0 +1,216 @@
+//! Simulated agents against one real manager, in steps until the p99 of writes exceeds a second or a node is lost.
+//!
+//! Like a kubelet, each has its own connection, renews its lease every 10 s, watches its Node, its pods and the
+//! Services, and reports its pods as running. Unlike a real node, it has the administrator's certificate and does
+//! not watch the other Nodes or the EndpointSlices. `BENCH_AGENTS` is the largest number.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt as _, stream};
+use orc_base::Clock as _;
+use orc_base::clock::SystemClock;
+use orc_kube::kinds::{LEASE, NODE, POD, SERVICE};
+use orc_kube::{
+    FieldSelector, Object, Objects, Patch, Scope, Subresource, Target, WatchEvent, WatchOptions,
+    WriteOptions,
+};
+use serde_json::json;
+use tokio::task::{LocalSet, spawn_local};
+
+use crate::client::open;
+use crate::measure::{figure, pss_mib};
+
+const STEP: usize = 500;
+const PODS_PER_AGENT: usize = 30;
+/// Pods that have been created but do not run yet, at most.
+const STARTING: usize = 500;
+const HEARTBEAT: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(180);
+
+pub(crate) fn compare() {
+    let host = crate::apiserver::manager("--dispatcher-heartbeat 10s --availability drain");
+    let most = std::env::var("BENCH_AGENTS").unwrap_or_else(|_| "5000".into());
+    let status = host
+        .command([&crate::this(), "client", "kube.json", "agents", &most])
+        .status();
+    assert!(status.expect("the client").success());
+    for (what, script) in [
+        ("backup", "orc swarm backup $PWD/backup"),
+        (
+            "restart until a write",
+            "orc daemon stop; orc ps; until kubectl --kubeconfig kube.json create configmap a; do sleep 0.1; done",
+        ),
+    ] {
+        let start = Instant::now();
+        host.script(script);
+        figure(
+            &format!("simulated agents: {what}"),
+            start.elapsed().as_secs_f64(),
+            "s",
+            "",
+            "after the last step",
+        );
+    }
+}
+
+#[derive(Default)]
+struct Counters {
+    /// The latencies in this step.
+    writes: RefCell<Vec<Duration>>,
+    /// Failed requests, and nodes that were marked as not ready.
+    failures: Cell<usize>,
+    running: Cell<usize>,
+}
+
+impl Counters {
+    async fn write<T>(&self, request: impl Future<Output = orc_kube::Result<T>>) {
+        let start = Instant::now();
+        if let Err(status) = request.await {
+            self.fail(status.message());
+        }
+        self.writes.borrow_mut().push(start.elapsed());
+    }
+
+    fn fail(&self, why: &str) {
+        if self.failures.replace(self.failures.get() + 1) == 0 {
+            println!("first failure: {why}");
+        }
+    }
+
+    async fn until_running(&self, pods: usize) {
+        while self.running.get() < pods && self.failures.get() == 0 {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+/// The client's side, in the manager's directory.
+pub(crate) async fn simulate(file: &str, most: usize) {
+    orc_runtime::process_state::raise_file_limit();
+    tracing_subscriber::fmt::init();
+    let (counters, tasks) = (Rc::new(Counters::default()), LocalSet::new());
+    let daemon = std::fs::read_to_string("run/orc.lock").expect("the daemon's ID");
+    for agents in (STEP..=most).step_by(STEP) {
+        let start = Instant::now();
+        let step = tokio::time::timeout(STEP_TIMEOUT, grow(file, agents, &counters));
+        if tasks.run_until(step).await.is_err() {
+            counters.fail("the pods did not all start in time");
+        }
+        let mut writes = counters.writes.take();
+        writes.sort_unstable();
+        let p99 = writes[writes.len() * 99 / 100].as_millis();
+        let details = format!(
+            "{} pods, {:.0} started a second, p99 of writes {p99} ms, {:.0} MiB",
+            counters.running.get(),
+            (counters.running.get() - (agents - STEP) * PODS_PER_AGENT) as f64
+                / start.elapsed().as_secs_f64(),
+            pss_mib(daemon.trim())
+        );
+        if p99 >= 1000 || counters.failures.get() > 0 {
+            let details = format!("{details}, {} failures", counters.failures.get());
+            return figure(
+                "simulated agents: first size that fails",
+                agents as f64,
+                "",
+                "",
+                &details,
+            );
+        }
+        figure(
+            "simulated agents: largest size that holds",
+            agents as f64,
+            "",
+            ">= 5000",
+            &details,
+        );
+    }
+}
+
+/// Adds one step of agents, and pods for the scheduler to place.
+async fn grow(file: &str, agents: usize, counters: &Rc<Counters>) {
+    for number in agents - STEP..agents {
+        let (objects, counters) = (open(file), counters.clone());
+        spawn_local(async move {
+            if let Err(status) = agent(&objects, &format!("agent-{number}"), &counters).await {
+                counters.fail(status.message());
+            }
+        });
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let (objects, by) = (open(file), WriteOptions::by("bench"));
+    let scope = Scope::inside(&POD, "default");
+    let pods = stream::iter((agents - STEP) * PODS_PER_AGENT..agents * PODS_PER_AGENT);
+    pods.for_each_concurrent(32, async |number| {
+        counters
+            .until_running(number.saturating_sub(STARTING))
+            .await;
+        let mut pod = Object::new("v1", "Pod", "default", &format!("pod-{number}"));
+        pod.set(
+            &["spec", "containers"],
+            json!([{ "name": "main", "image": "pause" }]),
+        );
+        counters.write(objects.create(&scope, pod, &by)).await;
+    })
+    .await;
+    counters.until_running(agents * PODS_PER_AGENT).await;
+}
+
+async fn agent(objects: &dyn Objects, name: &str, counters: &Counters) -> orc_kube::Result<()> {
+    let by = WriteOptions::by("kubelet");
+    let ready = json!([{ "type": "Ready", "status": "True" }]);
+    let room = json!({ "cpu": "4", "memory": "16Gi", "pods": "110" });
+    let status =
+        json!({ "status": { "conditions": ready, "capacity": room, "allocatable": room } });
+    objects
+        .create(&Scope::all(&NODE), Object::new("v1", "Node", "", name), &by)
+        .await?;
+    objects
+        .patch(
+            &Target::new(&NODE, "", name).below(Subresource::Status),
+            &Patch::Merge(status),
+            &by,
+        )
+        .await?;
+    let lease = Object::new("coordination.k8s.io/v1", "Lease", "kube-node-lease", name);
+    let renewed = Target::of(&LEASE, &lease);
+    objects
+        .create(&Scope::inside(&LEASE, "kube-node-lease"), lease, &by)
+        .await?;
+    let mut events = stream::SelectAll::new();
+    for (kind, fields) in [
+        (&POD, FieldSelector::equal("spec.nodeName", name)),
+        (&NODE, FieldSelector::equal("metadata.name", name)),
+        (&SERVICE, FieldSelector::default()),
+    ] {
+        let options = WatchOptions {
+            fields,
+            bookmarks: true,
+            ..WatchOptions::default()
+        };
+        events.push(objects.watch(&Scope::all(kind), &options).await?);
+    }
+    let running =
+        Patch::Strategic(json!({ "status": { "phase": "Running", "conditions": ready } }));
+    let mut heartbeat = tokio::time::interval(HEARTBEAT);
+    loop {
+        tokio::select! {
+            _ = heartbeat.tick() => {
+                let patch = Patch::Merge(json!({ "spec": { "renewTime": orc_kube::microseconds(SystemClock.now()) } }));
+                counters.write(objects.patch(&renewed, &patch, &by)).await;
+            }
+            Some(event) = events.next() => match event? {
+                WatchEvent::Added(pod) if pod.kind() == "Pod" => {
+                    let target = Target::of(&POD, &pod).below(Subresource::Status);
+                    counters.write(objects.patch(&target, &running, &by)).await;
+                    counters.running.update(|count| count + 1);
+                }
+                WatchEvent::Modified(node) if node.list(&["status", "conditions"]).iter().any(|one| one["status"] == "Unknown") => {
+                    counters.fail("a node was marked as not ready");
+                }
+                _ => {}
+            },
+        }
+    }
+}

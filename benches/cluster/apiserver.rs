@@ -1,0 +1,65 @@
+//! One manager beside kube-apiserver with etcd: the same client creates pods through both network APIs.
+//!
+//! The manager also runs its controllers and node agent, while the peer has neither.
+
+use crate::measure::{figure, pss_mib};
+use crate::support::lab::Lab;
+use crate::{PODS, this};
+
+pub(crate) fn compare() {
+    let rounds = [(); 3].map(|()| {
+        let peer = Lab::new("kube-apiserver");
+        peer.host([concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/benches/cluster/kube-apiserver.sh"
+        )])
+        .ok();
+        let theirs = create_pods(&peer, "pids");
+        drop(peer);
+        [create_pods(&manager(""), "run/orc.lock"), theirs]
+    });
+    let medians = |column: usize| {
+        [0, 1].map(|side| {
+            let mut values = rounds.map(|round| round[side][column]);
+            values.sort_by(f64::total_cmp);
+            values[1]
+        })
+    };
+    for (column, what, unit, target) in [
+        (0, "pod creations", "a second", ">= 3"),
+        (1, "idle memory", "MiB", "<= 0.2"),
+        (2, "memory with 10,000 pods", "MiB", "<= 0.2"),
+    ] {
+        let [ours, theirs] = medians(column);
+        let details = format!("{ours:.0} / {theirs:.0} {unit}");
+        figure(
+            &format!("{what}: orc / kube-apiserver and etcd"),
+            ours / theirs,
+            "x",
+            target,
+            &details,
+        );
+    }
+}
+
+/// A host that is a cluster's only manager, with the administrator's kubeconfig in `kube.json`.
+pub(crate) fn manager(flags: &str) -> Lab {
+    let host = Lab::new("manager");
+    host.script(&format!(
+        "ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0
+        orc swarm init --name manager --advertise-addr 192.0.2.1 {flags}
+        orc kube config >kube.yaml; kubectl --kubeconfig kube.yaml config view --raw -o json >kube.json"
+    ));
+    host
+}
+
+/// The rate, and the memory before and after of the processes in the file `pids`.
+fn create_pods(host: &Lab, pids: &str) -> [f64; 3] {
+    let pids = std::fs::read_to_string(host.path().join(pids)).expect("process IDs");
+    let memory = || pids.split_whitespace().map(pss_mib).sum();
+    let idle = memory();
+    let rate = host
+        .host([&this(), "client", "kube.json", "pods", &PODS.to_string()])
+        .ok();
+    [rate.trim().parse().expect("a rate"), idle, memory()]
+}

@@ -1,0 +1,21 @@
+#!/bin/bash
+# One host: orc beside crun, Docker and Compose, and beside itself at ten times the usual size.
+#
+#   benches/host/run.sh ORC [PART...]     (the parts are in parts.sh)
+#
+# It runs on the throwaway host of `make compat`, with its data on the disk of the temporary directory.
+set -euo pipefail
+orc=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+tests/compat/reference.sh target/compat/root
+directory=$(mktemp -d)
+trap 'rm -rf --one-file-system "$directory"' EXIT
+ln -s "$orc" "$directory/orc"
+ln -s "$PWD/target/images" "$directory/images"
+cat benches/measure.sh benches/host/parts.sh >"$directory/lib.sh"
+strip -o "$directory/stripped" "$orc"
+# shellcheck source=benches/measure.sh
+. benches/measure.sh
+figure 'size of the binary' $(($(stat -c %s "$directory/stripped") >> 20)) MiB '<= 50' ''
+parts=${*:2}
+tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-memory run compose scale cycles}"
