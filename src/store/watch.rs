@@ -94,7 +94,10 @@ impl Shared {
         if let Some(hint) = &range.hint
             && !self.read(|map| map.has_index(&hint.index))
         {
-            self.write(|map| map.add_index(&hint.index));
+            // Not `Self::write`, which could announce its revision after a newer one.
+            let map = self.state.map.write();
+            map.unwrap_or_else(PoisonError::into_inner)
+                .add_index(&hint.index);
         }
         self.read(|map| map.list(range, at))
     }
