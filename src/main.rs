@@ -5,9 +5,6 @@
 //! the launcher that the daemon starts containers through, and the first process of a machine in a lab.
 //! Which of them it is stands in the first word, and the last two are looked for before anything else is
 //! set up: they, and the monitors that the launcher forks, have to stay small.
-//!
-//! The allocator is the system's: a process has only one, and mimalloc makes four more MiB of a process
-//! its own as soon as it starts (measured), where a monitor as a whole has a seventh of one.
 
 mod cli;
 mod daemon;
@@ -18,6 +15,9 @@ mod storage;
 use orc_net::cluster::wireguard;
 
 use crate::daemon::rootless::keeper;
+
+#[global_allocator]
+static ALLOCATOR: orc_node::allocator::Allocator = orc_node::allocator::Allocator;
 
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();

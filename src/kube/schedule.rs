@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use chrono::DateTime;
-use chrono_tz::Tz;
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
+use jiff1::tz::TimeZone;
+use jiff1::{Timestamp, ZonedDateTime};
 use orc_base::units::parse_duration;
 use orc_base::{Error, Result, Time};
 
@@ -13,7 +13,7 @@ use orc_base::{Error, Result, Time};
 #[derive(Debug)]
 pub struct Schedule {
     rule: Rule,
-    zone: Tz,
+    zone: TimeZone,
 }
 
 #[derive(Debug)]
@@ -25,9 +25,11 @@ enum Rule {
 impl Schedule {
     /// Parses a schedule. Without a time zone it is in UTC.
     pub fn parse(text: &str, zone: Option<&str>) -> Result<Self> {
-        let zone = zone.map_or(Ok(Tz::UTC), |name| {
-            name.parse()
-                .map_err(|_| Error::invalid(format!("unknown time zone {name}")))
+        let zone = zone.map_or(Ok(TimeZone::UTC), |name| {
+            // Kubernetes matches the case of the name, and jiff does not.
+            let zone = TimeZone::get(name).ok();
+            zone.filter(|zone| zone.iana_name() == Some(name))
+                .ok_or_else(|| Error::invalid(format!("unknown time zone {name}")))
         })?;
         let rule = match text.trim().strip_prefix("@every ") {
             Some(interval) => {
@@ -54,7 +56,7 @@ impl Schedule {
             Rule::Every(interval) => Some(Time::from_secs(time.secs()).plus(*interval)),
             Rule::Cron(cron) => {
                 let next = cron.find_next_occurrence(&self.local(time)?, false).ok()?;
-                Some(Time::from_secs(next.timestamp()))
+                Some(Time::from_secs(next.timestamp().as_second()))
             }
         }
     }
@@ -70,14 +72,15 @@ impl Schedule {
                 let latest = cron
                     .find_previous_occurrence(&self.local(now)?, true)
                     .ok()?;
-                Time::from_secs(latest.timestamp())
+                Time::from_secs(latest.timestamp().as_second())
             }
         };
         (latest > since).then_some(latest)
     }
 
-    fn local(&self, time: Time) -> Option<DateTime<Tz>> {
-        Some(DateTime::from_timestamp(time.secs(), 0)?.with_timezone(&self.zone))
+    fn local(&self, time: Time) -> Option<ZonedDateTime> {
+        let time = Timestamp::from_second(time.secs()).ok()?;
+        Some(time.to_zoned_datetime(self.zone.clone()))
     }
 }
 
@@ -97,6 +100,9 @@ fn finds_the_next_run() {
         // A day of the month and a day of the week are alternatives.
         ("0 0 1 * 0", None, "2026-03-29T00:00:00Z"),
         ("@midnight", Some("Asia/Kolkata"), "2026-03-27T18:30:00Z"),
+        ("@daily", Some("US/Pacific"), "2026-03-28T07:00:00Z"),
+        ("@daily", Some("UTC"), "2026-03-28T00:00:00Z"),
+        ("@daily", Some("Etc/UTC"), "2026-03-28T00:00:00Z"),
         ("@every 1h30m", None, "2026-03-27T11:37:30Z"),
     ] {
         let schedule = Schedule::parse(text, zone).unwrap();
@@ -108,6 +114,9 @@ fn finds_the_next_run() {
             None,
             "{text}"
         );
+    }
+    for zone in ["", "Local", "europe/berlin", "Etc/Unknown"] {
+        assert!(Schedule::parse("@daily", Some(zone)).is_err(), "{zone}");
     }
     for text in ["", "* * * *", "* * * * * *", "61 * * * *", "@every x"] {
         assert!(Schedule::parse(text, None).is_err(), "{text}");

@@ -13,6 +13,7 @@
 
 mod address;
 mod addresses;
+pub mod allocator;
 mod autolock;
 mod duty;
 #[cfg(test)]

@@ -62,6 +62,7 @@ impl Manager {
         identity: &Identity,
         chosen: &ManagerOptions,
     ) -> Result<Self> {
+        crate::allocator::use_mimalloc();
         let record = identity.record();
         let number = record.number()?;
         let directory = store_directory(directory);
