@@ -30,6 +30,8 @@ pub(crate) fn ignore() -> Result<()> {
 /// Undoes [`IGNORED`], and unblocks what a monitor has blocked, in a process that is about to execute
 /// a program.
 pub(crate) fn restore() -> Result<()> {
+    // orc's processes turn them off, which execve(2) preserves as it does ignored signals.
+    let _ = rustix::thread::disable_transparent_huge_pages(false);
     for signal in IGNORED {
         linux::default_signal(signal);
     }

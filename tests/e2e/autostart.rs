@@ -32,6 +32,19 @@ fn it_inherits_nothing_from_its_caller() {
 }
 
 #[test]
+fn containers_may_use_huge_pages_as_the_host_does() {
+    let lab = Lab::with_busybox("hugepages");
+    let command = "grep THP_enabled /proc/self/status";
+    let host = lab.host(command.split(' ')).ok();
+    lab.orc_line("run -d --name a example/busybox:1 sleep 999")
+        .ok();
+    for start in ["run --rm example/busybox:1", "exec a"] {
+        assert_eq!(lab.orc_line(&format!("{start} {command}")).ok(), host);
+    }
+    lab.orc_line("rm -f a").ok();
+}
+
+#[test]
 fn it_comes_back_after_a_crash_but_not_after_a_stop() {
     let lab = Lab::with_busybox("crash");
     lab.orc_line("network create n").ok();
