@@ -3,10 +3,11 @@
 //! A seam: [`Directory`] is the real one, the simulation has one that forgets what was not synced.
 //! Knows nothing of what the files say.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Result, fs};
@@ -45,15 +46,15 @@ pub(crate) trait Disk: Send + Sync + 'static {
 /// A directory of a real file system, mode 0700, and its files 0600.
 pub(crate) struct Directory {
     path: PathBuf,
-    /// The file that was written last, and whether its directory entry is durable.
-    open: Mutex<Option<Open>>,
+    /// The files that were written. Each has its own lock, so that the log never waits for a snapshot.
+    open: Mutex<BTreeMap<String, Arc<Mutex<Open>>>>,
     /// Held as long as this lives: two members would ruin each other's log.
     _lock: Option<File>,
 }
 
 struct Open {
-    name: String,
     file: File,
+    /// Its directory entry may not be durable yet.
     new: bool,
 }
 
@@ -78,7 +79,7 @@ impl Directory {
         directory().context(|| format!("open store directory {}", path.display()))?;
         Ok(Self {
             path: path.to_owned(),
-            open: Mutex::new(None),
+            open: Mutex::default(),
             _lock: None,
         })
     }
@@ -115,31 +116,26 @@ impl Directory {
     /// Runs `deed` with the file open for writing.
     fn with<T>(&self, name: &str, deed: impl FnOnce(&mut Open) -> Result<T>) -> Result<T> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.as_ref().is_none_or(|open| open.name != name) {
-            let path = self.at(name);
-            let new = !path.exists();
+        if !open.contains_key(name) {
             let file = OpenOptions::new()
                 .write(true)
                 .create(true)
                 .truncate(false)
                 .mode(0o600)
-                .open(path)?;
-            *open = Some(Open {
-                name: name.to_owned(),
-                file,
-                new,
-            });
+                .open(self.at(name))?;
+            open.insert(
+                name.to_owned(),
+                Arc::new(Mutex::new(Open { file, new: true })),
+            );
         }
-        match open.as_mut() {
-            Some(open) => deed(open),
-            None => unreachable!("it was opened above"),
-        }
+        let file = open[name].clone();
+        drop(open);
+        deed(&mut file.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Forgets the open file when it is this one.
     fn close(&self, name: &str) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        open.take_if(|open| open.name == name);
+        open.remove(name);
     }
 
     fn sync_names(&self) -> Result<()> {
@@ -213,4 +209,17 @@ impl Disk for Directory {
     fn place(&self) -> String {
         self.path.display().to_string()
     }
+}
+
+#[test]
+fn writing_one_file_leaves_another_alone() {
+    let parent = tempfile::tempdir().unwrap();
+    let disk = Directory::open(&parent.path().join("store")).unwrap();
+    disk.write("log", 0, b"entry").unwrap();
+    let is_unlocked = disk.with("snapshot", |_| Ok(disk.open.try_lock().is_ok()));
+    assert!(is_unlocked.unwrap());
+    let needs_directory_sync = || disk.with("log", |open| Ok(open.new)).unwrap();
+    assert!(needs_directory_sync());
+    disk.sync("log").unwrap();
+    assert!(!needs_directory_sync());
 }

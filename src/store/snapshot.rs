@@ -20,6 +20,8 @@ use crate::model::{Entry, Event, Key, Revision};
 
 /// Bytes of keys and values after which a piece ends.
 const PIECE: usize = 512 << 10;
+/// The file is synced in steps, so that a sync of the log never queues behind all of it.
+const PIECES_PER_SYNC: usize = 16;
 /// What the file is called while it is written.
 const UNFINISHED: &str = "snapshot.new";
 
@@ -257,6 +259,9 @@ pub(crate) fn write(disk: &dyn Disk, keys: &Keys, name: &str, image: Image) -> R
         let frame = frame::seal(keys, key, name, number as u64, &piece)?;
         disk.write(UNFINISHED, offset, &frame)?;
         offset += frame.len() as u64;
+        if (number + 1) % PIECES_PER_SYNC == 0 {
+            disk.sync(UNFINISHED)?;
+        }
     }
     disk.sync(UNFINISHED)?;
     disk.rename(UNFINISHED, name)?;
