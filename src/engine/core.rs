@@ -64,6 +64,8 @@ pub(crate) struct Core {
     pub replicas: Mutex<BTreeMap<String, std::sync::Weak<crate::volume::replica::Replica>>>,
     /// The cluster that this machine is a node of, as far as its network is like that.
     pub cluster: tokio::sync::Mutex<Option<ClusterNetwork>>,
+    /// Whether its endpoints have changed since it was saved.
+    pub has_unsaved_endpoints: AtomicBool,
     /// Finds that cluster's overlay networks.
     pub list_overlays: Mutex<Option<ListOverlays>>,
     /// The running containers on them.

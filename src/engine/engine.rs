@@ -176,6 +176,7 @@ impl Engine {
             replicas: Mutex::default(),
             final_readings: Mutex::default(),
             cluster: Default::default(),
+            has_unsaved_endpoints: false.into(),
             list_overlays: Mutex::default(),
             attached: Default::default(),
             execs: Execs::default(),
@@ -228,6 +229,15 @@ impl Engine {
             cluster::set(&core, network).await
         })
         .await
+    }
+
+    /// Changes the endpoints of the network that was last set. After an error, it must be set again.
+    pub async fn change_cluster_endpoints(
+        &self,
+        changes: orc_host::endpoints::EndpointChanges,
+    ) -> Result<()> {
+        let core = self.core.clone();
+        whole(async move { cluster::change_endpoints(&core, changes).await }).await
     }
 
     /// Keeps pods that start before the encrypted overlay is set up from sending in plain text.
@@ -296,6 +306,7 @@ impl Engine {
 
     /// Ends what ends with the daemon: builds. Containers go on.
     pub async fn end(&self) {
+        cluster::save_endpoints(&self.core).await;
         self.core.builds.end().await;
     }
 

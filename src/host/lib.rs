@@ -15,6 +15,7 @@ pub mod container;
 pub mod contract;
 pub mod device_request;
 pub mod doctor;
+pub mod endpoints;
 pub mod event;
 pub mod exec;
 #[cfg(feature = "fake")]

@@ -15,6 +15,7 @@ use std::time::Duration;
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Id, Name, Result, bridge_net};
 use orc_host::cluster::{Ipv6Prefix, ServicePort};
+use orc_host::endpoints::EndpointChanges;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{Notify, oneshot};
 
@@ -445,6 +446,13 @@ impl Net {
     ) -> Result<Vec<Error>> {
         self.worker
             .run(move |runner| runner.set_services(ipv4, ipv6))
+            .await
+    }
+
+    /// Changes the services, names and segments that were last set, except for the segments' members on this node.
+    pub async fn change_endpoints(&self, changes: EndpointChanges) -> Result<()> {
+        self.worker
+            .run(move |runner| runner.change_endpoints(&changes))
             .await
     }
 

@@ -10,6 +10,7 @@
 //! made of. Attaching and detaching change only the container's part; all else rebuilds them.
 
 pub(crate) mod cluster;
+mod endpoints;
 mod publish;
 
 use std::collections::{BTreeMap, HashSet};

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::Subnet;
 use orc_host::cluster::{AttachedContainer, Segment, ServicePort};
+use orc_host::endpoints::SegmentChange;
 use orc_host::network::Protocol;
 use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::node_keys::ATTACHED;
@@ -22,14 +23,19 @@ pub(super) struct Overlays(BTreeMap<String, Overlay>);
 #[derive(Default)]
 struct Overlay {
     internal: bool,
-    members: BTreeSet<Ipv4Addr>,
-    names: BTreeMap<String, BTreeSet<Ipv4Addr>>,
+    /// The addresses of DNS names and, without a name, the members. Each counts the services and nodes that have it.
+    addresses: BTreeMap<(Option<String>, Ipv4Addr), usize>,
 }
 
 impl Overlay {
     fn name(&mut self, name: &str, address: Ipv4Addr) {
-        let named = self.names.entry(name.to_ascii_lowercase());
-        named.or_default().insert(address);
+        self.addresses
+            .insert((Some(name.to_ascii_lowercase()), address), 1);
+    }
+
+    fn join(&mut self, members: impl IntoIterator<Item = Ipv4Addr>) {
+        self.addresses
+            .extend(members.into_iter().map(|address| ((None, address), 1)));
     }
 }
 
@@ -40,8 +46,8 @@ impl Overlays {
         for network in listed(service, NETWORKS) {
             let overlay = self.0.entry(network.to_owned()).or_default();
             overlay.internal |= internal.contains(&network);
-            overlay.members.extend(select(slices, |_| true));
-            overlay.members.extend(virtual_ip(service));
+            overlay.join(select(slices, |_| true));
+            overlay.join(virtual_ip(service));
             let ready = select(slices, is_ready);
             for name in service_names(service, network) {
                 for address in &ready {
@@ -70,7 +76,7 @@ impl Overlays {
             if subnet.contains(container.address) {
                 let overlay = self.0.entry(container.network).or_default();
                 overlay.internal |= container.internal;
-                overlay.members.insert(container.address);
+                overlay.join([container.address]);
                 for name in &container.names {
                     overlay.name(name, container.address);
                 }
@@ -78,15 +84,68 @@ impl Overlays {
         }
     }
 
-    pub(super) fn into_list(self) -> Vec<Segment> {
-        let entry = |(name, addresses)| (name, Vec::from_iter(addresses));
-        let segment = |(name, overlay): (String, Overlay)| Segment {
-            name,
-            internal: overlay.internal,
-            pods: overlay.members.into_iter().collect(),
-            names: overlay.names.into_iter().map(entry).collect(),
+    /// Adds the overlays of one service.
+    pub(super) fn merge(&mut self, other: &Self) {
+        for (network, other) in &other.0 {
+            let overlay = self.0.entry(network.clone()).or_default();
+            overlay.internal |= other.internal;
+            for key in other.addresses.keys() {
+                *overlay.addresses.entry(key.clone()).or_default() += 1;
+            }
+        }
+    }
+
+    /// Replaces what was merged for one service, whose networks are unchanged. Returns the effect on the segments.
+    pub(super) fn replace(&mut self, old: &Self, new: &Self) -> Vec<SegmentChange> {
+        let mut changes = Vec::new();
+        for ((network, old), new) in old.0.iter().zip(new.0.values()) {
+            let counts = &mut self.0.entry(network.clone()).or_default().addresses;
+            for (these, others, present) in [(old, new, false), (new, old, true)] {
+                for key in these
+                    .addresses
+                    .keys()
+                    .filter(|key| !others.addresses.contains_key(key))
+                {
+                    let before = counts.remove(key).unwrap_or(0);
+                    let after = if present { before + 1 } else { before - 1 };
+                    if after > 0 {
+                        counts.insert(key.clone(), after);
+                    }
+                    if before == 0 || after == 0 {
+                        let (name, address) = key.clone();
+                        changes.push(SegmentChange {
+                            network: network.clone(),
+                            name,
+                            address,
+                            present,
+                        });
+                    }
+                }
+            }
+        }
+        changes
+    }
+
+    pub(super) fn segments(&self) -> Vec<Segment> {
+        let segment = |(name, overlay): (&String, &Overlay)| {
+            let mut segment = Segment {
+                name: name.clone(),
+                internal: overlay.internal,
+                ..Segment::default()
+            };
+            for (name, address) in overlay.addresses.keys() {
+                match name {
+                    Some(name) => segment
+                        .names
+                        .entry(name.clone())
+                        .or_default()
+                        .push(*address),
+                    None => segment.pods.push(*address),
+                }
+            }
+            segment
         };
-        self.0.into_iter().map(segment).collect()
+        self.0.iter().map(segment).collect()
     }
 }
 

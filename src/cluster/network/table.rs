@@ -1,89 +1,74 @@
 //! From Nodes, Services and EndpointSlices to the network of one node. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::{Subnet, split_cidr};
 use orc_host::cluster::{
-    ClusterNetwork, DualStack, HostName, Member, NameTarget, PortName, ServiceName, ServicePort,
+    ClusterNetwork, DualStack, HostName, Ipv6Prefix, Member, NameTarget, PortName, ServiceName,
+    ServicePort,
 };
 use orc_host::network::Protocol;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
 
 use crate::cache::Cache;
-use crate::network::NodeAddressing;
 use crate::network::overlays::{Overlays, virtual_port};
 use crate::network::policy::policies;
 use crate::network::slices::{Family, is_ready, listed, still_serves};
 use crate::object::Facts;
 use orc_swarm::keys::{ALIASES, LOOPBACK, SERVICE};
 
-/// The label of a slice that says whose endpoints they are.
-const OF_SERVICE: &str = "kubernetes.io/service-name";
-
 /// What the tasks of one of Docker Swarm's services are called within it.
 const TASKS: &str = "tasks";
 
-/// The slices of one service.
-type Slices<'w> = Vec<&'w EndpointSlice>;
+/// For whom a network is made.
+#[derive(Debug, Clone)]
+pub struct NodeAddressing {
+    /// The name of the node.
+    pub node: String,
+    /// The addresses of the pods of all nodes.
+    pub pods: Subnet,
+    /// The UDP port of the overlay, if it is not the default.
+    pub data_port: Option<u16>,
+    /// Whether the overlay is known to be encrypted. The Nodes can turn that on, but never off.
+    pub encrypted: bool,
+    /// The prefix of a dual-stack cluster.
+    pub ipv6: Option<Ipv6Prefix>,
+    /// What all names of the cluster end in.
+    pub domain: String,
+}
 
-/// The network of a node; nothing while the cluster does not know the node, or has no addresses for it.
-pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNetwork> {
+/// What one service adds to a node's network.
+#[derive(Default)]
+pub(super) struct Part {
+    /// For IPv4 and for IPv6.
+    pub(super) families: [Records; 2],
+    pub(super) overlays: Overlays,
+}
+
+/// Ports and names of one address family.
+#[derive(Default, PartialEq)]
+pub(super) struct Records {
+    pub(super) ports: Vec<ServicePort>,
+    pub(super) names: Vec<ServiceName>,
+}
+
+/// A node's network without any [`Part`], and the other nodes' containers. `None` until the node has addresses.
+pub(super) fn without_services(
+    cache: &Cache,
+    place: &NodeAddressing,
+) -> Option<(ClusterNetwork, Overlays)> {
     let own = member(cache.nodes.get("", &place.node)?)?;
-    let others = cache.nodes.all().filter(|node| node.name() != place.node);
-    let mut slices: BTreeMap<(&str, &str), Slices<'_>> = BTreeMap::new();
-    for slice in cache.slices.all() {
-        if let Some(service) = slice.labels().get(OF_SERVICE) {
-            let of = (slice.namespace(), service.as_str());
-            slices.entry(of).or_default().push(slice);
-        }
-    }
-    let (mut services, mut names) = (Vec::new(), Vec::new());
-    let mut ipv6 = place.ipv6.map(|prefix| DualStack {
-        prefix,
-        services: Vec::new(),
-        names: Vec::new(),
-    });
-    let mut segments = Overlays::default();
-    let mut peers = Vec::new();
-    for node in others {
+    let (mut peers, mut overlays) = (Vec::new(), Overlays::default());
+    for node in cache.nodes.all().filter(|node| node.name() != place.node) {
         if let Some(peer) = member(node) {
-            segments.add_containers(node, peer.pods);
+            overlays.add_containers(node, peer.pods);
             peers.push(peer);
         }
     }
-    for service in cache.services.all() {
-        let of = (service.namespace(), service.name());
-        let slices = slices.get(&of).map_or(&[][..], Vec::as_slice);
-        if let Some(ipv6) = &mut ipv6
-            && let family = Family::Ipv6(ipv6.prefix)
-            && family.is_of(service)
-        {
-            ipv6.services
-                .extend(ports(service, slices, family, &place.node, own.address));
-            ipv6.names.extend(name(service, slices, family));
-            if !Family::Ipv4.is_of(service) {
-                continue;
-            }
-        }
-        services.extend(ports(
-            service,
-            slices,
-            Family::Ipv4,
-            &place.node,
-            own.address,
-        ));
-        services.extend(virtual_port(service, slices));
-        segments.add(service, slices);
-        let name = name(service, slices, Family::Ipv4);
-        let also = name.iter().flat_map(|name| also_called(service, name));
-        let also: Vec<ServiceName> = also.collect();
-        names.extend(name);
-        names.extend(also);
-    }
-    Some(ClusterNetwork {
+    let network = ClusterNetwork {
         pods: place.pods,
         own,
         peers,
@@ -93,16 +78,52 @@ pub(crate) fn network(cache: &Cache, place: &NodeAddressing) -> Option<ClusterNe
                 .nodes
                 .all()
                 .any(|node| node.annotations().contains_key(ENCRYPTED)),
-        services,
+        services: Vec::new(),
         domain: place.domain.clone(),
-        names,
-        segments: segments.into_list(),
+        names: Vec::new(),
+        segments: Vec::new(),
         policies: policies(cache),
-        ipv6,
-    })
+        ipv6: place.ipv6.map(|prefix| DualStack {
+            prefix,
+            services: Vec::new(),
+            names: Vec::new(),
+        }),
+    };
+    Some((network, overlays))
 }
 
-fn member(node: &Node) -> Option<Member> {
+/// `address` is the node's.
+pub(super) fn part(
+    service: &Service,
+    slices: &[&EndpointSlice],
+    place: &NodeAddressing,
+    address: Ipv4Addr,
+) -> Part {
+    let records = |family| Records {
+        ports: ports(service, slices, family, &place.node, address),
+        names: name(service, slices, family).into_iter().collect(),
+    };
+    let mut part = Part::default();
+    let [ipv4, ipv6] = &mut part.families;
+    if let Some(family) = place
+        .ipv6
+        .map(Family::Ipv6)
+        .filter(|family| family.is_of(service))
+    {
+        *ipv6 = records(family);
+        if !Family::Ipv4.is_of(service) {
+            return part;
+        }
+    }
+    *ipv4 = records(Family::Ipv4);
+    ipv4.ports.extend(virtual_port(service, slices));
+    let aliases = ipv4.names.first().map(|name| also_called(service, name));
+    ipv4.names.extend(aliases.unwrap_or_default());
+    part.overlays.add(service, slices);
+    part
+}
+
+pub(super) fn member(node: &Node) -> Option<Member> {
     let address: SocketAddr = node.annotations().get(ADDRESS)?.parse().ok()?;
     let SocketAddr::V4(address) = address else {
         return None;

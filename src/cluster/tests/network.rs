@@ -1,42 +1,71 @@
 //! What a node's network is, from the objects of the cluster.
 
-use orc_host::cluster::{ClusterNetwork, NameTarget, ServicePort};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use orc_host::cluster::{ClusterNetwork, Ipv6Prefix, NameTarget, ServicePort};
 use orc_kube::node_keys::ADDRESS;
+use serde_json::json;
 
-use super::state::{cache, reference};
+use super::state::{object, reference};
 use crate::control::Controller as _;
 use crate::control::service::Services;
-use crate::network::{NodeAddressing, table};
+use crate::informer::CacheUpdate;
+use crate::network::tracker::Tracker;
+use crate::network::{NodeAddressing, Update};
 use crate::operation::Action;
+use crate::reference::{Kind, Ref};
 
-/// The network of `n1` for a state: a line for each service's port and for each name.
-fn told(state: &str) -> String {
+/// That of `n1`, in a cluster of two nodes with these objects.
+fn tracker(state: &str) -> Tracker {
     let nodes = [1, 2].map(|n| {
         format!("node n{n} annotation:{ADDRESS}=192.0.2.{n}:2377 spec:podCIDR=10.244.{n}.0/24\n")
     });
-    let mut cache = cache(&(nodes.concat() + state));
+    let mut tracker = Tracker::new(NodeAddressing {
+        data_port: None,
+        encrypted: false,
+        ipv6: Some(Ipv6Prefix("fd00::".parse().unwrap())),
+        node: "n1".into(),
+        pods: "10.244.0.0/16".parse().unwrap(),
+        domain: "cluster.local".into(),
+    });
+    for line in (nodes.concat() + state)
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
+    {
+        let (kind, value) = object(line);
+        tracker.learn(CacheUpdate::Is(kind, value));
+    }
+    tracker
+}
+
+fn full(tracker: &mut Tracker) -> ClusterNetwork {
+    match tracker.update() {
+        Some(Update::Full(network)) => *network,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The network of `n1` for a state: a line for each service's port and for each name.
+fn told(state: &str) -> String {
+    let mut tracker = tracker(state);
     // The endpoints are what the rule for services makes of the pods.
     for line in state.lines().map(str::trim) {
         if !line.starts_with("svc ") {
             continue;
         }
         let name = line.split_whitespace().nth(1).unwrap();
-        let decision = Services.decide(&cache, &reference(&format!("svc {name}")), super::now());
+        let decision = Services.decide(
+            &tracker.cache,
+            &reference(&format!("svc {name}")),
+            super::now(),
+        );
         for action in decision.operations.into_iter().flat_map(|one| one.actions) {
             if let Action::Create { target, object } = action {
-                cache.set(target.kind, &object).unwrap();
+                tracker.learn(CacheUpdate::Is(target.kind, object));
             }
         }
     }
-    let place = NodeAddressing {
-        data_port: None,
-        encrypted: false,
-        ipv6: None,
-        node: "n1".into(),
-        pods: "10.244.0.0/16".parse().unwrap(),
-        domain: "cluster.local".into(),
-    };
-    let network = table::network(&cache, &place).unwrap();
+    let network = full(&mut tracker);
     assert_eq!(network.peers.len(), 1);
     lines(&network).join("\n")
 }
@@ -210,4 +239,61 @@ fn a_virtual_ip_leads_to_the_ready_tasks_and_is_on_their_networks() {
         told.ends_with("back has 10.96.0.9 10.244.1.2 10.244.2.2 10.244.2.3"),
         "{told}"
     );
+}
+
+#[test]
+fn changes_of_endpoints_add_up_to_the_recomputed_network() {
+    let overlay =
+        "spec:clusterIP=None annotation:orc.dev/aliases=shared annotation:orc.dev/networks=back";
+    let services = format!(
+        "svc default/s0 serves=80 spec:clusterIP=10.96.0.7
+         svc default/s1 {overlay}
+         svc default/s2 {overlay},front
+         svc default/s3 serves=80 spec:clusterIP=fd00::a60:8 spec:ipFamilies=[\"IPv6\"]
+         svc default/s4 {overlay} annotation:orc.dev/virtual-ip=10.96.0.9"
+    );
+    let kind = Kind::of::<EndpointSlice>();
+    let mut followed = tracker(&services);
+    let mut network = full(&mut followed);
+    let (mut random, mut partial) = (fastrand::Rng::with_seed(1), [0; 3]);
+    for _ in 0..300 {
+        let (name, service) = (format!("slice{}", random.u8(..8)), random.u8(..6));
+        let prefix = if service == 3 { "fd00::" } else { "" };
+        let endpoints = Vec::from_iter((0..random.u8(..4)).map(|_| {
+            json!({ "addresses": [format!("{prefix}10.244.2.{}", random.u8(2..8))], "conditions": { "ready": random.bool() } })
+        }));
+        let slice = json!({
+            "metadata": { "namespace": "default", "name": name, "labels": { "kubernetes.io/service-name": format!("s{service}") } },
+            "addressType": if service == 3 { "IPv6" } else { "IPv4" },
+            "ports": [{ "port": 80 }],
+            "endpoints": endpoints,
+        });
+        followed.learn(match random.u8(..5) {
+            0 => CacheUpdate::Gone {
+                target: Ref::to::<EndpointSlice>("default", &name),
+                uid: String::new(),
+            },
+            _ => CacheUpdate::Is(kind, slice),
+        });
+        match followed.update() {
+            Some(Update::Full(new)) => {
+                // Only the port of the virtual IP comes and goes.
+                assert_ne!(new.services.len(), network.services.len());
+                network = *new;
+            }
+            Some(Update::Endpoints(changes)) => {
+                changes.apply(&mut network);
+                partial[0] += changes.families[0].ports.len();
+                partial[1] += changes.families[1].ports.len();
+                partial[2] += changes.segments.len();
+            }
+            None => {}
+        }
+        let mut fresh = tracker(&services);
+        for slice in followed.cache.slices.all() {
+            fresh.learn(CacheUpdate::Is(kind, json!(**slice)));
+        }
+        assert_eq!(network, full(&mut fresh));
+    }
+    assert!(!partial.contains(&0), "{partial:?}");
 }

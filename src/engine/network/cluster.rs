@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::cluster::{self, ClusterNetwork, POD_NETWORK};
 use orc_host::cluster::{POD_NAMESPACE, POD_UID};
+use orc_host::endpoints::EndpointChanges;
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::policy::PodPolicy;
 use orc_net::ClusterNames;
@@ -24,6 +27,9 @@ use crate::network::overlay_keys::OverlayKeys;
 
 /// The number of the overlay: of the nodes of one cluster, all have the same.
 const VNI: u32 = 4096;
+/// How long changed endpoints wait to be saved. The file has all services, so its cost is spread by their number.
+const SAVE_DELAY_PER_NAME: Duration = Duration::from_millis(10);
+const MAX_SAVE_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) fn keys(core: &Core) -> OverlayKeys {
     OverlayKeys(core.store.dirs().run().join("wireguard.json"))
@@ -74,13 +80,54 @@ pub(crate) async fn set(core: &Arc<Core>, wanted: Option<ClusterNetwork>) -> Res
     }
     let joined = join(core, before.as_ref(), &wanted).await;
     let refusals = joined.context(|| "join the cluster network")?;
-    let (inner, kept) = (core.clone(), wanted.clone());
-    let saved = blocking(move || inner.store.save_cluster(&kept)).await;
-    if let Err(error) = saved {
-        tracing::warn!("{}", error.within("save the cluster network configuration"));
-    }
+    save(core, wanted.clone()).await;
     *now = Some(wanted);
     Ok(refusals)
+}
+
+/// Changes the endpoints of the network that was last set. After an error, it must be set again.
+pub(crate) async fn change_endpoints(core: &Arc<Core>, changes: EndpointChanges) -> Result<()> {
+    let mut now = core.cluster.lock().await;
+    let mut network = now
+        .take()
+        .ok_or_else(|| Error::unavailable("the cluster network is not ready"))?;
+    changes.apply(&mut network);
+    let mut members = changes
+        .segments
+        .iter()
+        .filter(|change| change.name.is_none());
+    if members.any(|change| network.own.pods.contains(change.address)) {
+        core.net.set_segments(segments(core, &network)).await?;
+    }
+    core.net.change_endpoints(changes).await?;
+    if !core.has_unsaved_endpoints.swap(true, Ordering::Relaxed) {
+        let (inner, delay) = (
+            core.clone(),
+            SAVE_DELAY_PER_NAME * network.names.len() as u32,
+        );
+        core.spawn("save endpoints", async move {
+            tokio::time::sleep(delay.min(MAX_SAVE_DELAY)).await;
+            save_endpoints(&inner).await;
+        });
+    }
+    *now = Some(network);
+    Ok(())
+}
+
+pub(crate) async fn save_endpoints(core: &Arc<Core>) {
+    let now = core.cluster.lock().await;
+    if core.has_unsaved_endpoints.swap(false, Ordering::Relaxed)
+        && let Some(network) = &*now
+    {
+        save(core, network.clone()).await;
+    }
+}
+
+async fn save(core: &Arc<Core>, network: ClusterNetwork) {
+    let core = core.clone();
+    if let Err(error) = blocking(move || core.store.save_cluster(&network)).await {
+        tracing::warn!("{}", error.within("save the cluster network configuration"));
+    }
 }
 
 /// Makes the rules follow the sandboxes that there are now. Whether there is a cluster to make them of.
@@ -108,10 +155,9 @@ fn names(core: &Core, network: &ClusterNetwork) -> ClusterNames {
     for container in core.attached.borrow().iter() {
         let names = networks.entry(container.network.clone()).or_default();
         for name in &container.names {
-            names
-                .entry(name.clone())
-                .or_default()
-                .push(container.address);
+            let addresses = names.entry(name.clone()).or_default();
+            addresses.push(container.address);
+            addresses.sort_unstable();
         }
     }
     ClusterNames {
@@ -309,19 +355,29 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
     let is_own = |address: &Ipv4Addr| {
         own.contains_key(address) || attached.iter().any(|one| one.address == *address)
     };
-    let heard = network.segments.iter().flat_map(|segment| {
-        let others = segment.pods.iter().filter(|pod| !is_own(pod));
-        others.map(|pod| (&segment.name, segment.internal, *pod))
+    // Empty ones too: a change of endpoints adds no segment.
+    let heard = network.segments.iter().map(|segment| {
+        let others = Segment {
+            name: segment.name.clone(),
+            pods: segment
+                .pods
+                .iter()
+                .copied()
+                .filter(|pod| !is_own(pod))
+                .collect(),
+            internal: segment.internal,
+        };
+        (&segment.name, others)
     });
     let said = own.iter().flat_map(|(pod, segments)| {
         segments
             .iter()
             .map(|(name, internal)| (name, *internal, *pod))
     });
-    let mut all: BTreeMap<&String, Segment> = BTreeMap::new();
+    let mut all: BTreeMap<&String, Segment> = heard.collect();
     let containers = attached.iter();
     let containers = containers.map(|one| (&one.network, one.internal, one.address));
-    for (name, internal, pod) in heard.chain(said).chain(containers) {
+    for (name, internal, pod) in said.chain(containers) {
         let segment = all.entry(name).or_insert_with(|| Segment {
             name: name.clone(),
             ..Segment::default()

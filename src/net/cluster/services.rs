@@ -46,6 +46,24 @@ fn is_virtual_ip(service: &ServicePort) -> bool {
     service.port == 0
 }
 
+/// Whether two of them claim the same chain, port of an address, or node port.
+pub(crate) fn has_conflicts(services: &[ServicePort]) -> bool {
+    let (mut names, mut claims) = (BTreeSet::new(), BTreeSet::new());
+    !services.iter().all(|service| {
+        let ports = service
+            .addresses
+            .iter()
+            .map(|address| (Some(*address), service.port));
+        let mut ports = ports.chain(service.node_port.map(|port| (None, port)));
+        names.insert(name(service)) && ports.all(|port| claims.insert((port, service.protocol)))
+    })
+}
+
+/// Whether these endpoints leave the shared chains as they are, which depend on [`VIRTUAL_IPS`].
+pub(crate) fn can_change_alone(service: &ServicePort, endpoints: &[SocketAddrV4]) -> bool {
+    !is_virtual_ip(service) || service.endpoints.is_empty() == endpoints.is_empty()
+}
+
 /// The endpoints of UDP services that are no longer any. Conversations with them would go on as long
 /// as their clients talk.
 pub(crate) fn gone_for_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<Ipv4Addr> {

@@ -1,18 +1,20 @@
 //! The names of services, as Kubernetes' DNS specification has them (version 1.1.0,
 //! <https://github.com/kubernetes/dns/blob/master/docs/specification.md>).
 //!
-//! Pure: built anew from all services after every change. Whatever ends in the cluster's domain is
-//! answered here or exists nowhere, so that a search list never leads a question out of the cluster.
+//! Pure. Records are derived per query, so that endpoints are cheap to change.
+//! Whatever ends in the cluster's domain is answered here or exists nowhere, so that
+//! a search list never leads a question out of the cluster.
 //!
 //! Users of Docker Swarm find a service by the names they know, too: `web` of the namespace `shop` is
 //! `shop_web`, which is no name that Kubernetes knows, and `tasks.web` and `tasks.shop_web` are who answers
 //! for it.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::RecordType;
 use orc_host::cluster::{HostName, Ipv6Prefix, NameTarget, ServiceName};
+use orc_host::endpoints::EndpointChanges;
 
 use crate::dns::answer::Answer;
 
@@ -34,15 +36,17 @@ pub struct ClusterNames {
     pub networks: BTreeMap<String, BTreeMap<String, Vec<Ipv4Addr>>>,
 }
 
-/// The same as it is asked.
-#[derive(Debug)]
+/// The same, indexed for queries.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
     /// With a dot before it.
     domain: String,
-    addresses: HashMap<String, Vec<IpAddr>>,
-    /// A port and the name of who has it.
-    ports: HashMap<String, Vec<(u16, String)>>,
-    names: HashMap<IpAddr, String>,
+    /// Those of IPv4, then from `first_ipv6` those of IPv6.
+    services: Vec<Service>,
+    first_ipv6: usize,
+    /// Positions in `services`, by the full name and by Swarm's.
+    by_name: HashMap<String, Vec<usize>>,
+    by_address: BTreeSet<(IpAddr, usize)>,
     aliases: HashMap<String, String>,
     /// What other names end in, and is itself none.
     between: HashSet<String>,
@@ -51,102 +55,121 @@ pub(crate) struct Cluster {
     short: HashSet<String>,
 }
 
+/// A service in one address family.
+#[derive(Debug, Clone)]
+struct Service {
+    /// Its full name.
+    name: String,
+    prefix: Option<Ipv6Prefix>,
+    record: ServiceName,
+}
+
+impl Service {
+    fn ip(&self, address: Ipv4Addr) -> IpAddr {
+        self.prefix
+            .map_or(address.into(), |prefix| prefix.embed(address).into())
+    }
+
+    /// What its name stands for: its own addresses, or its hosts if it is headless.
+    fn targets(&self) -> impl Iterator<Item = (IpAddr, Option<&HostName>)> {
+        let (own, hosts): (&[_], &[_]) = match &self.record.target {
+            NameTarget::Addresses(own) if !own.is_empty() => (own, &[]),
+            NameTarget::Name(_) => (&[], &[]),
+            _ => (&[], &self.record.hosts),
+        };
+        let hosts = hosts.iter().map(|host| (self.ip(host.address), Some(host)));
+        own.iter()
+            .map(|address| (self.ip(*address), None))
+            .chain(hosts)
+    }
+
+    /// The full name of one of its targets.
+    fn name_of(&self, (address, host): (IpAddr, Option<&HostName>)) -> String {
+        let Some(host) = host else {
+            return self.name.clone();
+        };
+        let label = host.name.clone().unwrap_or_else(|| dashed(address));
+        format!("{label}.{}", self.name).to_ascii_lowercase()
+    }
+
+    /// The names of its SRV records, with their ports.
+    fn ports(&self) -> impl Iterator<Item = (String, u16)> {
+        self.record.ports.iter().map(|port| {
+            let name = format!("_{}._{}.{}", port.name, port.protocol, self.name);
+            (name.to_ascii_lowercase(), port.port)
+        })
+    }
+}
+
 impl Cluster {
     pub(crate) fn new(names: &ClusterNames) -> Self {
         let domain = names.domain.to_ascii_lowercase();
         let mut cluster = Self {
             domain: format!(".{domain}"),
-            addresses: HashMap::new(),
-            ports: HashMap::new(),
-            names: HashMap::new(),
-            aliases: HashMap::new(),
+            first_ipv6: names.services.len(),
             between: HashSet::from([domain]),
             networks: names.networks.clone(),
-            short: HashSet::new(),
+            ..Self::default()
         };
         for service in &names.services {
-            cluster.add(service, &IpAddr::V4);
+            cluster.add(service, None);
         }
         if let Some((prefix, services)) = &names.ipv6 {
             for service in services {
-                cluster.add(service, &|address| prefix.embed(address).into());
+                cluster.add(service, Some(*prefix));
             }
-        }
-        let all: Vec<String> = cluster
-            .addresses
-            .keys()
-            .chain(cluster.ports.keys())
-            .chain(cluster.aliases.keys())
-            .cloned()
-            .collect();
-        for name in all {
-            cluster.add_between(&name);
         }
         cluster
     }
 
-    /// Adds the records of one family. `ip` gives an address its form in that family.
-    fn add(&mut self, service: &ServiceName, ip: &dyn Fn(Ipv4Addr) -> IpAddr) {
+    fn add(&mut self, record: &ServiceName, prefix: Option<Ipv6Prefix>) {
         let ServiceName {
             name, namespace, ..
-        } = service;
-        let own = format!("{name}.{namespace}.svc{}", self.domain).to_ascii_lowercase();
-        self.short.insert(name.to_ascii_lowercase());
-        let swarm = format!("{namespace}_{name}").to_ascii_lowercase();
-        let addresses = match &service.target {
-            NameTarget::Addresses(addresses) => addresses.as_slice(),
-            NameTarget::Hosts => &[],
-            NameTarget::Name(other) => {
-                let other = other.trim_end_matches('.').to_ascii_lowercase();
-                self.aliases
-                    .extend([own, swarm].map(|name| (name, other.clone())));
-                return;
-            }
+        } = record;
+        let service = Service {
+            name: format!("{name}.{namespace}.svc{}", self.domain).to_ascii_lowercase(),
+            prefix,
+            record: record.clone(),
         };
-        let mut answering = Vec::new();
-        for address in addresses.iter().copied().map(ip) {
-            self.addresses.entry(own.clone()).or_default().push(address);
-            self.names.insert(address, own.clone());
-        }
-        match addresses.is_empty() {
-            false => answering.push(own.clone()),
-            true => {
-                // There is such a name even while nobody answers.
-                self.addresses.entry(own.clone()).or_default();
-                for host in &service.hosts {
-                    answering.push(self.add_host(&own, host, ip(host.address)));
-                }
+        let index = self.services.len();
+        self.short.insert(name.to_ascii_lowercase());
+        self.add_between(&service.name);
+        let names = [
+            service.name.clone(),
+            format!("{namespace}_{name}").to_ascii_lowercase(),
+        ];
+        if let NameTarget::Name(other) = &record.target {
+            let other = other.trim_end_matches('.').to_ascii_lowercase();
+            self.aliases.extend(names.map(|name| (name, other.clone())));
+        } else {
+            for name in names {
+                self.by_name.entry(name).or_default().push(index);
             }
+            service
+                .ports()
+                .for_each(|(name, _)| self.add_between(&name));
         }
-        let all = self.addresses[&own].clone();
-        self.addresses.insert(swarm.clone(), all);
-        let hosts: Vec<IpAddr> = service.hosts.iter().map(|host| ip(host.address)).collect();
-        for name in [own.clone(), swarm] {
-            // One of a service's hosts may be called so.
-            let tasks = self.addresses.entry(format!("tasks.{name}"));
-            tasks.or_insert_with(|| hosts.clone());
-        }
-        for port in &service.ports {
-            let name = format!("_{}._{}.{own}", port.name, port.protocol).to_ascii_lowercase();
-            let all = answering.iter().map(|host| (port.port, host.clone()));
-            let known = self.ports.entry(name).or_default();
-            // The other family may have added the same targets.
-            let other: HashSet<_> = known.iter().cloned().collect();
-            known.extend(all.filter(|target| !other.contains(target)));
-        }
+        self.by_address
+            .extend(service.targets().map(|(address, _)| (address, index)));
+        self.services.push(service);
     }
 
-    fn add_host(&mut self, service: &str, host: &HostName, address: IpAddr) -> String {
-        let label = host.name.clone().unwrap_or_else(|| dashed(address));
-        let name = format!("{label}.{service}").to_ascii_lowercase();
-        for name in [service, &name] {
-            self.addresses
-                .entry(name.to_owned())
-                .or_default()
-                .push(address);
+    pub(crate) fn apply(&mut self, changes: &EndpointChanges) {
+        for (family, first) in changes.families.iter().zip([0, self.first_ipv6]) {
+            for (index, hosts) in &family.names {
+                let index = first + index;
+                let service = &mut self.services[index];
+                for (address, _) in service.targets() {
+                    self.by_address.remove(&(address, index));
+                }
+                service.record.hosts.clone_from(hosts);
+                self.by_address
+                    .extend(service.targets().map(|(address, _)| (address, index)));
+            }
         }
-        self.names.entry(address).or_insert_with(|| name.clone());
-        name
+        for change in &changes.segments {
+            change.apply_to_names(self.networks.entry(change.network.clone()).or_default());
+        }
     }
 
     fn add_between(&mut self, name: &str) {
@@ -206,17 +229,75 @@ impl Cluster {
         Some(addresses.iter().copied().map(IpAddr::V4).collect())
     }
 
+    fn find(&self, name: &str) -> Option<impl Iterator<Item = &Service>> {
+        Some(
+            self.by_name
+                .get(name)?
+                .iter()
+                .map(|index| &self.services[*index]),
+        )
+    }
+
     fn named(&self, name: &str, kind: RecordType, turn: usize) -> Option<Answer> {
-        if let Some(addresses) = self.addresses.get(name) {
-            return Some(Answer::of(addresses, kind, turn));
+        if let Some(addresses) = self.addresses(name) {
+            return Some(Answer::of(&addresses, kind, turn));
         }
-        let ports = self.ports.get(name)?;
+        let ports = self.ports(name)?;
         Some(match kind {
-            RecordType::SRV | RecordType::ANY if !ports.is_empty() => {
-                Answer::Services(ports.clone())
-            }
+            RecordType::SRV | RecordType::ANY if !ports.is_empty() => Answer::Services(ports),
             _ => Answer::Empty,
         })
+    }
+
+    /// Those of a service, of one of its hosts, or of its tasks.
+    fn addresses(&self, name: &str) -> Option<Vec<IpAddr>> {
+        if let Some(services) = self.find(name) {
+            return Some(
+                services
+                    .flat_map(Service::targets)
+                    .map(|(address, _)| address)
+                    .collect(),
+            );
+        }
+        let (label, parent) = name.split_once('.')?;
+        let mut found = Vec::new();
+        for service in self.find(parent)? {
+            let hosts = service
+                .targets()
+                .filter(|target| service.name_of(*target) == name);
+            found.extend(hosts.map(|(address, _)| address));
+        }
+        if !found.is_empty() {
+            return Some(found);
+        }
+        let services = self.find(parent).filter(|_| label == "tasks")?;
+        Some(
+            services
+                .flat_map(|service| {
+                    service
+                        .record
+                        .hosts
+                        .iter()
+                        .map(|host| service.ip(host.address))
+                })
+                .collect(),
+        )
+    }
+
+    /// The targets of an SRV name, once each.
+    fn ports(&self, name: &str) -> Option<Vec<(u16, String)>> {
+        let (mut found, mut seen) = (None::<Vec<_>>, HashSet::new());
+        for service in self.find(name.splitn(3, '.').nth(2)?)? {
+            for (_, port) in service.ports().filter(|(own, _)| own == name) {
+                let targets = service
+                    .targets()
+                    .map(|target| (port, service.name_of(target)));
+                found
+                    .get_or_insert_default()
+                    .extend(targets.filter(|target| seen.insert(target.clone())));
+            }
+        }
+        found
     }
 
     /// `10-1-0-2.<namespace>.pod.<domain>` is 10.1.0.2, whoever has that.
@@ -230,8 +311,14 @@ impl Cluster {
     }
 
     /// The name of an address; nothing when it is of no service.
-    pub(crate) fn name_of(&self, address: IpAddr) -> Option<&str> {
-        self.names.get(&address).map(String::as_str)
+    pub(crate) fn name_of(&self, address: IpAddr) -> Option<String> {
+        let (_, index) = self
+            .by_address
+            .range((address, 0)..=(address, usize::MAX))
+            .next()?;
+        let service = &self.services[*index];
+        let target = service.targets().find(|(own, _)| *own == address)?;
+        Some(service.name_of(target))
     }
 }
 
@@ -337,8 +424,29 @@ mod tests {
         let name = cluster();
         assert_eq!(
             name.name_of("10.1.0.3".parse().unwrap()),
-            Some("db-0.db.shop.svc.cluster.local")
+            Some("db-0.db.shop.svc.cluster.local".into())
         );
+    }
+
+    #[test]
+    fn a_change_replaces_the_records_of_hosts() {
+        let (mut cluster, mut changes) = (cluster(), EndpointChanges::default());
+        let (address, name) = (Ipv4Addr::new(10, 1, 0, 9), Some("db-1".into()));
+        changes.families[0]
+            .names
+            .insert(1, vec![HostName { address, name }]);
+        cluster.apply(&changes);
+        let full = "db-1.db.shop.svc.cluster.local";
+        let resolve = |name| cluster.resolve(name, RecordType::A, 0).unwrap();
+        for name in [full, "db.shop.svc.cluster.local", "tasks.shop_db"] {
+            assert_eq!(resolve(name), Answer::Addresses(vec![address.into()]));
+        }
+        assert_eq!(
+            resolve("db-0.db.shop.svc.cluster.local"),
+            Answer::NoSuchName
+        );
+        assert_eq!(cluster.name_of(address.into()).unwrap(), full);
+        assert_eq!(cluster.name_of([10, 1, 0, 3].into()), None);
     }
 
     #[test]

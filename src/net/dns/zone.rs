@@ -251,7 +251,7 @@ impl Zone {
             .networks
             .iter()
             .find_map(|index| self.networks[*index].reverse.get(&address));
-        match service.or(found.map(String::as_str)) {
+        match service.as_deref().or(found.map(String::as_str)) {
             Some(name) if matches!(kind, RecordType::PTR | RecordType::ANY) => {
                 Answer::Pointer(name.to_owned())
             }

@@ -104,6 +104,22 @@ impl Nft {
         Ok(())
     }
 
+    /// Replaces one part of an updated table with another. If this returns false, nothing has changed.
+    pub(crate) fn try_patch(&mut self, table: &str, [before, after]: &[Ruleset; 2]) -> bool {
+        let patched = self.applied.contains_key(table) && self.try_change(before, after);
+        if let Some(whole) = self.applied.get_mut(table).filter(|_| patched) {
+            for ((whole, before), after) in whole
+                .tables
+                .iter_mut()
+                .zip(&before.tables)
+                .zip(&after.tables)
+            {
+                delta::patch(whole, before, after);
+            }
+        }
+        patched
+    }
+
     /// Makes the next update of each table replace it, as another program may have changed it.
     pub(crate) fn forget_updates(&mut self) {
         self.applied.clear();

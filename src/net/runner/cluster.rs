@@ -22,12 +22,12 @@ use crate::kernel::route::{self, Routes};
 use crate::kernel::{conntrack, netns};
 use crate::runner::Runner;
 
-/// The ports of all services, by family.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// The ports of services.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Services {
-    ipv4: Vec<ServicePort>,
-    /// Without the cluster's prefix.
-    ipv6: Vec<ServicePort>,
+    /// For IPv4, and for IPv6 without the cluster's prefix.
+    pub(super) families: [Vec<ServicePort>; 2],
+    pub(super) has_conflicts: bool,
 }
 
 /// The tables that only a dual-stack cluster has.
@@ -100,10 +100,10 @@ impl Runner {
 
     pub(crate) fn guard(&mut self, pods: Subnet, ipv6: Option<Ipv6Prefix>) -> Result<()> {
         let table = guard::table(&self.settings.table);
-        self.update_tables(&table, ipv6, |_| guard::render(&table, pods))
+        self.update_tables(&table, ipv6, |_, _| guard::render(&table, pods))
     }
 
-    fn ipv6_prefix(&self) -> Option<Ipv6Prefix> {
+    pub(super) fn ipv6_prefix(&self) -> Option<Ipv6Prefix> {
         self.overlay.as_ref()?.ipv6
     }
 
@@ -112,17 +112,23 @@ impl Runner {
         &mut self,
         table: &str,
         prefix: Option<Ipv6Prefix>,
-        render: impl Fn(bool) -> Ruleset,
+        render: impl Fn(&Self, bool) -> Ruleset,
     ) -> Result<()> {
-        self.nft.update(table, render(false))?;
+        self.nft.update(table, render(self, false))?;
         let Some(prefix) = prefix else {
             return Ok(());
         };
-        let mut ruleset = ipv6::translate(render(true), prefix);
-        if !self.fib_ipv6 {
-            ruleset = rules::without_ipv6_fib(ruleset);
-        }
+        let ruleset = self.for_ipv6(render(self, true), prefix);
         self.nft.update(&ipv6::table(table), ruleset)
+    }
+
+    pub(super) fn for_ipv6(&self, ruleset: Ruleset, prefix: Ipv6Prefix) -> Ruleset {
+        let ruleset = ipv6::translate(ruleset, prefix);
+        if self.fib_ipv6 {
+            ruleset
+        } else {
+            rules::without_ipv6_fib(ruleset)
+        }
     }
 
     /// Changes the MTU of a bridge network and of the containers that are on it.
@@ -164,24 +170,35 @@ impl Runner {
             let _runtime = self.runtime.enter();
             self.node_ports.hold(ipv4.iter_mut().chain(&mut ipv6))
         };
-        let services = Arc::new(Services { ipv4, ipv6 });
+        let services = Arc::new(Services {
+            has_conflicts: services::has_conflicts(&ipv4) || services::has_conflicts(&ipv6),
+            families: [ipv4, ipv6],
+        });
         if self.services.as_ref() == Some(&services) {
             return Ok(refusals);
         }
         let before = self.services.replace(services.clone());
         self.set_service_rules()
             .inspect_err(|_| self.services.clone_from(&before))?;
-        let before = before.unwrap_or_default();
-        let gone = services::gone_for_udp(&before.ipv4, &services.ipv4);
-        let mut gone: Vec<_> = gone.into_iter().map(IpAddr::V4).collect();
+        self.forget_udp_endpoints(&before.unwrap_or_default(), &services)?;
+        Ok(refusals)
+    }
+
+    pub(super) fn forget_udp_endpoints(&self, before: &Services, after: &Services) -> Result<()> {
+        let [ipv4, ipv6] = [0, 1].map(|family| {
+            services::gone_for_udp(&before.families[family], &after.families[family])
+        });
+        let mut gone: Vec<_> = ipv4.into_iter().map(IpAddr::V4).collect();
         if let Some(prefix) = self.ipv6_prefix() {
-            let more = services::gone_for_udp(&before.ipv6, &services.ipv6).into_iter();
-            gone.extend(more.map(|address| IpAddr::V6(prefix.embed(address))));
+            gone.extend(
+                ipv6.into_iter()
+                    .map(|address| IpAddr::V6(prefix.embed(address))),
+            );
         }
         if !gone.is_empty() {
             conntrack::forget_udp(&gone, &[])?;
         }
-        Ok(refusals)
+        Ok(())
     }
 
     /// Makes this who hears whom.
@@ -202,13 +219,13 @@ impl Runner {
         };
         let table = segments::table(&self.settings.table);
         let own = self.own_pods();
-        self.update_tables(&table, self.ipv6_prefix(), |_| {
+        self.update_tables(&table, self.ipv6_prefix(), |_, _| {
             own.map(|own| segments::render(&table, &segments, own))
                 .unwrap_or_default()
         })
     }
 
-    fn own_pods(&self) -> Option<Own> {
+    pub(super) fn own_pods(&self) -> Option<Own> {
         let pods = self.overlay.as_ref()?.own;
         let gateway = self
             .registry()
@@ -247,7 +264,7 @@ impl Runner {
         if let Some(own) = own.filter(|_| orc_base::bridge_net::is_separate() && !pods.is_empty()) {
             self.answer_arp_for_pods(own.gateway)?;
         }
-        self.update_tables(&table, self.ipv6_prefix(), |ipv6| {
+        self.update_tables(&table, self.ipv6_prefix(), |_, ipv6| {
             own.map(|own| policies::render(&table, &pods, own, ipv6))
                 .unwrap_or_default()
         })
@@ -280,12 +297,21 @@ impl Runner {
             return Ok(());
         };
         let table = services::table(&self.settings.table);
+        self.update_tables(&table, self.ipv6_prefix(), |runner, ipv6| {
+            runner.service_rules(&services, ipv6)
+        })
+    }
+
+    pub(super) fn service_rules(&self, all: &Services, ipv6: bool) -> Ruleset {
+        let table = services::table(&self.settings.table);
         let interface = self.overlay.as_ref().map(Overlay::interface);
         let cluster = self.overlay.as_ref().map(|overlay| overlay.cluster);
-        self.update_tables(&table, self.ipv6_prefix(), |ipv6| {
-            let services = if ipv6 { &services.ipv6 } else { &services.ipv4 };
-            services::render(&table, services, cluster, interface.as_deref())
-        })
+        services::render(
+            &table,
+            &all.families[usize::from(ipv6)],
+            cluster,
+            interface.as_deref(),
+        )
     }
 
     /// Makes these the cuts between containers.

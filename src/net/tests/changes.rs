@@ -3,10 +3,14 @@
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::process::Command;
 
-use orc_host::cluster::ServicePort;
+use orc_host::cluster::{Ipv6Prefix, ServicePort};
+use orc_host::endpoints::{EndpointChanges, SegmentChange};
 use serde_json::Value;
 
-use super::lab::{Lab, on_a_machine};
+use super::lab::{Lab, MACHINE, on_a_machine};
+use crate::ClusterNames;
+use crate::cluster::overlay::{Overlay, Transport};
+use crate::cluster::segments::Segment;
 use crate::model::{Ipv6Spec, PortSpec, Protocol};
 use crate::runner::Runner;
 
@@ -74,22 +78,25 @@ fn containers_change_only_their_elements() {
     });
 }
 
+fn service(number: u8, port: u16, endpoints: &[u8]) -> ServicePort {
+    ServicePort {
+        addresses: vec![Ipv4Addr::new(10, 96, 0, number)],
+        port,
+        protocol: Protocol::Tcp,
+        node_port: (port == 80).then_some(30000 + u16::from(number)),
+        loopback: false,
+        endpoints: Vec::from_iter(
+            endpoints
+                .iter()
+                .map(|last| SocketAddrV4::new([10, 1, 0, *last].into(), port)),
+        ),
+        remembers_clients: port == 443,
+    }
+}
+
 #[test]
 fn services_change_only_their_chains_and_maps() {
     on_a_machine(|lab| {
-        let service = |number, port, endpoints: &[u8]| ServicePort {
-            addresses: vec![Ipv4Addr::new(10, 96, 0, number)],
-            port,
-            protocol: Protocol::Tcp,
-            node_port: (port == 80).then_some(30000 + u16::from(number)),
-            loopback: false,
-            endpoints: Vec::from_iter(
-                endpoints
-                    .iter()
-                    .map(|last| SocketAddrV4::new([10, 1, 0, *last].into(), port)),
-            ),
-            remembers_clients: port == 443,
-        };
         let set = |services| lab.run(lab.net.set_services(services)).unwrap();
         set(vec![service(1, 80, &[])]);
         for services in [
@@ -105,5 +112,83 @@ fn services_change_only_their_chains_and_maps() {
         ] {
             in_place(lab, || set(services));
         }
+    });
+}
+
+#[test]
+fn endpoints_change_only_their_rules() {
+    /// The first services also have IPv6, which virtual IPs never have.
+    const DUAL: usize = 2;
+    on_a_machine(|lab| {
+        let _wire = lab.neighbour();
+        let own = "10.1.1.0/24".parse().unwrap();
+        lab.network_with("pods", |spec| spec.subnet = Some(own));
+        let overlay = Overlay {
+            vni: 1,
+            port: 4789,
+            address: MACHINE,
+            mtu: 1400,
+            cluster: "10.1.0.0/16".parse().unwrap(),
+            own,
+            peers: Vec::new(),
+            transport: Transport::Vxlan,
+            ipv6: Some(Ipv6Prefix("fd00::".parse().unwrap())),
+        };
+        let names = ClusterNames {
+            domain: "cluster.local".into(),
+            services: Vec::new(),
+            ipv6: None,
+            networks: Default::default(),
+        };
+        lab.run(lab.net.set_overlay(Some(overlay))).unwrap();
+        lab.run(lab.net.set_cluster_names(Some(names))).unwrap();
+        let set = |services: &[ServicePort], other: u8| {
+            let segments =
+                [("back", [10, 1, 1, 2]), ("front", [10, 1, 0, 2])].map(|(name, pod)| Segment {
+                    name: name.into(),
+                    pods: [pod.into(), [10, 1, 0, other].into()].into(),
+                    internal: false,
+                });
+            lab.run(lab.net.set_segments(segments.into())).unwrap();
+            lab.run(
+                lab.net
+                    .set_dual_stack_services(services.into(), services[..DUAL].into()),
+            )
+            .unwrap();
+        };
+        let change = |index, port, endpoints: &[u8], present| {
+            let mut changes = EndpointChanges::default();
+            for family in &mut changes.families[..=usize::from(index < DUAL)] {
+                family
+                    .ports
+                    .insert(index, service(0, port, endpoints).endpoints);
+            }
+            changes.segments.extend([2, 3].map(|last| SegmentChange {
+                network: "back".into(),
+                name: None,
+                address: [10, 1, 0, last].into(),
+                present,
+            }));
+            lab.run(lab.net.change_endpoints(changes)).unwrap();
+        };
+        let mut services = vec![
+            service(1, 80, &[]),
+            service(2, 443, &[4]),
+            service(3, 0, &[7]),
+            service(4, 0, &[8]),
+        ];
+        set(&services, 9);
+        in_place(lab, || change(0, 80, &[2, 3], true));
+        in_place(lab, || change(1, 443, &[4, 5], false));
+        in_place(lab, || change(2, 0, &[], true));
+        // A full update builds on the changes before it.
+        services.push(service(2, 443, &[6]));
+        in_place(lab, || {
+            change(0, 80, &[], false);
+            change(3, 0, &[1, 2], false);
+            set(&services, 3);
+        });
+        // The other service with this address and port takes over.
+        in_place(lab, || change(4, 443, &[], true));
     });
 }

@@ -1,8 +1,8 @@
 //! The requests that turn one ruleset into another, so that the kernel's work follows the size of a change.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use crate::firewall::ruleset::{Chain, Elements, Ruleset, Set, Table};
+use crate::firewall::ruleset::{Chain, Elements, Ruleset, Set, Table, Value};
 use crate::kernel::netlink::Request;
 use crate::kernel::nft::{
     Element, NEW_ELEMENTS, SUBSYSTEM, chain_request, element_requests, encode, message, number,
@@ -94,4 +94,60 @@ fn difference<'a>(all: &[Element<'a>], others: &[Element<'a>]) -> Vec<Element<'a
         .filter(|one| seen.insert(*one))
         .cloned()
         .collect()
+}
+
+/// Does to `whole` what the [`requests`] for two versions of a part of it do to the kernel's table.
+pub(super) fn patch(whole: &mut Table, before: &Table, after: &Table) {
+    let replace = |own: &mut Chain, _: &Chain, new: &Chain| own.clone_from(new);
+    patch_named(
+        &mut whole.chains,
+        [&before.chains, &after.chains],
+        |chain| &chain.name,
+        replace,
+    );
+    patch_named(
+        &mut whole.sets,
+        [&before.sets, &after.sets],
+        |set| &set.name,
+        patch_set,
+    );
+}
+
+fn patch_named<T: Clone + PartialEq>(
+    all: &mut Vec<T>,
+    [before, after]: [&[T]; 2],
+    name: fn(&T) -> &str,
+    change: fn(&mut T, &T, &T),
+) {
+    let mut gone: BTreeMap<_, _> = before.iter().map(|old| (name(old), old)).collect();
+    for new in after {
+        match gone.remove(name(new)) {
+            None => all.push(new.clone()),
+            Some(old) if old == new => {}
+            Some(old) => {
+                if let Some(own) = all.iter_mut().find(|own| name(own) == name(new)) {
+                    change(own, old, new);
+                }
+            }
+        }
+    }
+    if !gone.is_empty() {
+        all.retain(|own| !gone.contains_key(name(own)));
+    }
+}
+
+fn patch_set(whole: &mut Set, before: &Set, after: &Set) {
+    use Elements::{Data, Keys, Verdicts};
+    fn replace<T: Clone>(all: &mut Vec<T>, old: &[T], new: &[T], key: fn(&T) -> &[Value]) {
+        let old: BTreeSet<_> = old.iter().map(key).collect();
+        all.retain(|element| !old.contains(key(element)));
+        all.extend_from_slice(new);
+    }
+    match (&mut whole.elements, &before.elements, &after.elements) {
+        (Keys(all), Keys(old), Keys(new)) => replace(all, old, new, |key| key),
+        (Verdicts(all), Verdicts(old), Verdicts(new)) => replace(all, old, new, |(key, _)| key),
+        (Data(all), Data(old), Data(new)) => replace(all, old, new, |(key, _)| key),
+        // There are no requests for other changes.
+        _ => {}
+    }
 }

@@ -1,0 +1,232 @@
+//! Turns changes of objects into updates of a node's network. Pure.
+//!
+//! A changed EndpointSlice recomputes only its service. Any other change recomputes everything.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use orc_host::cluster::ClusterNetwork;
+use orc_host::endpoints::{EndpointChanges, ServiceChanges};
+
+use crate::cache::{Cache, Change, Seen};
+use crate::informer::{self, CacheUpdate};
+use crate::network::overlays::Overlays;
+use crate::network::table::{self, NodeAddressing, Part, Records};
+use crate::object::Facts;
+use crate::reference::Kind;
+
+/// The label of a slice that names its service.
+const OF_SERVICE: &str = "kubernetes.io/service-name";
+
+/// The namespace and name of a service.
+type Key = (String, String);
+
+/// How a node's network has changed.
+#[derive(Debug)]
+pub enum Update {
+    /// This is all of it.
+    Full(Box<ClusterNetwork>),
+    /// Only endpoints differ.
+    Endpoints(EndpointChanges),
+}
+
+pub(crate) struct Tracker {
+    pub(crate) cache: Cache,
+    pub(crate) place: NodeAddressing,
+    /// The names of each service's slices.
+    slices: BTreeMap<Key, BTreeSet<String>>,
+    /// The services whose slices have changed since the last update.
+    changed: BTreeSet<Key>,
+    /// The sum of all updates.
+    network: Option<ClusterNetwork>,
+    /// What `network` consists of, or `None` if it must be recomputed.
+    layout: Option<Layout>,
+}
+
+struct Layout {
+    parts: BTreeMap<Key, (Part, [Offsets; 2])>,
+    overlays: Overlays,
+}
+
+/// Where a service's records begin in the lists of one family.
+#[derive(Clone, Copy)]
+struct Offsets {
+    ports: usize,
+    names: usize,
+}
+
+impl Tracker {
+    pub(crate) fn new(place: NodeAddressing) -> Self {
+        Self {
+            cache: Cache::new(informer::kinds()),
+            place,
+            slices: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            network: None,
+            layout: None,
+        }
+    }
+
+    pub(crate) fn learn(&mut self, update: CacheUpdate) {
+        let change = match update {
+            CacheUpdate::Gone { target, .. } => self.cache.remove(&target),
+            CacheUpdate::Is(kind, object) => {
+                let name = object["metadata"]["name"].as_str().unwrap_or_default();
+                let node = self.cache.nodes.get("", name).cloned();
+                let change = match self.cache.set(kind, &object) {
+                    Ok(change) => change,
+                    Err(error) => {
+                        return tracing::warn!(%error, "ignoring an object that cannot be decoded");
+                    }
+                };
+                // A node's status changes often, and does not matter here.
+                if kind == Kind::of::<Node>()
+                    && let Some((old, new)) = node.zip(self.cache.nodes.get("", name))
+                    && (old.annotations(), table::member(&old))
+                        == (new.annotations(), table::member(new))
+                {
+                    return;
+                }
+                change
+            }
+        };
+        if change.target.kind == Kind::of::<EndpointSlice>() {
+            self.index_slice(&change);
+        } else {
+            self.layout = None;
+        }
+    }
+
+    fn index_slice(
+        &mut self,
+        Change {
+            target,
+            before,
+            after,
+        }: &Change,
+    ) {
+        let service = |seen: &Seen| {
+            Some((
+                target.namespace.clone(),
+                seen.labels().get(OF_SERVICE)?.clone(),
+            ))
+        };
+        if let Some(key) = before.as_deref().and_then(service) {
+            let slices = self.slices.entry(key.clone()).or_default();
+            slices.remove(&target.name);
+            if slices.is_empty() {
+                self.slices.remove(&key);
+            }
+            self.changed.insert(key);
+        }
+        if let Some(key) = after.as_deref().and_then(service) {
+            self.slices
+                .entry(key.clone())
+                .or_default()
+                .insert(target.name.clone());
+            self.changed.insert(key);
+        }
+    }
+
+    /// What has changed since the last call. There is nothing until the node has addresses.
+    pub(crate) fn update(&mut self) -> Option<Update> {
+        if let Some(changes) = self.endpoint_changes() {
+            changes.apply(self.network.as_mut()?);
+            return (changes != EndpointChanges::default()).then_some(Update::Endpoints(changes));
+        }
+        let network = self
+            .recompute()
+            .filter(|new| self.network.as_ref() != Some(new))?;
+        self.place.encrypted = network.encrypted;
+        self.network = Some(network.clone());
+        Some(Update::Full(Box::new(network)))
+    }
+
+    /// `None` if more than endpoints has changed.
+    fn endpoint_changes(&mut self) -> Option<EndpointChanges> {
+        let changed = std::mem::take(&mut self.changed);
+        let (mut layout, mut changes) = (self.layout.take()?, EndpointChanges::default());
+        for key in changed {
+            let Some((old, offsets)) = layout.parts.get_mut(&key) else {
+                continue;
+            };
+            let new = self.part(
+                &key,
+                self.cache.services.get(&key.0, &key.1)?,
+                self.network.as_ref()?,
+            );
+            for (family, changes) in changes.families.iter_mut().enumerate() {
+                compare(
+                    &mut old.families[family],
+                    &new.families[family],
+                    offsets[family],
+                    changes,
+                )?;
+            }
+            changes
+                .segments
+                .extend(layout.overlays.replace(&old.overlays, &new.overlays));
+            *old = new;
+        }
+        self.layout = Some(layout);
+        Some(changes)
+    }
+
+    fn recompute(&mut self) -> Option<ClusterNetwork> {
+        let (mut network, mut overlays) = table::without_services(&self.cache, &self.place)?;
+        let (mut parts, mut lists) = (BTreeMap::new(), <[Records; 2]>::default());
+        for service in self.cache.services.all() {
+            let key = (service.namespace().to_owned(), service.name().to_owned());
+            let part = self.part(&key, service, &network);
+            let offsets = lists.each_ref().map(|list| Offsets {
+                ports: list.ports.len(),
+                names: list.names.len(),
+            });
+            for (list, own) in lists.iter_mut().zip(&part.families) {
+                list.ports.extend_from_slice(&own.ports);
+                list.names.extend_from_slice(&own.names);
+            }
+            overlays.merge(&part.overlays);
+            parts.insert(key, (part, offsets));
+        }
+        let [ipv4, ipv6] = lists;
+        (network.services, network.names) = (ipv4.ports, ipv4.names);
+        if let Some(stack) = &mut network.ipv6 {
+            (stack.services, stack.names) = (ipv6.ports, ipv6.names);
+        }
+        network.segments = overlays.segments();
+        self.layout = Some(Layout { parts, overlays });
+        Some(network)
+    }
+
+    fn part(&self, key: &Key, service: &Service, network: &ClusterNetwork) -> Part {
+        let names = self.slices.get(key).into_iter().flatten();
+        let slices: Vec<_> = names
+            .filter_map(|name| Some(&**self.cache.slices.get(&key.0, name)?))
+            .collect();
+        table::part(service, &slices, &self.place, network.own.address)
+    }
+}
+
+/// Gives `old` the endpoints of `new`, and notes those that differ. `None` if that does not make them equal.
+fn compare(
+    old: &mut Records,
+    new: &Records,
+    offsets: Offsets,
+    changes: &mut ServiceChanges,
+) -> Option<()> {
+    for ((old, new), index) in old.ports.iter_mut().zip(&new.ports).zip(offsets.ports..) {
+        if old.endpoints != new.endpoints {
+            old.endpoints.clone_from(&new.endpoints);
+            changes.ports.insert(index, new.endpoints.clone());
+        }
+    }
+    for ((old, new), index) in old.names.iter_mut().zip(&new.names).zip(offsets.names..) {
+        if old.hosts != new.hosts {
+            old.hosts.clone_from(&new.hosts);
+            changes.names.insert(index, new.hosts.clone());
+        }
+    }
+    (old == new).then_some(())
+}

@@ -1,0 +1,119 @@
+//! Applies a change of endpoints by rendering only what it concerns, before and after.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use orc_base::{Error, Result};
+use orc_host::endpoints::{EndpointChanges, SegmentChange};
+
+use crate::cluster::segments::{self, Segment};
+use crate::cluster::{ipv6, services};
+use crate::firewall::ruleset::Ruleset;
+use crate::runner::Runner;
+use crate::runner::cluster::Services;
+
+impl Runner {
+    /// The members of segments on this node are left to [`Runner::set_segments`].
+    pub(crate) fn change_endpoints(&mut self, changes: &EndpointChanges) -> Result<()> {
+        let changed = self
+            .change_segments_and_names(changes)
+            .and_then(|()| self.change_services(changes));
+        // The kernel's state is unknown, so the next full update must not be skipped.
+        changed.inspect_err(|_| (self.services, self.segments) = (None, None))
+    }
+
+    fn change_services(&mut self, changes: &EndpointChanges) -> Result<()> {
+        let all = Arc::make_mut(self.services.as_mut().ok_or_else(not_set)?);
+        let (mut before, mut after) = (Services::default(), Services::default());
+        let mut is_separable = !all.has_conflicts;
+        for (family, changes) in changes.families.iter().enumerate() {
+            for (index, endpoints) in &changes.ports {
+                let port = &mut all.families[family][*index];
+                is_separable &= services::can_change_alone(port, endpoints);
+                before.families[family].push(port.clone());
+                port.endpoints.clone_from(endpoints);
+                after.families[family].push(port.clone());
+            }
+        }
+        if before == after {
+            return Ok(());
+        }
+        let table = services::table(&self.settings.table);
+        let render =
+            |runner: &Self, ipv6| [&before, &after].map(|part| runner.service_rules(part, ipv6));
+        if !(is_separable && self.patch_tables(&table, render)) {
+            self.set_service_rules()?;
+        }
+        self.forget_udp_endpoints(&before, &after)
+    }
+
+    fn change_segments_and_names(&mut self, changes: &EndpointChanges) -> Result<()> {
+        let own = self.own_pods().ok_or_else(not_set)?;
+        let is_remote_member =
+            |change: &&SegmentChange| change.name.is_none() && !own.pods.contains(change.address);
+        let members: Vec<_> = changes.segments.iter().filter(is_remote_member).collect();
+        let addresses: BTreeSet<_> = members.iter().map(|change| change.address).collect();
+        // The rules depend on this node's members. All others are only elements of sets.
+        let reduce = |segment: &Segment| {
+            let local = segment
+                .pods
+                .range::<Ipv4Addr, _>(own.pods.address()..)
+                .take_while(|pod| own.pods.contains(**pod));
+            Segment {
+                name: String::new(),
+                pods: local
+                    .chain(addresses.intersection(&segment.pods))
+                    .copied()
+                    .collect(),
+                internal: segment.internal,
+            }
+        };
+        let (cluster, all) = self
+            .cluster
+            .as_mut()
+            .zip(self.segments.as_mut())
+            .ok_or_else(not_set)?;
+        let before: Vec<_> = all.iter().map(reduce).collect();
+        self.dns.change(|zone| {
+            // Without the zone's references, nothing is copied.
+            zone.set_cluster(None, Arc::default());
+            Arc::make_mut(cluster).apply(changes);
+            for change in members {
+                for segment in Arc::make_mut(all)
+                    .iter_mut()
+                    .filter(|one| one.name == change.network)
+                {
+                    if change.present {
+                        segment.pods.insert(change.address);
+                    } else {
+                        segment.pods.remove(&change.address);
+                    }
+                }
+            }
+            zone.set_cluster(Some(cluster.clone()), all.clone());
+        });
+        let after: Vec<_> = all.iter().map(reduce).collect();
+        let table = segments::table(&self.settings.table);
+        let render =
+            |_: &Self, _| [&before, &after].map(|part| segments::render(&table, part, own));
+        if before == after || self.patch_tables(&table, render) {
+            return Ok(());
+        }
+        self.set_segment_rules()
+    }
+
+    /// Patches a table and its IPv6 twin. If this returns false, they need a full update.
+    fn patch_tables(&mut self, table: &str, render: impl Fn(&Self, bool) -> [Ruleset; 2]) -> bool {
+        let parts = render(self, false);
+        self.nft.try_patch(table, &parts)
+            && self.ipv6_prefix().is_none_or(|prefix| {
+                let parts = render(self, true).map(|part| self.for_ipv6(part, prefix));
+                self.nft.try_patch(&ipv6::table(table), &parts)
+            })
+    }
+}
+
+fn not_set() -> Error {
+    Error::unavailable("the cluster network is not ready")
+}
