@@ -8,6 +8,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -27,6 +28,9 @@ pub enum Durability {
     Synced,
     /// Survives the death of this process, which is enough for what a reboot makes meaningless.
     Process,
+    /// Like `Process`, without the flush that ext4 and Btrfs start when a file is renamed over another. So a power
+    /// cut is likely to leave the file empty.
+    Volatile,
 }
 
 /// Replaces the file at `path` in one step: a reader sees the old bytes or the new ones.
@@ -55,6 +59,11 @@ fn write_and_rename(
     file.write_all(bytes)?;
     if durability == Durability::Synced {
         file.sync_data()?;
+    }
+    if durability == Durability::Volatile
+        && renameat_with(CWD, beside, CWD, path, RenameFlags::EXCHANGE).is_ok()
+    {
+        return remove_file(beside);
     }
     std::fs::rename(beside, path)?;
     if let (Durability::Synced, Some(parent)) = (durability, path.parent()) {

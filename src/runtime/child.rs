@@ -14,6 +14,7 @@ use rustix::fs::{Mode, OFlags};
 
 use crate::capability::Capability;
 use crate::cgroup::Cgroup;
+use crate::gate::Gate;
 use crate::handshake::{Channel, ChildMessage};
 use crate::hooks::HookRunner;
 use crate::lsm::Label;
@@ -47,6 +48,7 @@ impl Child<'_> {
         cgroup: &Cgroup,
         hooks: Option<&HookRunner>,
         limits: Option<&OwnedFd>,
+        gate: Option<&Gate>,
     ) -> Result<Infallible> {
         rustix::process::setsid().context(|| "setsid")?;
         let opened = Opened::new(&spec.process.isolation)?;
@@ -69,6 +71,7 @@ impl Child<'_> {
             limits,
         };
         let built = build(&rootfs::plan(spec)?, &site)?;
+        gate.map_or(Ok(()), Gate::wait)?;
         if !spec.rootfs.volatile {
             self.channel.hand_root(built.root.as_fd())?;
         }

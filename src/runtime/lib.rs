@@ -34,6 +34,7 @@ mod exec;
 mod format_tests;
 #[cfg(feature = "fuzz")]
 mod fuzz;
+pub mod gate;
 mod handshake;
 mod hooks;
 mod init;

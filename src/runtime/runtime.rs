@@ -13,6 +13,7 @@ use orc_base::{Context, Error, Kind, Result};
 use crate::cgroup::{Cgroup, Layout};
 use crate::control::{Control, gone};
 use crate::exec::Exec;
+use crate::gate::Gate;
 use crate::launcher::{Launcher, spawn_detached};
 use crate::monitor::Monitor;
 use crate::spec::{ContainerSpec, ExecSpec, Exit};
@@ -105,8 +106,14 @@ impl Runtime {
     /// Starts a container: returns when its program has been executed, or the whole error and
     /// nothing left behind. When the future is dropped before that, the start is undone.
     pub async fn start(&self, spec: &ContainerSpec) -> Result<Monitor> {
+        self.start_gated(spec, None).await
+    }
+
+    /// [`Runtime::start`], which waits at `gate` before the program or any hook runs.
+    pub async fn start_gated(&self, spec: &ContainerSpec, gate: Option<Gate>) -> Result<Monitor> {
         crate::check::container(spec, &self.config.state_root, &self.config.cgroup_parent)?;
-        let started = self.submit(OrderRef::Start(spec), &[]).await?;
+        let gate = gate.as_ref().map(|gate| gate.0.as_fd());
+        let started = self.submit(OrderRef::Start(spec), gate.as_slice()).await?;
         Monitor::new(
             started.control,
             started.pid,

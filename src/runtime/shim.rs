@@ -12,6 +12,7 @@ use rustix::thread::UnshareFlags;
 
 use crate::cgroup::{Cgroup, devices};
 use crate::child::Child;
+use crate::gate::Gate;
 use crate::handshake::ParentMessage;
 use crate::hooks::HookRunner;
 use crate::log::LogWriter;
@@ -37,15 +38,15 @@ pub(crate) fn run(alone: &Alone, common: &Common, task: Task) -> ! {
     let Task {
         order,
         control,
-        container,
+        extra,
     } = task;
     let start = Start {
         alone,
         common,
         control: control.as_fd(),
     };
-    let started = settle().and_then(|children| match (wire::unpack(order)?, container) {
-        (Order::Start(spec), None) => start.container(&spec, children),
+    let started = settle().and_then(|children| match (wire::unpack(order)?, extra) {
+        (Order::Start(spec), gate) => start.container(&spec, gate.map(Gate), children),
         (Order::Exec(spec, state), Some(target)) => {
             start.exec(&spec, &StateDir::new(&state), target.as_fd(), children)
         }
@@ -85,12 +86,23 @@ struct Start<'a> {
 
 impl Start<'_> {
     /// Starts a container; leaves nothing behind when that fails.
-    fn container(&self, spec: &ContainerSpec, children: OwnedFd) -> Result<Watch> {
+    fn container(
+        &self,
+        spec: &ContainerSpec,
+        mut gate: Option<Gate>,
+        children: OwnedFd,
+    ) -> Result<Watch> {
+        // Other programs may depend on what the daemon is still doing.
+        if let Some(gate) =
+            gate.take_if(|_| spec.runtime.is_some() || HookRunner::of(spec).is_some())
+        {
+            gate.wait()?;
+        }
         let state = StateDir::new(&spec.state_dir);
         let cgroup = Cgroup::new(&self.common.layout, &spec.cgroup)?;
         // Before anything is changed: it may be that the container runs already.
         cgroup.claim()?;
-        let started = self.first_process(spec, &cgroup, &state, children);
+        let started = self.first_process(spec, &cgroup, &state, gate.as_ref(), children);
         started.inspect_err(|_| {
             // The start's own error is what matters.
             let _ = cgroup.remove();
@@ -106,6 +118,7 @@ impl Start<'_> {
         spec: &ContainerSpec,
         cgroup: &Cgroup,
         state: &StateDir,
+        gate: Option<&Gate>,
         children: OwnedFd,
     ) -> Result<Watch> {
         state.clear()?;
@@ -137,7 +150,7 @@ impl Start<'_> {
                     .run(spec, &self.common.layout)?;
                 Born { warnings, ..born }
             }
-            None => self.built_in(spec, cgroup, &program, hooks.as_ref(), limits)?,
+            None => self.built_in(spec, cgroup, &program, hooks.as_ref(), limits, gate)?,
         };
         drop(program);
         let Born {
@@ -171,6 +184,7 @@ impl Start<'_> {
         program: &ProgramSide,
         hooks: Option<&HookRunner>,
         limits: Option<OwnedFd>,
+        gate: Option<&Gate>,
     ) -> Result<Born> {
         hooks.map_or(Ok(()), |hooks| hooks.write_bundle(spec))?;
         let run_hooks = |stage, pid| {
@@ -201,7 +215,7 @@ impl Start<'_> {
                     stdio: program,
                     channel,
                 };
-                child.container(spec, cgroup, hooks, limits.as_ref())
+                child.container(spec, cgroup, hooks, limits.as_ref(), gate)
             },
             |say| {
                 let warnings = cgroup.create_rest(&spec.resources, &spec.block_devices, rules)?;

@@ -19,6 +19,6 @@ pub(crate) struct Task {
     pub(crate) order: OwnedFd,
     /// The connection to the daemon that waits for the start.
     pub(crate) control: OwnedFd,
-    /// For an exec: the container's first process.
-    pub(crate) container: Option<OwnedFd>,
+    /// For an exec: the container's first process. For a start: its gate, if it has one.
+    pub(crate) extra: Option<OwnedFd>,
 }

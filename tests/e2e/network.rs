@@ -222,6 +222,20 @@ fn a_port_in_use_names_its_owner() {
 }
 
 #[test]
+fn a_program_runs_only_with_its_whole_network() {
+    let lab = Lab::with_busybox("gate");
+    // The root is built while the network is set up, which takes long with many ports.
+    let run = r#"orc run --rm -v $PWD:/out -p 20000-20299:20000-20299 -h me example/busybox:1 \
+        sh -ec 'echo ran >>/out/runs; grep -qw me /etc/hosts; grep -q 127.0.0.11 /etc/resolv.conf; ip route | grep -q default'"#;
+    lab.sh(lab.path(), run).ok();
+    lab.orc_line("run -d --name a -p 20299:80 example/busybox:1 sleep 999")
+        .ok();
+    assert_eq!(lab.sh(lab.path(), run).code, 125);
+    assert_eq!(lab.sh(lab.path(), "cat runs").ok(), "ran\n");
+    lab.orc_line("rm -f a").ok();
+}
+
+#[test]
 fn names_are_scoped_to_shared_networks() {
     let lab = Lab::with_busybox("dns");
     let file = "

@@ -148,17 +148,27 @@ pub(crate) fn write(directory: &Path, subject: &Subject<'_>) -> Result<()> {
     Ok(())
 }
 
-fn put(path: &PathBuf, bytes: &[u8]) -> Result<()> {
+fn put(path: &Path, bytes: &[u8]) -> Result<()> {
     let write = || -> std::io::Result<()> {
-        std::fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o644)
-            .open(path)?
-            .write_all(bytes)
+        let mut file = open(path)?;
+        file.write_all(bytes)?;
+        // Afterwards, because ext4 flushes a file that was truncated to nothing.
+        file.set_len(bytes.len() as u64)
     };
     write().context(|| format!("write {}", path.display()))
+}
+
+/// Creates the files that are missing, so that they can be mounted before they are written.
+pub(crate) fn create(directory: &Path) -> Result<()> {
+    for path in FILES.iter().map(|(name, _)| directory.join(name)) {
+        open(&path).context(|| format!("create {}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn open(path: &Path) -> std::io::Result<std::fs::File> {
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create(true).mode(0o644).open(path)
 }
 
 fn hosts(subject: &Subject<'_>) -> Result<String> {

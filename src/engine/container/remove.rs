@@ -6,12 +6,16 @@ use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Name, Result};
 use orc_host::container::RemoveOptions;
+use tokio::sync::Semaphore;
 
 use crate::container::actions::tear_down;
 use crate::container::cell::Cell;
 use crate::container::lifecycle::{Event, Phase};
 use crate::container::stop::kill_now;
 use crate::core::{Core, blocking};
+
+/// Bounds the threads that delete files, which would slow down the rest of a `down`.
+static DELETIONS: Semaphore = Semaphore::const_new(2);
 
 /// Removes a container for someone.
 pub(crate) async fn remove(
@@ -67,6 +71,7 @@ pub(crate) async fn discard(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     cell.remove();
     let inner = core.clone();
     core.spawn("remove files", async move {
+        let _permit = DELETIONS.acquire().await;
         let work = blocking(move || {
             let removed = gone.map_or(Ok(()), |path| fs::remove_dir_all(&path));
             Error::all(

@@ -12,7 +12,8 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::{NamespaceMode, NetworkMode};
 use orc_net::model::{AttachRequest, Sandbox};
 use orc_runtime::capability;
-use orc_runtime::spec::{Mount, Namespace, Namespaces, Rootfs};
+use orc_runtime::gate::Gate;
+use orc_runtime::spec::{ContainerSpec, Mount, Namespace, Namespaces, Rootfs};
 use orc_spec::digest::Digest;
 
 use crate::config::api_socket::DOCKER_SOCKET;
@@ -30,7 +31,7 @@ use crate::core::{Core, blocking};
 use crate::isolation::users;
 use crate::network::{endpoints, links, overlays, sysctls};
 use crate::sandbox::namespaces;
-use crate::state::records::{ContainerRecord, StateRecord};
+use crate::state::records::ContainerRecord;
 use crate::stdio::log_config;
 use crate::system::info::{hostname, machine_name};
 
@@ -64,7 +65,7 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
     cell.step(why, core.now())
         .context(|| format!("container {name}"))?;
     cell.set_boot(&core.boot);
-    let started = match cell.save(&core.store, Durability::Process) {
+    let started = match save_starting(core, cell) {
         Ok(()) if is_marked => attempt(core, cell).await,
         Ok(()) => {
             let (marked, run) = tokio::join!(restart_marker::set(core, cell), attempt(core, cell));
@@ -160,7 +161,6 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
     let record = refresh_places(core, cell)?;
     links::check_running(core, &record).map_err(Failure::before)?;
     let record = links::with_variables(core, record).map_err(Failure::before)?;
-    let hostname = hostname(&record);
     let prepared = {
         let (core, record) = (core.clone(), record.clone());
         // Mounting a volume may wait for a plugin or a file server.
@@ -168,52 +168,64 @@ async fn attempt(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<Run, Failure> {
         prepared.map_err(Failure::before)?
     };
     failpoint("start", "prepared");
-    let namespaces = connect(core, cell, &record)
+    let (namespaces, own) = create_namespaces(core, &record)
         .await
         .map_err(Failure::before)?;
-    let state = cell.state();
-    failpoint("start", "connected");
-    let facts = {
-        let write = || -> Result<Facts> {
-            let files = generate(core, &record, &state, &hostname)?;
-            Ok(Facts {
-                rootfs: prepared.rootfs,
-                cgroup: core.cgroup_of(&record.id),
-                state_dir: prepared.state_dir,
-                log: log_config::spec(
-                    &inspect::container(core, cell),
-                    &machine_name(),
-                    core.store.log(&record.id),
-                    core.store.json_log(&record),
-                )?,
-                namespaces,
-                hostname,
-                mounts: mounts::order(files, prepared.mounts),
-                devices: devices::found(&record.spec.devices)?,
-                block_devices: devices::block_devices(&record.spec.resources.block_io)?,
-                machine: core.machine.clone(),
-            })
-        };
-        write().map_err(Failure::before)?
+    let (gate, release) = Gate::new().map_err(Failure::before)?;
+    let connected = async {
+        connect(core, cell, &record, own)
+            .await
+            .map(|()| release.open())
     };
-    // The sandbox is on disk before the program that uses it runs.
-    cell.save(&core.store, Durability::Process)
-        .map_err(Failure::before)?;
-    let mut spec = translate::container(&record, facts).map_err(Failure::before)?;
-    let edits = cdi::resolve(&core.cdi_spec_dirs, &record).map_err(Failure::before)?;
-    cdi::apply(&mut spec, edits, core.store.bundle(&record.id))
-        .context(|| "add CDI devices")
-        .map_err(Failure::before)?;
-    let spec = crate::isolation::apply(core, &record, spec)
-        .await
-        .map_err(Failure::before)?;
-    let monitor = core
-        .runtime
-        .start(&spec)
-        .await
-        .map_err(Failure::of_program)?;
+    let started = async {
+        let spec = runtime_spec(core, cell, &record, prepared, namespaces)
+            .await
+            .map_err(Failure::before)?;
+        core.runtime
+            .start_gated(&spec, Some(gate))
+            .await
+            .map_err(Failure::of_program)
+    };
+    // The network is set up while the shim builds the root. Sysctls may name its interfaces, so they come after it.
+    let monitor = if record.spec.sysctls.is_empty() {
+        let (connected, started) = tokio::join!(biased; connected, started);
+        connected.map_err(Failure::before).and(started)?
+    } else {
+        connected.await.map_err(Failure::before)?;
+        started.await?
+    };
     failpoint("start", "running");
     Ok(Run { monitor })
+}
+
+async fn runtime_spec(
+    core: &Arc<Core>,
+    cell: &Arc<Cell>,
+    record: &Arc<ContainerRecord>,
+    prepared: Prepared,
+    namespaces: Namespaces,
+) -> Result<ContainerSpec> {
+    let facts = Facts {
+        rootfs: prepared.rootfs,
+        cgroup: core.cgroup_of(&record.id),
+        state_dir: prepared.state_dir,
+        log: log_config::spec(
+            &inspect::container(core, cell),
+            &machine_name(),
+            core.store.log(&record.id),
+            core.store.json_log(record),
+        )?,
+        namespaces,
+        hostname: hostname(record),
+        mounts: mounts::order(generated_mounts(core, record)?, prepared.mounts),
+        devices: devices::found(&record.spec.devices)?,
+        block_devices: devices::block_devices(&record.spec.resources.block_io)?,
+        machine: core.machine.clone(),
+    };
+    let mut spec = translate::container(record, facts)?;
+    let edits = cdi::resolve(&core.cdi_spec_dirs, record)?;
+    cdi::apply(&mut spec, edits, core.store.bundle(&record.id)).context(|| "add CDI devices")?;
+    crate::isolation::apply(core, record, spec).await
 }
 
 /// A network that was removed and made again has a new id: the container joins that one.
@@ -270,12 +282,11 @@ fn prepare(core: &Core, record: &ContainerRecord) -> Result<Prepared> {
     })
 }
 
-/// Gives the container its namespaces, and its places on networks when it has its own.
-async fn connect(
+/// Also returns the path of the network namespace, if the container has its own.
+async fn create_namespaces(
     core: &Arc<Core>,
-    cell: &Arc<Cell>,
     record: &ContainerRecord,
-) -> Result<Namespaces> {
+) -> Result<(Namespaces, Option<PathBuf>)> {
     let of = |mode: &NamespaceMode, name| match mode {
         NamespaceMode::Private => Ok(Namespace::New),
         NamespaceMode::Host => Ok(Namespace::Host),
@@ -288,7 +299,10 @@ async fn connect(
     let mut namespaces = match &record.sandbox {
         Some(sandbox) => namespaces::joined(core, sandbox).await?,
         None => Namespaces {
-            net: network(core, cell, record, own).await?,
+            net: match &spec.network_mode {
+                NetworkMode::Container(other) => of_other(core, other, "net")?,
+                _ => own.clone().map_or(Namespace::Host, Namespace::Path),
+            },
             ipc: of(&record.spec.ipc, "ipc")?,
             uts: of(&record.spec.uts, "uts")?,
             ..Namespaces::default()
@@ -298,30 +312,42 @@ async fn connect(
         namespaces.pid = of(&record.spec.pid, "pid")?;
     }
     namespaces.cgroup = of(&record.spec.cgroup, "cgroup")?;
-    Ok(namespaces)
+    Ok((namespaces, own))
 }
 
-async fn network(
+/// Puts the container on its networks, and writes the files that name them.
+async fn connect(
     core: &Arc<Core>,
-    cell: &Arc<Cell>,
+    cell: &Cell,
     record: &ContainerRecord,
     own: Option<PathBuf>,
-) -> Result<Namespace> {
-    Ok(match (&record.spec.network_mode, own) {
-        (NetworkMode::Container(other), _) => of_other(core, other, "net")?,
-        (_, None) => Namespace::Host,
-        (NetworkMode::None, Some(namespace)) => Namespace::Path(namespace),
-        (_, Some(namespace)) => {
-            let request = request(record, namespace.clone())?;
-            let sandbox = core.net.attach(request).await?;
-            cell.set_sandbox(Some(sandbox));
-            for place in &record.places {
-                sysctls::apply(core, &record.id, place).await?;
-            }
-            overlays::joined(core, record).await?;
-            Namespace::Path(namespace)
+) -> Result<()> {
+    if let Some(namespace) = own.filter(|_| record.spec.network_mode != NetworkMode::None) {
+        let sandbox = core.net.attach(request(record, namespace)?).await?;
+        cell.set_sandbox(Some(sandbox));
+        for place in &record.places {
+            sysctls::apply(core, &record.id, place).await?;
         }
-    })
+        overlays::joined(core, record).await?;
+    }
+    failpoint("start", "connected");
+    crate::isolation::limit_bandwidth(core, record).await?;
+    let sandbox = cell.state().sandbox;
+    if owner_of_files(core, record)? == core.store.dirs().container(&record.id) {
+        write_files(core, record, sandbox.as_ref(), &hostname(record))?;
+    }
+    // The sandbox is on disk before the program that uses it runs.
+    sandbox.map_or(Ok(()), |_| save_starting(core, cell))
+}
+
+/// A container without a state counts as never started, so a first start has nothing to lose in a power cut.
+fn save_starting(core: &Core, cell: &Cell) -> Result<()> {
+    let durability = if cell.phase().exit().is_none() {
+        Durability::Volatile
+    } else {
+        Durability::Process
+    };
+    cell.save(&core.store, durability)
 }
 
 /// A namespace of another container, which must run.
@@ -359,17 +385,12 @@ pub(crate) fn request(record: &ContainerRecord, namespace: PathBuf) -> Result<At
     })
 }
 
-/// Writes the generated files, and says how they are mounted. A container in a sandbox or in the
+/// How the generated files are mounted; [`connect`] fills them. A container in a sandbox or in the
 /// network of another one has the files of that.
-fn generate(
-    core: &Core,
-    record: &ContainerRecord,
-    state: &StateRecord,
-    hostname: &str,
-) -> Result<Vec<Mount>> {
+fn generated_mounts(core: &Core, record: &ContainerRecord) -> Result<Vec<Mount>> {
     let owner = owner_of_files(core, record)?;
     if owner == core.store.dirs().container(&record.id) {
-        write_files(core, record, state.sandbox.as_ref(), hostname)?;
+        etc_files::create(&owner)?;
     }
     let mut mounts: Vec<Mount> = etc_files::FILES
         .iter()

@@ -8,7 +8,7 @@ use orc_runtime::spec::Exit;
 
 use crate::container::actions::perform;
 use crate::container::cell::{Cell, Run};
-use crate::container::lifecycle::Event;
+use crate::container::lifecycle::{Action, Event};
 use crate::container::{probe, readings, restart_marker};
 use crate::core::Core;
 
@@ -51,7 +51,10 @@ pub(crate) async fn ended(core: &Arc<Core>, cell: &Arc<Cell>, exit: Exit, error:
     cell.forget_run();
     failpoint("stop", "exited");
     core.execs.forget_unstarted(cell.id());
-    cell.save_or_warn(&core.store, Durability::Process);
+    // After a crash, recovery finds it ended and removes it just the same.
+    if !actions.contains(&Action::Remove) {
+        cell.save_or_warn(&core.store, Durability::Process);
+    }
     let life = cell.state().life;
     if life.phase.is_at_rest()
         && !life.by_hand

@@ -165,7 +165,6 @@ pub(crate) async fn apply(
     record: &Arc<ContainerRecord>,
     mut spec: ContainerSpec,
 ) -> Result<ContainerSpec> {
-    limit_bandwidth(core, record).await?;
     spec.runtime = runtime(core, record)?;
     spec.process.isolation = of_process(core, record)?;
     if record.effective.decided.systemd {

@@ -69,7 +69,7 @@ fn fork(alone: &Alone, packet: Packet) -> Option<Task> {
     let task = Task {
         order: fds.next()?,
         control: fds.next()?,
-        container: fds.next(),
+        extra: fds.next(),
     };
     match linux::fork(alone) {
         Ok(None) => return Some(task),
