@@ -4,7 +4,7 @@
 //! again; neither is a truth, so it may be dropped and begun anew at any point. What it wrote goes into the
 //! copy at once, so that no rule decides on a world that lacks its own last deed.
 //!
-//! One loop: take in what the watches say, then one piece of work: a subject of a rule, or a batch of
+//! One loop: take in what the watches say, then work briefly: on subjects of rules, or a batch of
 //! pods for the scheduler, or events to tell. Slow writes go on concurrently (`slow.rs`).
 
 mod execute;
@@ -96,6 +96,8 @@ pub enum Turn {
 
 /// How long to wait when nothing has a time.
 const CALM: Duration = Duration::from_secs(60);
+/// How long work continues before the watches are polled again.
+const TIME_SLICE: Duration = Duration::from_micros(500);
 
 impl Driver {
     /// Reads all objects and begins to follow them. Errors as reading does.
@@ -132,7 +134,7 @@ impl Driver {
     pub async fn run(mut self) -> Result<()> {
         loop {
             self.absorb().await?;
-            if let Turn::Idle(until) = self.work().await {
+            if let Turn::Idle(until) = self.work_briefly().await {
                 let wait = until.since(self.clock.now()).min(CALM);
                 tokio::select! {
                     event = self.informers.wait() => {
@@ -145,6 +147,18 @@ impl Driver {
                 }
             }
         }
+    }
+
+    /// Most subjects need no write, and cost less than polling all watches.
+    async fn work_briefly(&mut self) -> Turn {
+        let started = std::time::Instant::now();
+        let mut turn = self.work().await;
+        while turn == Turn::Worked && started.elapsed() < TIME_SLICE {
+            turn = self.work().await;
+        }
+        // Without a write nothing here waits, and other tasks of this thread would starve.
+        tokio::task::yield_now().await;
+        turn
     }
 
     /// Takes in what the watches have to say now. Errors as watching does.

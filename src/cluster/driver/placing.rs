@@ -144,10 +144,10 @@ impl Placing {
     }
 
     fn wake_affine(&mut self, cache: &Cache, now: Time) {
-        for (target, (at, failed)) in &mut self.waiting {
+        for (target, (at, _)) in self.waiting.iter_mut().filter(|(_, (_, failed))| *failed) {
             let pod = cache.pods.get(&target.namespace, &target.name);
             let affinity = pod.and_then(|pod| pod.spec.as_ref()?.affinity.as_ref());
-            if *failed && affinity.is_some_and(|affinity| affinity.pod_affinity.is_some()) {
+            if affinity.is_some_and(|affinity| affinity.pod_affinity.is_some()) {
                 *at = (*at).min(now.plus(GATHER));
             }
         }
