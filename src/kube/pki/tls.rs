@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use orc_base::{Clock, Error, Kind, Result, Time};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{ServerName, UnixTime};
@@ -20,6 +22,9 @@ use tokio_rustls::client::TlsStream;
 use crate::pki::live::Live;
 use crate::pki::token::Digest;
 use crate::pki::trust::{Belief, Clients, Gate, Servers, Trust, open_gate};
+
+/// How long an unanswered TCP connection attempt waits before another one joins it.
+const CONNECT_RETRY: Duration = Duration::from_millis(250);
 
 /// The ALPN protocols of the Kubernetes API, in order of preference.
 pub const API_PROTOCOLS: &[&str] = &["h2", "http/1.1"];
@@ -112,7 +117,7 @@ pub async fn connect(
     timeout: Duration,
 ) -> Result<TlsStream<TcpStream>> {
     let connect = async {
-        let stream = TcpStream::connect(address).await;
+        let stream = connect_tcp(address).await;
         let stream = stream.map_err(|error| Error::from(error).with_kind(Kind::Unavailable))?;
         stream.set_nodelay(true)?;
         tls.connect(name, stream).await.map_err(explain)
@@ -120,6 +125,17 @@ pub async fn connect(
     tokio::time::timeout(timeout, connect).await.map_err(|_| {
         Error::unavailable(format!("connection timed out after {}s", timeout.as_secs()))
     })?
+}
+
+/// The kernel repeats a lost SYN only after a second, which is as long as a virtual IP takes to move.
+async fn connect_tcp(address: SocketAddr) -> std::io::Result<TcpStream> {
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        attempts.push(TcpStream::connect(address));
+        if let Ok(Some(result)) = tokio::time::timeout(CONNECT_RETRY, attempts.next()).await {
+            return result;
+        }
+    }
 }
 
 /// What a failed handshake, or the first failed read after it, means to people. With TLS 1.3 a client that

@@ -153,7 +153,11 @@ impl Connections {
         match answer.await {
             Ok(Ok(response)) => Answer::of(response).await.map_err(Failed::Refused),
             Ok(Err(mut failed)) => {
-                let why = failed.error().to_string();
+                let error = failed.error();
+                let why = match std::error::Error::source(error) {
+                    Some(cause) => format!("{error}: {cause}"),
+                    None => error.to_string(),
+                };
                 Err(match failed.take_message() {
                     Some(_) => Failed::Unsent(Status::new(
                         Reason::ServiceUnavailable,
