@@ -808,7 +808,7 @@ impl Membership for Member {
             ),
             _ => return Ok(None),
         };
-        let node = swarm::node_of(&*objects, container).await?;
+        let node = swarm::node_of(&objects.pods_by_container(container).await?, container)?;
         let other = node.filter(|node| *node != own);
         Ok(other.map(|node| Arc::new(Client::through(OtherDaemon { calls, node })) as _))
     }

@@ -147,6 +147,7 @@ async fn hints(store: &dyn Store) {
     let index = crate::Index {
         prefix: "h/".into(),
         member: "node",
+        length: 2,
     };
     let hint = Some(crate::Hint {
         index,

@@ -18,7 +18,7 @@ impl Index {
         memchr::memmem::find_iter(&entry.value, &start)
             .filter_map(|at| {
                 let rest = &entry.value[at + start.len()..];
-                str::from_utf8(&rest[..memchr::memchr(b'"', rest)?]).ok()
+                str::from_utf8(&rest[..memchr::memchr(b'"', rest)?.min(self.length)]).ok()
             })
             .collect()
     }

@@ -142,6 +142,8 @@ pub struct Index {
     pub prefix: String,
     /// The member's name.
     pub member: &'static str,
+    /// Longer values are found by this many first bytes.
+    pub length: usize,
 }
 
 /// Lets a list or watch leave out the entries that do not have a value. It may still return some of them.

@@ -63,6 +63,11 @@ impl LocalObjects {
         Self { context }
     }
 
+    /// The pods that may have a container whose ID begins with `id`. It needs no leader.
+    pub async fn pods_by_container(&self, id: &str) -> Result<Vec<Object>> {
+        self.reader().pods_by_container(id).await
+    }
+
     /// Restores the status of each resource quota whose limits a client overwrote through `/status`.
     pub async fn restore_quotas(&self) -> Result<()> {
         let kind = &orc_kube::kinds::RESOURCE_QUOTA;

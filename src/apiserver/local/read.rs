@@ -21,6 +21,8 @@ use orc_kube::{Result, Status};
 const PAGE: usize = 500;
 /// How long a continue token is valid at most, as in Kubernetes.
 const TOKEN_SECONDS: i64 = 300;
+/// The digits of a short container ID.
+const SHORT_ID: usize = 12;
 
 /// Reads of a store with the patience to wait for a version.
 pub(crate) struct Reader(pub(crate) Cluster);
@@ -101,6 +103,29 @@ impl Reader {
                 return Ok(list);
             }
         }
+    }
+
+    pub(crate) async fn pods_by_container(&self, id: &str) -> Result<Vec<Object>> {
+        let prefix = keys::prefix(&POD, "");
+        let hint = id.get(..SHORT_ID).map(|short| {
+            let value = format!("orc://{short}");
+            let index = Index {
+                prefix: prefix.clone(),
+                member: "containerID",
+                length: value.len(),
+            };
+            Hint { index, value }
+        });
+        let range = Range {
+            prefix,
+            hint,
+            ..Range::default()
+        };
+        let entries = self.0.store.list(&range, Read::Local).await?.entries;
+        entries
+            .iter()
+            .map(|entry| Ok(self.0.decoded.of_many(&POD, entry)?))
+            .collect()
     }
 
     async fn page(
@@ -226,6 +251,7 @@ pub(crate) fn hint(scope: &Scope, fields: &FieldSelector) -> Option<Hint> {
     let index = Index {
         prefix: keys::prefix(&POD, ""),
         member: "nodeName",
+        length: usize::MAX,
     };
     Some(Hint { index, value })
 }

@@ -3,17 +3,10 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
-use orc_kube::kinds::POD;
-use orc_kube::{ListOptions, Object, Objects, Scope};
+use orc_kube::Object;
 
-/// The name of the node that has a container, found by the beginning of its id. It answers from what this manager
-/// has heard, so also without a leader. `Invalid` when several say that they have it: none is believed then.
-pub async fn node_of(objects: &dyn Objects, container: &str) -> Result<Option<String>> {
-    let heard = ListOptions {
-        version: "0".into(),
-        ..ListOptions::default()
-    };
-    let pods = objects.list(&Scope::all(&POD), &heard).await?.items;
+/// The node of the pod that has a container, found by the beginning of its ID. `Invalid` if several nodes claim it.
+pub fn node_of(pods: &[Object], container: &str) -> Result<Option<String>> {
     let pods = pods.iter().filter(|pod| has(pod, container));
     let nodes: BTreeSet<&str> = pods.map(|pod| pod.text(&["spec", "nodeName"])).collect();
     match Vec::from_iter(nodes).as_slice() {
