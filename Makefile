@@ -39,7 +39,7 @@ all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
 	$(CARGO) build --release --locked --bin orc
 
-# The binary that `dist` packages and `vm` tests. ORC=target/debug/orc skips the release build.
+# The binary that `dist` packages, `vm` tests and `bench` measures. ORC=target/debug/orc skips the release build.
 ORC = target/dist/orc
 
 dist: $(ORC) ## Builds a static binary, a tarball and a .deb in target/dist
@@ -207,7 +207,6 @@ deps-bench: deps-test
 	@command -v nginx >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends nginx-light >/dev/null; }
 
 PEERS = $(CURDIR)/target/bench/peers
-RELEASE = $(or $(CARGO_TARGET_DIR),target)/release/orc
 
 $(PEERS):
 	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server traefik
@@ -217,11 +216,11 @@ bench: deps-bench images $(PEERS) ## Runs the benchmarks, and writes the table a
 	benches/report.sh target/bench/log
 
 .PHONY: measure
-measure: all
-	benches/host/run.sh $(RELEASE)
-	benches/rootless/run.sh $(RELEASE)
-	benches/nodes/run.sh $(RELEASE)
-	$(CARGO) bench --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
+measure: $(ORC)
+	benches/host/run.sh $(ORC)
+	benches/rootless/run.sh $(ORC)
+	benches/nodes/run.sh $(ORC)
+	ORC_BIN=$(abspath $(ORC)) $(CARGO) bench --profile ci --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
 	$(CARGO) bench -p orc-proxy --bench proxy --locked
 	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
 	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked

@@ -2,7 +2,7 @@
 //!
 //! dnsperf runs in a container's network namespace and queries both servers in alternating rounds.
 //! aardvark-dns sits behind a bare veth pair, without the bridge and firewall rules that it has
-//! under Podman. `ORC_BIN` and `AARDVARK_DNS` select other binaries, by absolute path.
+//! under Podman. `AARDVARK_DNS` selects another binary, by absolute path.
 
 #[path = "../measure.rs"]
 #[expect(dead_code, reason = "only rates are measured here")]
@@ -20,11 +20,10 @@ const LOADS: [(u32, u32); 2] = [(1, 1), (20, 100)];
 const AARDVARK_ADDRESS: &str = "10.89.0.1";
 
 fn main() {
-    let binary = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
-    let orc = binary("ORC_BIN", "orc");
-    let aardvark = binary("AARDVARK_DNS", "/usr/lib/podman/aardvark-dns");
+    let aardvark =
+        std::env::var("AARDVARK_DNS").unwrap_or_else(|_| "/usr/lib/podman/aardvark-dns".into());
     let (lab, peer) = (Lab::new("bench-dns"), Lab::new("bench-aardvark"));
-    let pid = start_container(&lab, &orc);
+    let pid = start_container(&lab);
     start_aardvark(&peer, &aardvark, pid);
     std::fs::write(lab.path().join("queries"), "web A\n").expect("a file");
 
@@ -46,10 +45,10 @@ fn main() {
 }
 
 /// Starts the container `web` on a user-defined network and returns its pid.
-fn start_container(lab: &Lab, orc: &str) -> u32 {
+fn start_container(lab: &Lab) -> u32 {
     let image = concat!(env!("CARGO_MANIFEST_DIR"), "/target/images/busybox.tar");
-    lab.host([orc, "import", image, "bench"]).ok();
-    let run = |line: &str| lab.host([orc].into_iter().chain(line.split(' '))).ok();
+    lab.host(["orc", "import", image, "bench"]).ok();
+    let run = |line: &str| lab.orc_line(line).ok();
     run("network create n");
     run("run -d --name web --network n bench /bin/sleep 3600");
     run("inspect -f {{.State.Pid}} web")

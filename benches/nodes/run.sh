@@ -1,16 +1,17 @@
 #!/bin/bash
 # A lab of real nodes, each with 20 pods and 5 services: joining, a rollout, and the loss of a tenth of the nodes.
 #
-#   [BENCH_NODES=100] benches/nodes/run.sh ORC
+#   [BENCH_NODES=N] benches/nodes/run.sh ORC
 #
-# More than 32 nodes need higher limits of the kernel: see docs/cluster.md.
+# More than 32 nodes need higher limits of the kernel: see docs/cluster.md. The default is 100 with them, and 30 without.
 set -euo pipefail
+export BENCH_NODES=${BENCH_NODES:-$(($(cat /proc/sys/net/ipv4/neigh/default/gc_thresh3) > 10000 ? 100 : 30))}
 [ -n "${IN_NAMESPACES:-}" ] || IN_NAMESPACES=1 exec unshare --mount --net "$0" "$@"
 source=$(cd "$(dirname "$0")/../.." && pwd)
 # shellcheck source=benches/measure.sh
 . "$source/benches/measure.sh"
 PATH=$(dirname "$(realpath "$1")"):$PATH
-nodes=${BENCH_NODES:-30}
+nodes=$BENCH_NODES
 services=$((nodes * 5)) pods=$((nodes * 20)) lost=$((nodes / 10))
 directory=$(mktemp -d)
 cd "$directory"

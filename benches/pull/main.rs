@@ -63,16 +63,20 @@ fn main() {
 
 fn compare(lab: &Lab, shape: &Shape, layout: &Layout, name: &str) {
     let (mut igzip, mut orc, mut peak) = (Vec::new(), Vec::new(), 0);
+    let mut writeback = Vec::new();
     for round in 0..ROUNDS {
         let place = |side: &str| lab.path().join(format!("{}-{side}-{round}", shape.name));
         igzip.push(timed(|| unpack_all(layout, &place("igzip"))));
+        let start = Instant::now();
+        run(&mut Command::new("sync")).ok();
+        writeback.push(start.elapsed());
         let (time, kib) = pull(lab, name, &place("orc"));
         orc.push(time);
         peak = peak.max(kib);
     }
-    let [ours, theirs] = [orc, igzip].map(|times| median(&times).as_secs_f64());
+    let [ours, theirs, sync] = [orc, igzip, writeback].map(|times| median(&times).as_secs_f64());
     let details = format!(
-        "{ours:.2} s / {theirs:.2} s; {} files, {} MB, {} MB unpacked; peak RSS {} MiB",
+        "{ours:.2} s / {theirs:.2} s, whose sync would add {sync:.2} s; {} files, {} MB, {} MB unpacked; peak RSS {} MiB",
         shape.layers * shape.files,
         layout.packed_bytes / 1_000_000,
         layout.bytes / 1_000_000,

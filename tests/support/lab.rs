@@ -102,7 +102,9 @@ impl Lab {
             // Programs that a shell started in the background inherit that nobody interrupts them.
             .args(["--", "env", "--default-signal=INT,QUIT"]);
         command.args(args.into_iter().map(|arg| arg.as_ref().to_owned()));
-        let orc = Path::new(env!("CARGO_BIN_EXE_orc"))
+        // `make bench` measures the packaged binary, which must also be called `orc`.
+        let orc = std::env::var("ORC_BIN");
+        let orc = Path::new(orc.as_deref().unwrap_or(env!("CARGO_BIN_EXE_orc")))
             .parent()
             .expect("a directory");
         let path = format!(
