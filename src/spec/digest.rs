@@ -7,8 +7,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ring::digest::{Context, SHA256, SHA512};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256, Sha512};
 
 use orc_base::{Error, Result};
 
@@ -40,9 +40,13 @@ impl Algorithm {
 
     /// A hasher that has seen nothing yet.
     pub fn hasher(self) -> Hasher {
-        match self {
-            Self::Sha256 => Hasher(State::Sha256(Sha256::new())),
-            Self::Sha512 => Hasher(State::Sha512(Sha512::new())),
+        let context = Context::new(match self {
+            Self::Sha256 => &SHA256,
+            Self::Sha512 => &SHA512,
+        });
+        Hasher {
+            algorithm: self,
+            context,
         }
     }
 
@@ -186,12 +190,10 @@ impl fmt::Debug for Digest {
 
 /// Hashes bytes as they pass; cheap to clone half-way.
 #[derive(Clone)]
-pub struct Hasher(State);
-
-#[derive(Clone)]
-enum State {
-    Sha256(Sha256),
-    Sha512(Sha512),
+pub struct Hasher {
+    algorithm: Algorithm,
+    /// On x86 processors without SHA extensions, ring is much faster than the `sha2` crate.
+    context: Context,
 }
 
 impl Hasher {
@@ -202,28 +204,19 @@ impl Hasher {
 
     /// Takes in more bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        match &mut self.0 {
-            State::Sha256(hash) => hash.update(bytes),
-            State::Sha512(hash) => hash.update(bytes),
-        }
+        self.context.update(bytes);
     }
 
     /// The digest of all that was taken in.
     pub fn finish(self) -> Digest {
-        let (name, hex) = match self.0 {
-            State::Sha256(hash) => ("sha256", orc_base::id::hex(&hash.finalize())),
-            State::Sha512(hash) => ("sha512", orc_base::id::hex(&hash.finalize())),
-        };
-        Digest(format!("{name}:{hex}").into())
+        let hex = orc_base::id::hex(self.context.finish().as_ref());
+        Digest(format!("{}:{hex}", self.algorithm.name()).into())
     }
 }
 
 impl fmt::Debug for Hasher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self.0 {
-            State::Sha256(_) => "Hasher(sha256)",
-            State::Sha512(_) => "Hasher(sha512)",
-        })
+        write!(f, "Hasher({})", self.algorithm.name())
     }
 }
 
