@@ -50,7 +50,7 @@ dist: $(ORC) ## Builds a static binary, a tarball and a .deb in target/dist
 target/dist/orc:
 	$(call install,$(BUILD_PACKAGES))
 	$(CARGO) rustc --release --locked --package orc --bin orc -- -C target-feature=+crt-static
-	install -D $(or $(CARGO_TARGET_DIR),target)/release/orc $@
+	install -D --preserve-timestamps $(or $(CARGO_TARGET_DIR),target)/release/orc $@
 
 deps-demo:
 	$(call install,$(DEMO_PACKAGES))
@@ -211,19 +211,14 @@ PEERS = $(CURDIR)/target/bench/peers
 $(PEERS):
 	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server traefik
 
-bench: deps-bench images $(PEERS) ## Runs the benchmarks, and writes the table and chart of docs/benchmarks.md
-	PATH="$(PEERS)/bin:$$PATH" bash -o pipefail -c '$(MAKE) --no-print-directory measure | tee target/bench/log'
-	benches/report.sh target/bench/log
+# With orc among the packages, the dependencies have the features of its release build.
+.PHONY: target/bench/bench
+target/bench/bench:
+	$(CARGO) build --release --locked --package orc --package orc-bench --bin bench
+	install -D $(or $(CARGO_TARGET_DIR),target)/release/bench $@
 
-.PHONY: measure
-measure: $(ORC)
-	benches/host/run.sh $(ORC)
-	benches/rootless/run.sh $(ORC)
-	benches/nodes/run.sh $(ORC)
-	ORC_BIN=$(abspath $(ORC)) $(CARGO) bench --profile ci --bench start --bench pull --bench build --bench compose --bench cluster --bench dns --bench dashboard --locked
-	$(CARGO) bench -p orc-proxy --bench proxy --locked
-	$(CARGO) bench -p orc-apiserver --bench store --profile ci --locked
-	$(CARGO) bench -p orc-cluster --bench sched --profile ci --locked
+bench: deps-bench images $(PEERS) $(ORC) target/bench/bench ## Runs the benchmarks, and writes the table and chart of docs/benchmarks.md
+	PATH="$(PEERS)/bin:$$PATH" benches/all.sh $(ORC)
 
 deny: ## Licences, sources and bans of all dependencies (needs `cargo install cargo-deny`)
 	$(CARGO) deny check bans licenses sources

@@ -6,6 +6,26 @@ use std::time::Duration;
 
 use crate::support::lab::{Lab, run};
 
+/// Runs the part that the second argument names, or all of them.
+pub(crate) fn run_parts(parts: &[(&str, fn())]) {
+    let Some(only) = std::env::args().nth(2) else {
+        return parts.iter().for_each(|(_, part)| part());
+    };
+    let Some((_, part)) = parts.iter().find(|(name, _)| *name == only) else {
+        let names: Vec<_> = parts.iter().map(|(name, _)| *name).collect();
+        eprintln!("unknown part {only:?}: use one of {}", names.join(", "));
+        std::process::exit(2);
+    };
+    part();
+}
+
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    runtime.expect("a runtime").block_on(future)
+}
+
 /// One round of the kernel's floor: this program run again as `floor`, which prints a time a container.
 pub(crate) fn floor_round(lab: &Lab) -> Vec<Duration> {
     let this = std::env::current_exe().expect("this program");

@@ -19,7 +19,7 @@ use orc_kube::{
 use serde_json::json;
 use tokio::task::{LocalSet, spawn_local};
 
-use crate::client::open;
+use super::client::open;
 use crate::measure::{figure, pss_mib};
 
 const STEP: usize = 500;
@@ -30,10 +30,10 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(crate) fn compare() {
-    let host = crate::apiserver::manager("--dispatcher-heartbeat 10s --availability drain");
+    let host = super::apiserver::manager("--dispatcher-heartbeat 10s --availability drain");
     let most = std::env::var("BENCH_AGENTS").unwrap_or_else(|_| "5000".into());
     let status = host
-        .command([&crate::this(), "client", "kube.json", "agents", &most])
+        .command([&super::this(), "client", "kube.json", "agents", &most])
         .status();
     assert!(status.expect("the client").success());
     for (what, script) in [

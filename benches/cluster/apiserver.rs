@@ -2,16 +2,16 @@
 //!
 //! The manager also runs its controllers and node agent, while the peer has neither.
 
+use super::{PODS, this};
 use crate::measure::{figure, pss_mib};
 use crate::support::lab::Lab;
-use crate::{PODS, this};
 
 pub(crate) fn compare() {
     let rounds = [(); 3].map(|()| {
         let peer = Lab::new("kube-apiserver");
         peer.host([concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/benches/cluster/kube-apiserver.sh"
+            "/cluster/kube-apiserver.sh"
         )])
         .ok();
         let theirs = create_pods(&peer, "pids");

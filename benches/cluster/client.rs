@@ -38,7 +38,7 @@ pub(crate) async fn run(words: &[String]) {
     match question.as_str() {
         "replicas" => replicas(&*objects, number).await,
         "pods" => pods(&*objects, number).await,
-        "agents" => crate::agents::simulate(file, number as usize).await,
+        "agents" => super::agents::simulate(file, number as usize).await,
         "writes" => writes(&*objects).await,
         "watches" => watches(&objects, number).await,
         "loss" => loss(&*objects, &format!("n{number}")).await,

@@ -4,9 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use super::{ROUNDS, this};
+use crate::measure::figure;
 use crate::support::cluster::{BUSYBOX, Cluster};
 use crate::support::lab::until;
-use crate::{ROUNDS, this};
 
 const PORT: u16 = 5201;
 const ROUND: Duration = Duration::from_secs(2);
@@ -48,13 +49,16 @@ pub(crate) fn compare() {
         "kernel"
     };
     let encrypted = measure();
-    println!("one TCP connection between pods on two nodes, median of {ROUNDS}:");
-    println!("  {:26} {plain:6.0} Mbit/s", "VXLAN");
-    println!(
-        "  {:26} {encrypted:6.0} Mbit/s, {:.2} of VXLAN",
-        format!("{kind} WireGuard"),
-        encrypted / plain
-    );
+    for (title, rate) in [("VXLAN", plain), (&format!("{kind} WireGuard"), encrypted)] {
+        let details = "one TCP connection between pods on two nodes";
+        figure(
+            &format!("overlay: {title}"),
+            rate.round(),
+            "Mbit/s",
+            "",
+            details,
+        );
+    }
     let _ = sink.kill();
     let _ = sink.wait();
 }

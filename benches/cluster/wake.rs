@@ -5,13 +5,12 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::measure::{median, print_limit};
+use super::{micros, this};
+use crate::measure::{figure, median};
 use crate::support::cluster::{BUSYBOX, Cluster};
 use crate::support::lab::Lab;
-use crate::{micros, this};
 
 const ROUNDS: usize = 9;
-const LIMIT_MS: f64 = 100.0;
 const PROGRAM: &str = "httpd -f -p 8000";
 
 pub(crate) fn compare() {
@@ -42,12 +41,15 @@ fn measure(place: &str, host: &Lab, enter: &str, flags: &str) {
         whole.push(time("request"));
     }
     let start = median(&own);
-    println!(
-        "wake from zero {place}, median of {ROUNDS}: {:.1?}; the program alone {start:.1?}",
-        median(&whole)
+    let added = median(&whole).saturating_sub(start).as_secs_f64() * 1e3;
+    let details = format!("added to the program's own {start:.1?}");
+    figure(
+        &format!("wake from zero {place}"),
+        added.round(),
+        "ms",
+        "<= 100",
+        &details,
     );
-    let added = Vec::from_iter(whole.iter().map(|time| time.saturating_sub(start)));
-    print_limit("added by orc", &added, LIMIT_MS);
 }
 
 /// Prints the microseconds until the program behind the route responds.

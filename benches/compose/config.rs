@@ -20,7 +20,7 @@ pub(crate) fn rounds(directory: &Path) -> Vec<Duration> {
 }
 
 fn round(directory: &Path) -> Duration {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_orc"));
+    let mut command = Command::new(crate::orc_binary());
     command.args(["compose", "config"]).current_dir(directory);
     command.stdout(Stdio::null());
     let start = Instant::now();

@@ -39,14 +39,17 @@ alone() {
 memory() {
     sleep 12
     find -L /proc/[0-9]*/exe -maxdepth 0 -samefile /run/orc-binary -printf '%h/smaps_rollup\n' >files 2>/dev/null || true
-    xargs cat <files | awk '$1 == "Pss:" { sum += $2 } END { printf "%.1f", sum / 1024 }'
+    total Pss
 }
+
+# A field of the processes that `memory` found.
+total() { xargs cat <files | awk -v field="$1:" '$1 == field { sum += $2 } END { printf "%.1f", sum / 1024 }'; }
 
 part_memory() {
     measure first orc up -d
-    figure 'memory with 100 containers' "$(memory)" MiB '<= 40' 'PSS of all orc processes'
+    figure 'memory with 100 containers' "$(memory)" MiB '<= 40' "PSS of all orc processes; $(total Pss_Anon) MiB anonymous"
     measure first orc down -t 0
-    figure 'memory after removing them' "$(memory)" MiB '<= 20' ''
+    figure 'memory after removing them' "$(memory)" MiB '<= 20' "$(total Pss_Anon) MiB anonymous"
 }
 
 part_run() {

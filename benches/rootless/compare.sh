@@ -8,11 +8,6 @@ export STORAGE_DRIVER=overlay
 # shellcheck source=benches/measure.sh
 . "$SOURCE/benches/measure.sh"
 
-report() { # NAME TITLE
-    awk -v title="$2" -v orc="$(median "orc-$1")" -v podman="$(median "podman-$1")" \
-        'BEGIN { printf "  %-24s orc %6.0f ms  Podman %6.0f ms  %5.1f×\n", title, orc, podman, podman / orc }'
-}
-
 mkdir project && cd project
 echo services: >compose.yaml
 for number in {1..10}; do
@@ -34,7 +29,7 @@ for _ in {1..5}; do
     done
 done
 echo "rootless, beside $(podman --version) with $(podman info --format '{{.Store.GraphDriverName}} and {{.Host.OCIRuntime.Name}}'):"
-report run 'run --rm true'
-report up 'up -d of 10 services'
-report down 'down -t 0'
+ratio 'rootless run --rm true: Podman / orc' '>= 5' podman-run orc-run
+ratio 'rootless up -d of 10 services: Podman / orc' '>= 5' podman-up orc-up
+ratio 'rootless down -t 0 of them: Podman / orc' '' podman-down orc-down
 orc daemon stop >/dev/null

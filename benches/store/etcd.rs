@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::{Sample, VALUE, measure, memory};
+use super::{Sample, VALUE, measure, memory};
 
 /// How long etcd may take to answer at first.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -118,7 +118,7 @@ impl Cluster {
 
     /// Makes an image of `target/images/<archive>.tar` on a machine.
     pub(crate) fn import_as(&self, machine: &str, archive: &str, reference: &str) {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let root = Path::new(crate::REPOSITORY);
         let changes = root.join(format!("images/{archive}.changes"));
         let changes = std::fs::read_to_string(changes);
         let archive = root.join(format!("target/images/{archive}.tar"));

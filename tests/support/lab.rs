@@ -102,11 +102,8 @@ impl Lab {
             // Programs that a shell started in the background inherit that nobody interrupts them.
             .args(["--", "env", "--default-signal=INT,QUIT"]);
         command.args(args.into_iter().map(|arg| arg.as_ref().to_owned()));
-        // `make bench` measures the packaged binary, which must also be called `orc`.
-        let orc = std::env::var("ORC_BIN");
-        let orc = Path::new(orc.as_deref().unwrap_or(env!("CARGO_BIN_EXE_orc")))
-            .parent()
-            .expect("a directory");
+        let orc = crate::orc_binary();
+        let orc = orc.parent().expect("a directory");
         let path = format!(
             "{}:{}",
             orc.display(),
@@ -195,7 +192,7 @@ impl Lab {
 
     /// Makes an image of `target/images/<archive>.tar`.
     pub(crate) fn import(&self, archive: &str, reference: &str) {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let root = Path::new(crate::REPOSITORY);
         let changes = std::fs::read_to_string(root.join(format!("images/{archive}.changes")))
             .expect("the changes");
         let tar = root.join(format!("target/images/{archive}.tar"));

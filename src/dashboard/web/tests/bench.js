@@ -1,4 +1,4 @@
-// One part of `cargo bench --bench dashboard`, on a host of its own.
+// One part of `bench dashboard`, on a host of its own.
 
 import { Buffer } from "node:buffer";
 import { readFileSync } from "node:fs";
@@ -10,6 +10,11 @@ import { sh, startBrowser, startUi } from "./support.js";
 const ROUNDS = 7;
 const SAMPLING_SECONDS = 60;
 const AT_ONCE = 32;
+
+/** Prints a line for `benches/report.sh`. */
+function figure(title, value, unit, target, details) {
+  console.log(["figure", `dashboard: ${title}`, value, unit, target, details].join(" | "));
+}
 
 function runContainers(count) {
   // Ten projects of ten services each.
@@ -89,7 +94,7 @@ async function timeOverview(count, noun) {
   }
   await browser.close();
   times.sort((a, b) => a - b);
-  console.log(`overview with ${count} ${noun}: median ${times[ROUNDS >> 1]} ms of ${times.join(", ")} (limit 1000 ms)`);
+  figure(`overview with ${count} ${noun}`, times[ROUNDS >> 1], "ms", "<= 1000", `${times[0]} to ${times.at(-1)} ms`);
 }
 
 /** All CPU time of the daemon, in percent of a core. */
@@ -112,7 +117,7 @@ const parts = {
     const ui = await startUi(["ui", "--no-open"]);
     const [alone, polled] = [await daemonLoad(() => {}), await daemonLoad(() => ui.api("docker/orc/v1/resources"))];
     ui.stop();
-    console.log(`daemon with 100 containers: ${alone} % of a core, ${polled} % with a dashboard open (limit 1 %)`);
+    figure("sampling 100 containers", polled, "% of a core", "<= 1", `${alone} % with no dashboard open`);
   },
   async containers() {
     runContainers(1000);

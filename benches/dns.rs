@@ -4,13 +4,7 @@
 //! aardvark-dns sits behind a bare veth pair, without the bridge and firewall rules that it has
 //! under Podman. `AARDVARK_DNS` selects another binary, by absolute path.
 
-#[path = "../measure.rs"]
-#[expect(dead_code, reason = "only rates are measured here")]
-mod measure;
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
-mod support;
-
+use crate::measure::figure;
 use crate::support::lab::Lab;
 
 const ROUNDS: usize = 5;
@@ -19,7 +13,7 @@ const ROUND_SECONDS: u32 = 2;
 const LOADS: [(u32, u32); 2] = [(1, 1), (20, 100)];
 const AARDVARK_ADDRESS: &str = "10.89.0.1";
 
-fn main() {
+pub(crate) fn main() {
     let aardvark =
         std::env::var("AARDVARK_DNS").unwrap_or_else(|_| "/usr/lib/podman/aardvark-dns".into());
     let (lab, peer) = (Lab::new("bench-dns"), Lab::new("bench-aardvark"));
@@ -40,14 +34,13 @@ fn main() {
         });
         let title = format!("DNS queries, {in_flight} in flight: orc / aardvark-dns");
         let details = format!("{ours:.0} / {theirs:.0} a second, {}", version.trim());
-        measure::figure(&title, ours / theirs, "x", ">= 2", &details);
+        figure(&title, ours / theirs, "x", ">= 2", &details);
     }
 }
 
 /// Starts the container `web` on a user-defined network and returns its pid.
 fn start_container(lab: &Lab) -> u32 {
-    let image = concat!(env!("CARGO_MANIFEST_DIR"), "/target/images/busybox.tar");
-    lab.host(["orc", "import", image, "bench"]).ok();
+    lab.import("busybox", "bench");
     let run = |line: &str| lab.orc_line(line).ok();
     run("network create n");
     run("run -d --name web --network n bench /bin/sleep 3600");

@@ -171,7 +171,7 @@ async fn run() {
     }
 }
 
-fn main() {
+pub(crate) fn main() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build();

@@ -3,19 +3,8 @@
 //! A build is measured over the Docker Engine API's socket, from the request to the last event, on a
 //! disk that has nothing else left to write; `orc build` is the same as a command, with a process of
 //! its own. Cold means that neither image nor cache is there. Beside them, in turns and in one run, is
-//! the kernel's floor of `benches/start`: a container made by hand, once for each `RUN`. No other
-//! builder runs on this machine, so the limits that are printed come from elsewhere: a third of the
-//! 844 ms that docker's BuildKit needs for five cold steps, and what the plan of orc wants of a cached
-//! build.
-
-#[path = "../start/floor.rs"]
-mod floor;
-#[path = "../measure.rs"]
-#[expect(dead_code, reason = "it prints no figure for the report")]
-mod measure;
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
-mod support;
+//! the kernel's floor, once for each `RUN`. The limits are fixed: a third of the 844 ms that BuildKit took
+//! for five cold steps on another host, and the design's target for a cached build.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -33,8 +22,6 @@ use crate::support::lab::{Lab, run};
 
 /// How often each side runs, in turns.
 const ROUNDS: usize = 11;
-/// Containers that the floor makes in a round; the median counts.
-const FLOORS: usize = 20;
 /// How many `RUN`s share the cost of one.
 const RUNS: usize = 20;
 /// Files of the large context.
@@ -56,15 +43,7 @@ RUN mkdir -p /etc/app && cp size /etc/app/size
 CMD [\"cat\", \"/etc/app/size\"]
 ";
 
-fn main() {
-    let args: Vec<String> = std::env::args().collect();
-    match args.get(1).map(String::as_str) {
-        Some("floor") => floor::run(args[2].as_ref(), FLOORS),
-        _ => compare(),
-    }
-}
-
-fn compare() {
+pub(crate) fn main() {
     let lab = Lab::with_busybox("bench-build");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

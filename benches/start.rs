@@ -5,14 +5,6 @@
 //! Engine API over the socket: create, start, wait, remove, on the default bridge network. Both are
 //! measured alternately in one run; the ratio is what counts, as times drift from machine to machine.
 
-mod floor;
-#[path = "../measure.rs"]
-#[expect(dead_code, reason = "no limit is printed here")]
-mod measure;
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
-mod support;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,19 +16,11 @@ use crate::support::lab::Lab;
 
 /// How often each side runs, in rounds that alternate.
 const ROUNDS: usize = 10;
-const RUNS_IN_ROUND: usize = 20;
+pub(crate) const RUNS_IN_ROUND: usize = 20;
 /// How many idle containers share the measured memory.
 const IDLE: usize = 100;
 
-fn main() {
-    let args: Vec<String> = std::env::args().collect();
-    match args.get(1).map(String::as_str) {
-        Some("floor") => floor::run(args[2].as_ref(), RUNS_IN_ROUND),
-        _ => compare(),
-    }
-}
-
-fn compare() {
+pub(crate) fn main() {
     let lab = Lab::with_busybox("bench");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -2,32 +2,20 @@
 //! rolling update, and `config` of a large project.
 //!
 //! Each is measured as people feel it: `orc` from its start to its end, with the daemon there and the
-//! image local. Beside them, in turns and in one run, is the kernel's floor of `benches/start`: a
-//! container made by hand, once for each service, one after the other. docker compose cannot run on
-//! this machine; the limits that are printed are a tenth of what docker compose 2.40 on dockerd 28
-//! needs elsewhere.
+//! image local. Beside them, in turns and in one run, is the kernel's floor, once for each service.
+//! The limits are fixed: a tenth of what Docker Compose 2.40 took on another host. `host/run.sh`
+//! compares with Docker Compose in the same run.
 
 mod config;
 mod durability;
-#[path = "../start/floor.rs"]
-mod floor;
-#[path = "../measure.rs"]
-#[expect(dead_code, reason = "it prints no figure for the report")]
-mod measure;
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
-mod support;
 
 use std::fmt::Write;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::measure::{floor_round, median, print_limit, print_row};
+use crate::measure::{floor_round, median, print_limit, print_row, run_parts};
 use crate::support::lab::{Lab, run};
-
-/// Containers that the floor makes in a round; the median counts.
-const FLOORS: usize = 20;
 
 /// A size of project, how often it is brought up, and docker compose's milliseconds for `up -d` and
 /// `down`.
@@ -60,14 +48,14 @@ const SIZES: [Size; 4] = [
     },
 ];
 
-fn main() {
-    let args: Vec<String> = std::env::args().collect();
-    match args.get(1).map(String::as_str) {
-        Some("floor") => floor::run(args[2].as_ref(), FLOORS),
-        Some("config") => config(),
-        Some("durability") => durability::compare(&Lab::with_busybox("bench-durability")),
-        _ => compare(),
-    }
+pub(crate) fn main() {
+    run_parts(&[
+        ("projects", compare),
+        ("config", config),
+        ("durability", || {
+            durability::compare(&Lab::with_busybox("bench-durability"));
+        }),
+    ]);
 }
 
 fn compare() {
@@ -76,8 +64,6 @@ fn compare() {
         up_and_down(&lab, size);
     }
     rolling(&lab);
-    durability::compare(&lab);
-    config();
 }
 
 fn config() {

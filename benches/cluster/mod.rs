@@ -6,20 +6,14 @@
 
 mod agents;
 mod apiserver;
-mod client;
-#[path = "../measure.rs"]
-#[expect(dead_code, reason = "nothing here has the kernel's floor beside it")]
-mod measure;
-mod overlay;
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
-mod support;
-mod wake;
+pub(crate) mod client;
+pub(crate) mod overlay;
+pub(crate) mod wake;
 
 use std::io::{BufRead as _, BufReader};
 use std::time::{Duration, Instant};
 
-use crate::measure::{median, print_limit};
+use crate::measure::{median, print_limit, run_parts};
 use crate::support::cluster::Cluster;
 use crate::support::lab::Ran;
 
@@ -37,28 +31,9 @@ const LOSS_LIMIT_MS: f64 = 15_000.0;
 const QUICK_LOSS_LIMIT_MS: f64 = 3000.0;
 const WITHDRAWN_LIMIT_MS: f64 = 1000.0;
 
-fn main() {
-    let words: Vec<String> = std::env::args().collect();
-    match words.get(1).map(String::as_str) {
-        Some("client") => {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
-            runtime
-                .expect("a runtime")
-                .block_on(client::run(&words[2..]));
-        }
-        Some("sink") => overlay::sink(),
-        Some("source") => overlay::source(&words[2]),
-        Some("request") => wake::request(),
-        Some("program") => wake::program(),
-        _ => compare(&words),
-    }
-}
-
-/// Each part has a cluster of its own. `cargo bench --bench cluster -- loss` is that part alone.
-fn compare(words: &[String]) {
-    let parts: [(&str, fn()); 9] = [
+/// Each part has a cluster of its own.
+pub(crate) fn main() {
+    run_parts(&[
         ("load", load),
         ("admission", admission),
         ("loss", loss),
@@ -68,14 +43,7 @@ fn compare(words: &[String]) {
         ("wake", wake::compare),
         ("apiserver", apiserver::compare),
         ("agents", agents::compare),
-    ];
-    let only = parts
-        .iter()
-        .find(|(name, _)| words.iter().any(|word| word == name));
-    match only {
-        Some((_, part)) => part(),
-        None => parts.iter().for_each(|(_, part)| part()),
-    }
+    ]);
 }
 
 /// Three managers and a worker, all with the image.

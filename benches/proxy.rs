@@ -2,7 +2,7 @@
 //!
 //! In a network namespace of its own, wrk loads the proxies in alternating rounds. Each sets the forwarding headers and
 //! keeps its connections to the same backend, an nginx with a fixed response. Needs root, and `ip`, `wrk` and `nginx`
-//! on the `PATH`. Traefik is skipped if it is not there. This program runs itself as orc's proxy.
+//! on the `PATH`. Traefik is skipped if it is not there.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -11,12 +11,16 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use orc_host::ingress::table::{Backend, Matcher, Route, RouteTable, Upstream};
-use orc_proxy::{Control, Options};
+use orc_proxy::Control;
 use rustix::process::{Pid, Signal};
+
+use crate::measure::{block_on, figure};
 
 const ROUNDS: usize = 5;
 const ROUND_SECONDS: u32 = 2;
 const CONNECTIONS: u32 = 64;
+/// The unit of CPU times in `/proc`.
+const USER_HZ: f64 = 100.0;
 const HOST: &str = "shop.localhost";
 const BACKEND_PORT: u16 = 9000;
 const ORC_PORT: u16 = 9001;
@@ -40,18 +44,7 @@ impl Drop for Server {
     }
 }
 
-fn main() {
-    if let [_, word, socket] = &std::env::args().collect::<Vec<_>>()[..]
-        && word == "serve"
-    {
-        let options = Options {
-            socket: socket.into(),
-            address: None,
-            http_port: ORC_PORT,
-            https_port: 0,
-        };
-        return orc_proxy::run(&options).expect("the proxy");
-    }
+pub(crate) fn main() {
     // SAFETY: takes only a number.
     let unshared = unsafe { libc::unshare(libc::CLONE_NEWNET) };
     assert_eq!(unshared, 0, "needs root");
@@ -80,14 +73,16 @@ fn main() {
     let medians = |rounds: &[[f64; 3]]| {
         [0, 1, 2].map(|column| median(rounds.iter().map(|round| round[column])))
     };
-    let [our_rate, ..] = medians(&rounds[0]);
-    for (proxy, rounds) in proxies.iter().zip(&rounds) {
+    let [our_rate, our_cpu, our_memory] = medians(&rounds[0]);
+    figure("memory of the proxy", our_memory, "MiB", "<= 20", "");
+    let peers = proxies.iter().zip(&rounds).skip(1);
+    for ((peer, rounds), target) in peers.zip([">= 0.8", ">= 1.5"]) {
         let [rate, cpu, memory] = medians(rounds);
-        println!(
-            "  {:16} {rate:7.0} requests/s  orc has {:5.2}×  {cpu:6.1} µs CPU/request  {memory:5.1} MiB PSS",
-            proxy.name,
-            our_rate / rate
+        let details = format!(
+            "{our_rate:.0} / {rate:.0} a second; {our_cpu:.0} / {cpu:.0} µs of CPU each; the peer has {memory:.0} MiB"
         );
+        let title = format!("proxied requests: orc / {}", peer.name);
+        figure(&title, our_rate / rate, "x", target, &details);
     }
     let delay = median((0..ROUNDS).map(|_| wake(&control)));
     println!("From a woken program's listen to the response: {delay:.1} ms");
@@ -113,13 +108,6 @@ fn until(what: &str, mut is_ready: impl FnMut() -> bool) {
         assert!(start.elapsed().as_secs() < 30, "{what} did not start");
         std::thread::sleep(Duration::from_millis(20));
     }
-}
-
-fn block_on<T>(future: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    runtime.expect("a runtime").block_on(future)
 }
 
 fn local(port: u16) -> SocketAddr {
@@ -172,12 +160,12 @@ fn start(name: String, port: u16, command: &mut Command) -> Server {
 }
 
 fn start_orc(directory: &Path, control: &Control) -> Server {
-    let mut command = Command::new(std::env::current_exe().expect("this program"));
-    let server = start(
-        "orc".into(),
-        ORC_PORT,
-        command.arg("serve").arg(directory.join("proxy.sock")),
-    );
+    let mut command = Command::new(crate::orc_binary());
+    command
+        .args(["daemon", "proxy", "--https-port=0"])
+        .arg(format!("--http-port={ORC_PORT}"))
+        .arg(directory.join("proxy.sock"));
+    let server = start("orc".into(), ORC_PORT, &mut command);
     let table = table(vec![local(BACKEND_PORT)]);
     until("orc", || block_on(control.configure(&table)).is_ok());
     server
@@ -325,10 +313,7 @@ fn usage(server: &Server) -> (f64, f64) {
             kib += number(&read("smaps_rollup"), "Pss:");
         }
     }
-    (
-        ticks / rustix::param::clock_ticks_per_second() as f64,
-        kib / 1024.0,
-    )
+    (ticks / USER_HZ, kib / 1024.0)
 }
 
 /// The milliseconds that the proxy adds when an endpoint enters the table before its program listens.

@@ -18,7 +18,7 @@ const PROMISED: f64 = 4000.0;
 /// What owns the pods: they come from so many replica sets.
 const OWNERS: usize = 100;
 
-fn main() {
+pub(crate) fn main() {
     println!("{NODES} nodes, {PODS} pods of {OWNERS} owners, in batches of {BATCH}");
     let plain = run("resources only", &json!({}));
     run(

@@ -5,18 +5,12 @@
 //! right after as many were removed. That takes 7 GB of disk.
 
 mod images;
-#[path = "../measure.rs"]
-#[expect(dead_code, reason = "the measure is no floor here")]
-mod measure;
-#[path = "../../tests/support/mod.rs"]
-#[expect(dead_code, reason = "a bench needs only a part of what tests stand on")]
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::images::{Layout, Shape};
+use self::images::{Layout, Shape};
 use crate::measure::{figure, median};
 use crate::support::lab::{Lab, run, until};
 use crate::support::registry::Registry;
@@ -40,7 +34,7 @@ const SHAPES: [Shape; 2] = [
     },
 ];
 
-fn main() {
+pub(crate) fn main() {
     let lab = Lab::new("bench-pull");
     let registry = Registry::start(&lab);
     for shape in &SHAPES {

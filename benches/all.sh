@@ -1,0 +1,40 @@
+#!/bin/bash
+# Runs all benchmarks and writes the report, once `make bench` has built them.
+# After a failure or an interruption, it resumes with those that have no log for this binary.
+#
+#   benches/all.sh ORC
+set -euo pipefail
+ORC_BIN=$(realpath "$1")
+export ORC_BIN
+cd "$(dirname "$0")/.."
+benchmarks=(
+    host-{run,compose,memory} pull dns rootless proxy dashboard
+    cluster-{apiserver,load,admission,wake,overlay,vip,failover,loss}
+    start build compose store sched host-{scale,cycles} cluster-agents nodes
+)
+
+run() { # NAME [PART]
+    if [ -e "benches/$1/run.sh" ]; then
+        "benches/$1/run.sh" "$ORC_BIN" "${@:2}"
+    else
+        target/bench/bench "$@"
+    fi
+}
+
+logs=() failed=()
+for benchmark in "${benchmarks[@]}"; do
+    log=target/bench/$benchmark.log
+    logs+=("$log")
+    [ ! "$log" -nt "$ORC_BIN" ] || continue
+    IFS=- read -ra words <<<"$benchmark"
+    echo "$(date +%T) ${words[*]}"
+    if run "${words[@]}" | tee "$log.partial"; then
+        mv "$log.partial" "$log"
+    else
+        failed+=("$benchmark")
+    fi
+done
+[ ${#failed[@]} = 0 ] || { echo "failed: ${failed[*]}" >&2; exit 1; }
+cat "${logs[@]}" >target/bench/log
+rm "${logs[@]}"
+benches/report.sh target/bench/log

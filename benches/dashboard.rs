@@ -1,0 +1,21 @@
+//! How soon the dashboard is usable with many containers or pods, and what sampling costs the daemon.
+
+use crate::measure::run_parts;
+use crate::support::lab::Lab;
+
+pub(crate) fn main() {
+    run_parts(&[
+        ("containers", || run("containers")),
+        ("pods", || run("pods")),
+        ("sampling", || run("sampling")),
+    ]);
+}
+
+fn run(part: &str) {
+    let script = format!("{}/src/dashboard/web/tests/bench.js", crate::REPOSITORY);
+    let host = Lab::with_busybox("dashboard");
+    let status = host
+        .command(["timeout", "900", "node", &script, part])
+        .status();
+    assert!(status.expect("node runs").success(), "{part} failed");
+}

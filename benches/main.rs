@@ -1,0 +1,58 @@
+//! `bench NAME [PART]` runs one of the benchmarks in `docs/benchmarks.md`.
+//!
+//! They are one program with no features beyond orc's, so it links the crates of the release build.
+//! `cargo bench` would compile all of them again, with the features of the tests.
+
+mod build;
+mod cluster;
+mod compose;
+mod dashboard;
+mod dns;
+mod floor;
+mod measure;
+mod proxy;
+mod pull;
+mod sched;
+mod start;
+mod store;
+#[path = "../tests/support/mod.rs"]
+#[expect(dead_code, reason = "benchmarks need only part of the test support")]
+mod support;
+
+use std::path::PathBuf;
+
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// The binary to measure. Its name must be `orc`.
+fn orc_binary() -> PathBuf {
+    let path = std::env::var("ORC_BIN").unwrap_or_else(|_| format!("{REPOSITORY}/target/dist/orc"));
+    std::fs::canonicalize(&path)
+        .unwrap_or_else(|error| panic!("{path}: {error}; run `make dist` or set ORC_BIN"))
+}
+
+fn main() {
+    let args: Vec<String> = std::env::args().collect();
+    match args.get(1).map_or("", String::as_str) {
+        "build" => build::main(),
+        "cluster" => cluster::main(),
+        "compose" => compose::main(),
+        "dashboard" => dashboard::main(),
+        "dns" => dns::main(),
+        "proxy" => proxy::main(),
+        "pull" => pull::main(),
+        "sched" => sched::main(),
+        "start" => start::main(),
+        "store" => store::main(),
+        // The benchmarks run these in other namespaces.
+        "floor" => floor::run(args[2].as_ref(), start::RUNS_IN_ROUND),
+        "client" => measure::block_on(cluster::client::run(&args[2..])),
+        "sink" => cluster::overlay::sink(),
+        "source" => cluster::overlay::source(&args[2]),
+        "request" => cluster::wake::request(),
+        "program" => cluster::wake::program(),
+        _ => {
+            eprintln!("usage: bench NAME [PART]; docs/benchmarks.md lists them");
+            std::process::exit(2);
+        }
+    }
+}
