@@ -1,4 +1,4 @@
-//! Linker options that shorten the start of the binary.
+//! Linker options that make the binary smaller and faster to start.
 
 use std::env::var;
 use std::process::Command;
@@ -12,10 +12,37 @@ fn main() {
     if is("PROFILE", "debug") {
         // Unoptimized, it would have 400,000 relocations, and the tests start it thousands of times.
         println!("cargo::rustc-link-arg-bins=-no-pie");
-    } else if var("HOST") == var("TARGET") && glibc_version() >= Some((2, 36)) {
+    } else if var("HOST") == var("TARGET") {
         // Older versions cannot load packed relocations.
-        println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+        if glibc_version() >= Some((2, 36)) {
+            println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+        }
+        // GNU ld cannot fold identical functions.
+        if linker_accepts("-Wl,--icf=all") == Some(true) {
+            println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+        }
     }
+}
+
+fn linker_accepts(option: &str) -> Option<bool> {
+    let directory = var("OUT_DIR").ok()?;
+    let source = format!("{directory}/probe.rs");
+    std::fs::write(&source, "fn main() {}").ok()?;
+    let output = Command::new(var("RUSTC").ok()?)
+        .args([
+            &source,
+            "--out-dir",
+            &directory,
+            &format!("-Clink-arg={option}"),
+        ])
+        .args(var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")))
+        .args(
+            var("CARGO_ENCODED_RUSTFLAGS")
+                .ok()?
+                .split_terminator('\x1f'),
+        )
+        .output();
+    Some(output.ok()?.status.success())
 }
 
 fn glibc_version() -> Option<(u32, u32)> {
