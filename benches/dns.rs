@@ -3,6 +3,7 @@
 //! dnsperf runs in a container's network namespace and queries both servers in alternating rounds.
 //! aardvark-dns sits behind a bare veth pair, without the bridge and firewall rules that it has
 //! under Podman. `AARDVARK_DNS` selects another binary, by absolute path.
+//! A third server only sends each query back, which shows what the kernel and dnsperf allow.
 
 use crate::measure::figure;
 use crate::support::lab::Lab;
@@ -12,6 +13,7 @@ const ROUND_SECONDS: u32 = 2;
 /// Pairs of client sockets and queries in flight.
 const LOADS: [(u32, u32); 2] = [(1, 1), (20, 100)];
 const AARDVARK_ADDRESS: &str = "10.89.0.1";
+const ECHO_ADDRESS: &str = "127.0.0.12";
 
 pub(crate) fn main() {
     let aardvark =
@@ -21,20 +23,42 @@ pub(crate) fn main() {
     start_aardvark(&peer, &aardvark, pid);
     std::fs::write(lab.path().join("queries"), "web A\n").expect("a file");
 
+    let this = std::env::current_exe().expect("this program");
+    let (pid_text, this) = (pid.to_string(), this.display().to_string());
+    let mut echo = lab.spawn(["nsenter", "-n", "-t", &pid_text, &this, "dns-echo"]);
+
     let version = peer.host([&aardvark, "--version"]).ok();
     for load @ (_, in_flight) in LOADS {
-        let mut rates = [Vec::new(), Vec::new()];
+        let mut rates = [Vec::new(), Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
             rates[0].push(dnsperf(&lab, pid, "127.0.0.11", load));
             rates[1].push(dnsperf(&lab, pid, AARDVARK_ADDRESS, load));
+            rates[2].push(dnsperf(&lab, pid, ECHO_ADDRESS, load));
         }
-        let [ours, theirs] = rates.map(|mut rates| {
+        let [ours, theirs, echoes] = rates.map(|mut rates| {
             rates.sort_by(f64::total_cmp);
             rates[ROUNDS / 2]
         });
         let title = format!("DNS queries, {in_flight} in flight: orc / aardvark-dns");
-        let details = format!("{ours:.0} / {theirs:.0} a second, {}", version.trim());
+        let details = format!(
+            "{ours:.0} / {theirs:.0} a second, {}; a bare UDP echo reaches {:.2}x",
+            version.trim(),
+            echoes / theirs
+        );
         figure(&title, ours / theirs, "x", ">= 2", &details);
+    }
+    echo.kill().expect("the echo server runs");
+    echo.wait().expect("the echo server ends");
+}
+
+/// Returns each query as its own response, without an answer.
+pub(crate) fn echo() {
+    const RESPONSE_FLAG: u8 = 0x80;
+    let socket = std::net::UdpSocket::bind((ECHO_ADDRESS, 53)).expect("port 53");
+    let mut message = [0; 512];
+    while let Ok((length, client)) = socket.recv_from(&mut message) {
+        message[2] |= RESPONSE_FLAG;
+        socket.send_to(&message[..length], client).expect("a send");
     }
 }
 

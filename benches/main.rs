@@ -46,6 +46,7 @@ fn main() {
         // The benchmarks run these in other namespaces.
         "floor" => floor::run(args[2].as_ref(), start::RUNS_IN_ROUND),
         "client" => measure::block_on(cluster::client::run(&args[2..])),
+        "dns-echo" => dns::echo(),
         "sink" => cluster::overlay::sink(),
         "source" => cluster::overlay::source(&args[2]),
         "request" => cluster::wake::request(),
