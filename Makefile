@@ -156,11 +156,11 @@ soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and 
 PREVIOUS = 82b3be8
 ORC_PREVIOUS = target/previous/$(PREVIOUS)/target/debug/orc
 
-target/previous/%/target/debug/orc:
-	mkdir -p target/previous/$*
-	git archive --output target/previous/$*.tar $*
-	tar --extract --file target/previous/$*.tar --directory target/previous/$*
-	cd target/previous/$* && $(CARGO) build --locked --bin orc --target-dir target
+target/previous/$(PREVIOUS)/target/%/orc:
+	mkdir -p target/previous/$(PREVIOUS)
+	git archive --output target/previous/$(PREVIOUS).tar $(PREVIOUS)
+	tar --extract --file target/previous/$(PREVIOUS).tar --directory target/previous/$(PREVIOUS)
+	cd target/previous/$(PREVIOUS) && $(CARGO) build --locked --bin orc --target-dir target --profile $(subst debug,dev,$*)
 
 upgrade: deps-test images $(ORC_PREVIOUS) ## Upgrades a host and a three-manager lab from the previous release, under load
 	ORC_PREVIOUS=$(abspath $(ORC_PREVIOUS)) $(E2E) --include-ignored e2e::upgrade
@@ -207,6 +207,7 @@ deps-bench: deps-test
 	@command -v nginx >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends nginx-light >/dev/null; }
 
 PEERS = $(CURDIR)/target/bench/peers
+PREVIOUS_RELEASE = target/previous/$(PREVIOUS)/target/release/orc
 
 $(PEERS):
 	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server traefik
@@ -217,8 +218,8 @@ target/bench/bench:
 	$(CARGO) build --release --locked --package orc --package orc-bench --bin bench
 	install -D $(or $(CARGO_TARGET_DIR),target)/release/bench $@
 
-bench: deps-bench images $(PEERS) $(ORC) target/bench/bench ## Runs the benchmarks, and writes the table and chart of docs/benchmarks.md
-	PATH="$(PEERS)/bin:$$PATH" benches/all.sh $(ORC)
+bench: deps-bench images $(PEERS) $(ORC) $(PREVIOUS_RELEASE) target/bench/bench ## Runs the benchmarks, and writes the tables and chart of docs/benchmarks.md
+	PATH="$(PEERS)/bin:$$PATH" ORC_PREVIOUS=$(abspath $(PREVIOUS_RELEASE)) benches/all.sh $(ORC)
 
 deny: ## Licences, sources and bans of all dependencies (needs `cargo install cargo-deny`)
 	$(CARGO) deny check bans licenses sources

@@ -7,10 +7,14 @@ set -euo pipefail
 ORC_BIN=$(realpath "$1")
 export ORC_BIN
 cd "$(dirname "$0")/.."
+# A capitalized word is the heading of the next table.
 benchmarks=(
-    host-{run,compose,memory} pull dns rootless proxy dashboard
-    cluster-{apiserver,load,admission,wake,overlay,vip,failover,loss}
-    start build compose store sched host-{scale,cycles} cluster-agents nodes
+    Containers host-{run,compose,memory} rootless start compose dns host-{scale,cycles}
+    Images pull build
+    Routes proxy cluster-{wake,overlay}
+    Dashboard dashboard
+    Clusters cluster-{apiserver,admission,load,failover,vip,loss} sched store
+    Scale cluster-agents nodes
 )
 
 run() { # NAME [PART]
@@ -25,6 +29,7 @@ logs=() failed=()
 for benchmark in "${benchmarks[@]}"; do
     log=target/bench/$benchmark.log
     logs+=("$log")
+    [[ $benchmark != [[:upper:]]* ]] || echo "heading | $benchmark" >"$log"
     [ ! "$log" -nt "$ORC_BIN" ] || continue
     IFS=- read -ra words <<<"$benchmark"
     echo "$(date +%T) ${words[*]}"

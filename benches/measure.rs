@@ -1,5 +1,4 @@
-//! What all benches share: rounds of the kernel's floor, medians, and rows that set a time beside its
-//! measure. Only numbers and text; what is measured, and how often, is each bench's own.
+//! What the benchmarks share: the kernel floor, medians, and the lines of the report.
 
 use std::process::Command;
 use std::time::Duration;
@@ -56,18 +55,38 @@ pub(crate) fn print_row(what: &str, times: &[Duration], measure: Duration) {
     );
 }
 
-/// How much of a limit the median of `times` is.
-pub(crate) fn print_limit(what: &str, times: &[Duration], limit_ms: f64) {
-    let part = median(times).as_secs_f64() * 1e3 / limit_ms;
-    println!(
-        "  {what}: {:.0} % of the limit of {limit_ms:.0} ms",
-        part * 100.0
+/// Reports the median of `times` in milliseconds.
+pub(crate) fn time_figure(title: &str, times: &[Duration], target: &str) {
+    let longest = times.iter().max().copied().unwrap_or_default();
+    let details = format!(
+        "median of {}; at most {:.1} ms",
+        times.len(),
+        millis(longest)
     );
+    figure(title, millis(median(times)), "ms", target, &details);
+}
+
+/// Reports the ratio of two medians.
+pub(crate) fn ratio_figure(title: &str, times: &[Duration], baseline: &[Duration], target: &str) {
+    let [time, baseline] = [times, baseline].map(|times| millis(median(times)));
+    let details = format!("{time:.1} ms / {baseline:.1} ms");
+    figure(title, time / baseline, "x", target, &details);
+}
+
+pub(crate) fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e3
 }
 
 /// Prints a line for `report.sh`. `target` is `<= NUMBER`, `>= NUMBER` or empty.
 pub(crate) fn figure(title: &str, value: f64, unit: &str, target: &str, details: &str) {
-    let value = (value * 100.0).round() / 100.0;
+    let scale = if value < 10.0 {
+        100.0
+    } else if value < 100.0 {
+        10.0
+    } else {
+        1.0
+    };
+    let value = (value * scale).round() / scale;
     println!("figure | {title} | {value} | {unit} | {target} | {details}");
 }
 

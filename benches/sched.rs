@@ -10,31 +10,22 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_cluster::sched::{Assignments, Demand, decide};
 use serde_json::{Value, json};
 
+use crate::measure::figure;
+
 const NODES: usize = 5000;
 const PODS: usize = 10_000;
 const BATCH: usize = 256;
-/// Placements a second that the design promises.
-const PROMISED: f64 = 4000.0;
 /// What owns the pods: they come from so many replica sets.
 const OWNERS: usize = 100;
 
 pub(crate) fn main() {
-    println!("{NODES} nodes, {PODS} pods of {OWNERS} owners, in batches of {BATCH}");
-    let plain = run("resources only", &json!({}));
-    run(
-        "a soft spread over zones",
-        &spread("ScheduleAnyway", "zone"),
-    );
-    run(
-        "a required spread over zones",
-        &spread("DoNotSchedule", "zone"),
-    );
-    run("never two on one node", &apart());
-    let verdict = if plain >= PROMISED { "kept" } else { "missed" };
-    println!("promised: {PROMISED:.0} placements/s of the first kind: {verdict}");
+    run("resources only", &json!({}), ">= 4000");
+    run("soft zone spread", &spread("ScheduleAnyway", "zone"), "");
+    run("required zone spread", &spread("DoNotSchedule", "zone"), "");
+    run("anti-affinity", &apart(), "");
 }
 
-fn run(name: &str, extra: &Value) -> f64 {
+fn run(name: &str, extra: &Value, target: &str) {
     let mut book = Assignments::new();
     for number in 0..NODES {
         book.set_node(&node(number));
@@ -52,9 +43,15 @@ fn run(name: &str, extra: &Value) -> f64 {
             .count();
     }
     let rate = placed as f64 / start.elapsed().as_secs_f64();
-    println!("{name:<32} {rate:>9.0} placements/s  ({placed} of {PODS} placed)");
     assert_eq!(placed, PODS, "there is room for all of them");
-    rate
+    let details = format!("{PODS} pods on {NODES} simulated nodes");
+    figure(
+        &format!("pods scheduled: {name}"),
+        rate,
+        "a second",
+        target,
+        &details,
+    );
 }
 
 fn node(number: usize) -> Node {

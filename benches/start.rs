@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, NetworkMode, RemoveOptions, WaitFor};
 
-use crate::measure::{floor_round, median, print_row};
+use crate::measure::{figure, floor_round, pss_mib, ratio_figure};
 use crate::support::lab::Lab;
 
 /// How often each side runs, in rounds that alternate.
@@ -46,22 +46,10 @@ async fn start_to_exit(lab: &Lab, host: &dyn Host) {
             none.push(one_run(host, NetworkMode::None).await);
         }
     }
-    let measure = median(&floor);
-    println!(
-        "start to exit of `true`, median of {}:",
-        ROUNDS * RUNS_IN_ROUND
-    );
-    print_row(
-        "kernel floor (clone, overlay, pivot, exec, wait)",
-        &floor,
-        measure,
-    );
-    print_row("orc, no network: create+start+wait+remove", &none, measure);
-    print_row(
-        "orc, bridge network: create+start+wait+remove",
-        &bridge,
-        measure,
-    );
+    for (network, times) in [("without a network", &none), ("on a bridge", &bridge)] {
+        let title = format!("`true` through the API, {network}: orc / kernel floor");
+        ratio_figure(&title, times, &floor, "");
+    }
 }
 
 async fn one_run(host: &dyn Host, network_mode: NetworkMode) -> Duration {
@@ -91,7 +79,6 @@ async fn memory(lab: &Lab, host: &dyn Host) {
         command: Some(vec!["sleep".into(), "1000".into()]),
         ..ContainerSpec::default()
     };
-    let daemon = lab.daemon_pid();
     let before = lab.processes();
     let mut ids = Vec::new();
     for _ in 0..IDLE {
@@ -105,17 +92,14 @@ async fn memory(lab: &Lab, host: &dyn Host) {
         .filter(|pid| !before.contains(pid))
         .collect();
     assert_eq!(monitors.len(), IDLE, "one monitor a container");
-    let total: u64 = monitors.iter().map(|pid| pss_kib(*pid)).sum();
-    println!("memory (PSS) with {IDLE} idle containers:");
-    println!(
-        "  a monitor {:40} {:7.3} MiB",
+    let total: f64 = monitors.iter().map(|pid| pss_mib(&pid.to_string())).sum();
+    let details = format!("PSS, with {IDLE} containers");
+    figure(
+        "memory of an idle shim",
+        total / IDLE as f64,
+        "MiB",
         "",
-        total as f64 / IDLE as f64 / 1024.0
-    );
-    println!(
-        "  the daemon {:39} {:7.1} MiB",
-        "",
-        pss_kib(daemon) as f64 / 1024.0
+        &details,
     );
     for id in ids {
         let force = RemoveOptions {
@@ -124,18 +108,4 @@ async fn memory(lab: &Lab, host: &dyn Host) {
         };
         host.remove_container(&id, force).await.expect("remove");
     }
-}
-
-/// Proportional set size of a process (proc(5), smaps_rollup).
-fn pss_kib(pid: i32) -> u64 {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).expect("smaps_rollup");
-    let line = text
-        .lines()
-        .find(|line| line.starts_with("Pss:"))
-        .expect("a line Pss");
-    line.split_whitespace()
-        .nth(1)
-        .expect("a number")
-        .parse()
-        .expect("a number")
 }

@@ -3,8 +3,7 @@
 //! A build is measured over the Docker Engine API's socket, from the request to the last event, on a
 //! disk that has nothing else left to write; `orc build` is the same as a command, with a process of
 //! its own. Cold means that neither image nor cache is there. Beside them, in turns and in one run, is
-//! the kernel's floor, once for each `RUN`. The limits are fixed: a third of the 844 ms that BuildKit took
-//! for five cold steps on another host, and the design's target for a cached build.
+//! the kernel's floor, once for each `RUN`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -17,7 +16,7 @@ use orc_host::Host;
 use orc_host::image_build::{BuildEvent, BuildRequest, BuildSpec, ContextSource, StepState};
 use orc_host::storage::CachePrune;
 
-use crate::measure::{floor_round, median, print_limit, print_row};
+use crate::measure::{floor_round, median, print_row, ratio_figure, time_figure};
 use crate::support::lab::{Lab, run};
 
 /// How often each side runs, in turns.
@@ -26,9 +25,6 @@ const ROUNDS: usize = 11;
 const RUNS: usize = 20;
 /// Files of the large context.
 const FILES: usize = 10_000;
-/// The most that builds of five steps may take, in milliseconds.
-const COLD_LIMIT: f64 = 844.0 / 3.0;
-const CACHED_LIMIT: f64 = 30.0;
 /// What takes less is not shown.
 const TICK: Duration = Duration::from_micros(100);
 /// The name of what is built.
@@ -101,11 +97,13 @@ async fn five_steps(lab: &Lab, host: &dyn Host) {
         print_row(&format!("  {text}"), times, floor);
     }
     print_row("  from the last step to the image", &ends, floor);
-    print_row("`orc build`, cold", &cold.command, floor);
     print_row("orc, cached", &cached.api, floor);
-    print_row("`orc build`, cached", &cached.command, floor);
-    print_limit("cold", &cold.command, COLD_LIMIT);
-    print_limit("cached", &cached.command, CACHED_LIMIT);
+    time_figure("`orc build` of five steps, cold", &cold.command, "");
+    time_figure(
+        "`orc build` of five steps, cached",
+        &cached.command,
+        "<= 30",
+    );
 }
 
 async fn many_runs(lab: &Lab, host: &dyn Host) {
@@ -131,8 +129,12 @@ async fn many_runs(lab: &Lab, host: &dyn Host) {
         times.iter().map(|time| *time / RUNS as u32).collect()
     };
     println!("one of {RUNS} `RUN`s, median of {ROUNDS}:");
-    print_row("kernel floor of a program", &floors, floor);
-    print_row("RUN true", &each(&without), floor);
+    ratio_figure(
+        "one `RUN true`: orc / kernel floor",
+        &each(&without),
+        &floors,
+        "",
+    );
     print_row("RUN echo > file", &each(&with), floor);
 }
 
@@ -157,10 +159,8 @@ async fn many_files(lab: &Lab, host: &dyn Host) {
             cached.push(built.time);
         }
     }
-    println!("COPY of {FILES} files, median of {}:", cold.len());
-    let measure = median(&cold);
-    print_row("orc, cold", &cold, measure);
-    print_row("orc, cached", &cached, measure);
+    time_figure("`COPY` of 10,000 files, cold", &cold, "");
+    time_figure("`COPY` of 10,000 files, cached", &cached, "");
 }
 
 /// Times of one build, over the socket and as a command.

@@ -1,8 +1,8 @@
 //! A cluster at work: replicas until they run, a leader that dies, many pods, memory, overlay throughput.
 //!
 //! Everything runs on one machine, as a lab of three managers and a worker, so all of them share its processors and
-//! its disk. Times are those that a client sees who speaks to one manager over TLS. The limits are promises of the
-//! design. `BENCH_RUNS` says how often the leader is killed.
+//! its disk. Times are those that a client sees who speaks to one manager over TLS. `BENCH_RUNS`
+//! says how often the leader is killed.
 
 mod agents;
 mod apiserver;
@@ -13,7 +13,7 @@ pub(crate) mod wake;
 use std::io::{BufRead as _, BufReader};
 use std::time::{Duration, Instant};
 
-use crate::measure::{median, print_limit, run_parts};
+use crate::measure::{figure, ratio_figure, run_parts, time_figure};
 use crate::support::cluster::Cluster;
 use crate::support::lab::Ran;
 
@@ -23,13 +23,6 @@ const PODS: u64 = 10_000;
 const ROUNDS: usize = 5;
 /// How often the leader is killed.
 const KILLS: usize = 20;
-/// What the design promises, in milliseconds.
-const REPLICAS_LIMIT_MS: f64 = 2000.0;
-const FAILOVER_LIMIT_MS: f64 = 1000.0;
-const VIP_LIMIT_MS: f64 = 2000.0;
-const LOSS_LIMIT_MS: f64 = 15_000.0;
-const QUICK_LOSS_LIMIT_MS: f64 = 3000.0;
-const WITHDRAWN_LIMIT_MS: f64 = 1000.0;
 
 /// Each part has a cluster of its own.
 pub(crate) fn main() {
@@ -57,7 +50,7 @@ fn cluster(test: &str) -> Cluster {
 
 fn load() {
     let cluster = cluster("bench");
-    memory(&cluster, "idle");
+    memory(&cluster, "idle", "<= 60");
     replicas(&cluster);
     many(&cluster);
 }
@@ -86,36 +79,32 @@ fn admission() {
     }
     rates.sort_by(f64::total_cmp);
     baselines.sort_by(f64::total_cmp);
-    println!("pods created per second with RBAC and admission: {rates:?}");
+    let title = "pod creations with RBAC and admission";
     if let Some(baseline) = baselines.get(1) {
-        println!(
-            "  previous release: {baselines:?}; ratio of the medians {:.2}",
-            rates[1] / baseline
-        );
+        let details = format!("{:.0} / {baseline:.0} a second", rates[1]);
+        let title = format!("{title}: orc / orc 0.1.0 without");
+        figure(&title, rates[1] / baseline, "x", ">= 0.8", &details);
+    } else {
+        figure(title, rates[1], "a second", "", "");
     }
 }
 
 /// Kills a worker and looks how its pods fare.
 fn loss() {
     let cluster = cluster("loss");
-    for (heartbeat, limit) in [("2s", LOSS_LIMIT_MS), ("500ms", QUICK_LOSS_LIMIT_MS)] {
+    for (heartbeat, limit) in [("2s", "<= 15000"), ("500ms", "<= 3000")] {
         let update = format!("docker swarm update --dispatcher-heartbeat {heartbeat}");
         cluster.line(&update).ok();
         let rounds: Vec<[Duration; 3]> = (0..ROUNDS).map(|_| lose(&cluster)).collect();
         let column = |at: usize| -> Vec<Duration> { rounds.iter().map(|one| one[at]).collect() };
-        println!("a worker is killed, heartbeat {heartbeat}, median of {ROUNDS}:");
-        for (at, what) in [
-            "held for dead",
-            "endpoints gone after that",
-            "replicas elsewhere",
-        ]
-        .iter()
-        .enumerate()
-        {
-            println!("  {what:26} {:6} ms", median(&column(at)).as_millis());
+        for (at, what, target) in [
+            (0, "marked down", ""),
+            (1, "endpoints removed after that", "<= 1000"),
+            (2, "pods replaced", limit),
+        ] {
+            let title = format!("worker killed, heartbeat {heartbeat}: {what}");
+            time_figure(&title, &column(at), target);
         }
-        print_limit("endpoints gone after that", &column(1), WITHDRAWN_LIMIT_MS);
-        print_limit("replicas elsewhere", &column(2), limit);
     }
 }
 
@@ -197,53 +186,37 @@ fn replicas(cluster: &Cluster) {
     let rounds = (0..ROUNDS).map(|_| client(cluster, "n1", "replicas", REPLICAS));
     let rounds: Vec<Vec<String>> = rounds.collect();
     let column = |at: usize| -> Vec<Duration> { rounds.iter().map(|r| millis(&r[at])).collect() };
-    println!("{REPLICAS} replicas on 3 nodes, image present, median of {ROUNDS}:");
-    println!(
-        "  until all are ready {:8} ms",
-        median(&column(0)).as_millis()
-    );
-    println!(
-        "  until all are gone  {:8} ms",
-        median(&column(1)).as_millis()
-    );
-    print_limit("until all are ready", &column(0), REPLICAS_LIMIT_MS);
+    let title = format!("{REPLICAS} replicas on 3 nodes, until all are");
+    time_figure(&format!("{title} ready"), &column(0), "<= 2000");
+    time_figure(&format!("{title} gone"), &column(1), "");
     cluster.kubectl("uncordon n4").ok();
 }
 
 /// Lists, watches and memory with many pods.
 fn many(cluster: &Cluster) {
-    let rate = client(cluster, "n1", "pods", PODS);
-    println!("{PODS} pods: made {} a second by 32 clients", rate[0]);
-    let mut whole = None;
-    for (what, path, accept) in [
-        ("JSON, whole", "", "application/json"),
-        ("JSON, limit=500", "?limit=500", "application/json"),
-        (
-            "JSON, by label",
-            "?labelSelector=app%3Dlost",
-            "application/json",
-        ),
-        ("Table, whole", "", TABLE),
-        ("Table, limit=500", "?limit=500", TABLE),
+    client(cluster, "n1", "pods", PODS);
+    let rounds = (0..ROUNDS).map(|_| (list(cluster, "", JSON), list(cluster, "", TABLE)));
+    let (json, table): (Vec<_>, Vec<_>) = rounds.unzip();
+    ratio_figure("list of 10,000 pods: table / JSON", &table, &json, "<= 2");
+    for (what, query, accept) in [
+        ("a page of 500 as JSON", "?limit=500", JSON),
+        ("a page of 500 as a table", "?limit=500", TABLE),
+        ("by a rare label", "?labelSelector=app%3Dlost", JSON),
     ] {
-        let times: Vec<Duration> = (0..ROUNDS).map(|_| list(cluster, path, accept)).collect();
-        let time = median(&times).as_secs_f64() * 1e3;
-        let ratio = time / *whole.get_or_insert(time);
-        println!("  list as {what:17} {time:8.1} ms {ratio:5.2}×");
+        let times: Vec<Duration> = (0..ROUNDS).map(|_| list(cluster, query, accept)).collect();
+        time_figure(&format!("list of 10,000 pods: {what}"), &times, "");
     }
     client(cluster, "n1", "writes", 0);
     for watches in [1, 50] {
         let took = client(cluster, "n1", "watches", watches);
-        let (half, most) = (micros(&took[0]), micros(&took[1]));
-        println!(
-            "  write to delivery, {watches:2} watches: p50 {:.1} ms, p99 {:.1} ms",
-            half.as_secs_f64() * 1e3,
-            most.as_secs_f64() * 1e3
-        );
+        let [p50, p99] = [0, 1].map(|at| micros(&took[at]).as_secs_f64() * 1e3);
+        let title = format!("from a write to its event, watchers {watches}");
+        figure(&title, p50, "ms", "", &format!("median; p99 {p99:.1} ms"));
     }
-    memory(cluster, "with them");
+    memory(cluster, "with 10,000 pods", "");
 }
 
+const JSON: &str = "application/json";
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
 
 /// From the request to the last byte of the answer: connecting is left out.
@@ -267,7 +240,7 @@ fn list(cluster: &Cluster, query: &str, accept: &str) -> Duration {
 }
 
 /// What daemons have of their own, and their part of what is shared (`Pss`, proc_pid_smaps_rollup(5)).
-fn memory(cluster: &Cluster, when: &str) {
+fn memory(cluster: &Cluster, when: &str, target: &str) {
     for (machine, role) in [("n1", "manager"), ("n4", "worker")] {
         let script = "cat /proc/$(cat /orc/run/orc.lock)/smaps_rollup";
         let text = cluster.on(machine, ["sh", "-c", script]).ok();
@@ -276,22 +249,17 @@ fn memory(cluster: &Cluster, when: &str) {
             let word = line.and_then(|line| line.split_whitespace().next());
             word.and_then(|word| word.parse().ok()).unwrap_or(0.0)
         };
-        println!(
-            "memory of a {role}, {when}: PSS {:.0} MiB, RSS {:.0} MiB",
-            kib("Pss:") / 1024.0,
-            kib("Rss:") / 1024.0
-        );
+        let title = format!("memory of a lab's {role}, {when}");
+        let details = format!("PSS; RSS {:.0} MiB", kib("Rss:") / 1024.0);
+        figure(&title, kib("Pss:") / 1024.0, "MiB", target, &details);
     }
 }
 
 /// Kills the leader while somebody writes through another manager.
 fn failover() {
     let cluster = Cluster::new("failover", 3, 0);
-    kill_leaders(
-        &cluster,
-        &|other| kubeconfig(&cluster, other),
-        FAILOVER_LIMIT_MS,
-    );
+    let gaps = kill_leaders(&cluster, &|other| kubeconfig(&cluster, other));
+    time_figure("leader killed: until the next write", &gaps, "<= 1000");
 }
 
 /// Kills the leader while somebody writes through the virtual IP, which it holds.
@@ -301,24 +269,19 @@ fn vip() {
         "orc kube config >vip.yaml; kubectl --kubeconfig vip.yaml config view --raw -o json";
     cluster.file("vip.json", &cluster.sh(script).ok());
     let file = cluster.host().path().join("vip.json");
-    print!("through the virtual IP: ");
-    kill_leaders(&cluster, &|_| file.display().to_string(), VIP_LIMIT_MS);
+    let gaps = kill_leaders(&cluster, &|_| file.display().to_string());
+    time_figure(
+        "leader killed: the same through the virtual IP",
+        &gaps,
+        "<= 2000",
+    );
 }
 
 /// `config` is the writer's kubeconfig, given a manager that survives.
-fn kill_leaders(cluster: &Cluster, config: &dyn Fn(&str) -> String, limit_ms: f64) {
+fn kill_leaders(cluster: &Cluster, config: &dyn Fn(&str) -> String) -> Vec<Duration> {
     let kills = std::env::var("BENCH_RUNS").ok();
     let kills = kills.and_then(|text| text.parse().ok()).unwrap_or(KILLS);
-    let mut gaps: Vec<Duration> = (0..kills).map(|_| kill(cluster, config)).collect();
-    gaps.sort_unstable();
-    let at = |part: usize| gaps[(gaps.len() * part / 100).min(gaps.len() - 1)].as_millis();
-    println!(
-        "{kills} kills of the leader, to the next accepted write: median {} ms, p90 {} ms, most {} ms",
-        at(50),
-        at(90),
-        at(100)
-    );
-    print_limit("to the next accepted write", &gaps, limit_ms);
+    (0..kills).map(|_| kill(cluster, config)).collect()
 }
 
 fn kill(cluster: &Cluster, config: &dyn Fn(&str) -> String) -> Duration {

@@ -10,8 +10,6 @@ use std::time::{Duration, Instant};
 const LINES: usize = 2_000;
 /// How often it is read.
 const ROUNDS: usize = 21;
-/// The most it may take.
-pub(crate) const LIMIT_MS: f64 = 50.0;
 
 /// The times of all rounds.
 pub(crate) fn rounds(directory: &Path) -> Vec<Duration> {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::measure::{median, print_row};
+use crate::measure::ratio_figure;
 use crate::support::lab::Lab;
 
 const ROUNDS: usize = 9;
@@ -27,8 +27,8 @@ pub(crate) fn compare(lab: &Lab) {
             ));
             time(lab, lab.path(), &commands[which])
         });
-        println!("`orc run` with {disk}, median of {ROUNDS}:");
-        print(["volatile root (--rm)", "durable root"], &times);
+        let title = format!("run with {disk}: durable / `--rm`");
+        ratio_figure(&title, &times[1], &times[0], "");
     }
 
     let projects = ["no", "always"].map(|policy| {
@@ -47,8 +47,8 @@ pub(crate) fn compare(lab: &Lab) {
         time(lab, &projects[which], "down");
         up
     });
-    println!("`orc up -d` of {SERVICES} services, median of {ROUNDS}:");
-    print(["no restart policy", "restart: always"], &times);
+    let title = format!("up -d of {SERVICES} services: `restart: always` / no policy");
+    ratio_figure(&title, &times[1], &times[0], "");
 }
 
 fn alternate(measure: impl Fn(usize) -> Duration) -> [Vec<Duration>; 2] {
@@ -61,10 +61,4 @@ fn time(lab: &Lab, directory: &Path, arguments: &str) -> Duration {
     let start = Instant::now();
     crate::support::lab::run(command.current_dir(directory)).ok();
     start.elapsed()
-}
-
-fn print(names: [&str; 2], times: &[Vec<Duration>; 2]) {
-    for (name, own) in names.iter().zip(times) {
-        print_row(name, own, median(&times[0]));
-    }
 }

@@ -3,8 +3,7 @@
 //!
 //! Each is measured as people feel it: `orc` from its start to its end, with the daemon there and the
 //! image local. Beside them, in turns and in one run, is the kernel's floor, once for each service.
-//! The limits are fixed: a tenth of what Docker Compose 2.40 took on another host. `host/run.sh`
-//! compares with Docker Compose in the same run.
+//! `host/run.sh` compares with Docker Compose.
 
 mod config;
 mod durability;
@@ -14,39 +13,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::measure::{floor_round, median, print_limit, print_row, run_parts};
+use crate::measure::{floor_round, median, print_row, run_parts, time_figure};
 use crate::support::lab::{Lab, run};
 
-/// A size of project, how often it is brought up, and docker compose's milliseconds for `up -d` and
-/// `down`.
-struct Size {
-    services: usize,
-    rounds: usize,
-    docker: Option<(f64, f64)>,
-}
-
-const SIZES: [Size; 4] = [
-    Size {
-        services: 1,
-        rounds: 11,
-        docker: Some((800.0, 410.0)),
-    },
-    Size {
-        services: 10,
-        rounds: 7,
-        docker: Some((1_368.0, 972.0)),
-    },
-    Size {
-        services: 30,
-        rounds: 5,
-        docker: Some((2_741.0, 2_499.0)),
-    },
-    Size {
-        services: 100,
-        rounds: 3,
-        docker: Some((7_644.0, 7_997.0)),
-    },
-];
+/// Pairs of services and rounds.
+const SIZES: [(usize, usize); 4] = [(1, 11), (10, 7), (30, 5), (100, 3)];
 
 pub(crate) fn main() {
     run_parts(&[
@@ -60,8 +31,8 @@ pub(crate) fn main() {
 
 fn compare() {
     let lab = Lab::with_busybox("bench-compose");
-    for size in &SIZES {
-        up_and_down(&lab, size);
+    for (services, rounds) in SIZES {
+        up_and_down(&lab, services, rounds);
     }
     rolling(&lab);
 }
@@ -69,25 +40,19 @@ fn compare() {
 fn config() {
     let directory = tempfile::tempdir().expect("a directory");
     let times = config::rounds(directory.path());
-    println!(
-        "`orc compose config` of 2 000 lines, median of {}: {:.2} ms",
-        times.len(),
-        median(&times).as_secs_f64() * 1e3
-    );
-    print_limit("config", &times, config::LIMIT_MS);
+    time_figure("`orc compose config` of 2,000 lines", &times, "<= 50");
 }
 
 /// How long interfaces may take to go.
 const SETTLE: Duration = Duration::from_millis(500);
 
-fn up_and_down(lab: &Lab, size: &Size) {
-    let count = size.services;
+fn up_and_down(lab: &Lab, count: usize, rounds: usize) {
     let name = format!("of-{count}");
     let directory = lab.project(&name, &project(count));
     let (mut ups, mut again, mut plans, mut downs) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     let mut floors = Vec::new();
-    for _ in 0..size.rounds {
+    for _ in 0..rounds {
         floors.extend(floor_round(lab));
         ups.push(timed(lab, &directory, "orc up -d"));
         assert_eq!(running(lab, &directory), count, "all services run");
@@ -99,15 +64,14 @@ fn up_and_down(lab: &Lab, size: &Size) {
         assert_eq!(running(lab, &directory), 0, "nothing is left");
     }
     let floor = median(&floors) * u32::try_from(count).expect("a small number");
-    println!("{count} services, median of {}:", size.rounds);
+    println!("{count} services, median of {rounds}:");
     print_row("kernel floor, one after the other", &[floor], floor);
     print_row("`orc up -d`", &ups, floor);
     print_row("`orc up -d`, nothing to do", &again, floor);
     print_row("`orc plan`, nothing to do", &plans, floor);
     print_row("`orc down`", &downs, floor);
-    if let Some((up, down)) = size.docker {
-        print_limit("up -d", &ups, up / 10.0);
-        print_limit("down", &downs, down / 10.0);
+    if count == 100 {
+        time_figure("up -d of 100 services with nothing to do", &again, "");
     }
 }
 
@@ -130,8 +94,7 @@ fn rolling(lab: &Lab) {
         assert_eq!(running(lab, &directory), 10, "all replicas run");
     }
     lab.sh(&directory, "orc down").ok();
-    println!("update of 10 replicas, 2 at a time, start first, by health, median of 5:");
-    print_row("`orc up -d`", &times, median(&times));
+    time_figure("rolling update of 10 replicas, two at a time", &times, "");
 }
 
 /// Services that do nothing and hear their signal at once.

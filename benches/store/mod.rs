@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use orc_store::{Change, Key, RaftStore, Store as _, Transaction};
 
+use crate::measure::{figure, millis};
+
 /// How long each figure is measured, and how often in turns.
 const TIME: Duration = Duration::from_secs(2);
 const ROUNDS: usize = 3;
@@ -104,10 +106,6 @@ fn floor(place: &Path) -> f64 {
     millis(took[took.len() / 2])
 }
 
-fn millis(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
-}
-
 /// MiB of a process that are its own, and its share of others' (`Pss`, proc_pid_smaps_rollup(5)).
 pub(crate) fn memory(process: u32) -> f64 {
     let path = format!("/proc/{process}/smaps_rollup");
@@ -154,7 +152,10 @@ async fn run() {
             if !etcds.is_empty() {
                 let theirs = middle(etcds);
                 row("etcd", nodes, clients, theirs);
-                println!("      orc/etcd {:.1}x", ours.per_second / theirs.per_second);
+                let [ours, theirs] = [ours.per_second, theirs.per_second];
+                let title = format!("writes, members {nodes}, clients {clients}: store / etcd");
+                let details = format!("{ours:.0} / {theirs:.0} a second");
+                figure(&title, ours / theirs, "x", "", &details);
             }
         }
         let all = memory(std::process::id());
