@@ -54,6 +54,7 @@ pub use orc_apiserver::config::Config as ApiConfig;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -115,6 +116,7 @@ pub struct Member {
     clock: Arc<dyn Clock>,
     meter: Arc<Meter>,
     part: Mutex<Part>,
+    is_ending: AtomicBool,
     tokens: Tokens,
     options: ManagerOptions,
     turns: mpsc::Sender<Turn>,
@@ -159,6 +161,7 @@ impl Member {
             engine,
             clock,
             part: Mutex::new(part),
+            is_ending: AtomicBool::new(false),
             tokens: Tokens::default(),
             options,
             turns,
@@ -178,14 +181,11 @@ impl Member {
         Ok(metrics::of(store)() + &orc_telemetry::cadvisor::scrape(self.engine.clone()).await?)
     }
 
-    /// Ends the work in an orderly way: a leader hands over.
+    /// Stops the cluster components; a leader hands over. The node still reports that it is a member.
     pub async fn end(&self) {
-        let mut part = self.part.lock().await;
-        if let Part::AtWork(running) = std::mem::replace(&mut *part, Part::None)
-            && let Err(error) = running.stop().await
-        {
-            tracing::warn!(%error, "shut down the cluster node gracefully");
-        }
+        self.is_ending.store(true, Ordering::Relaxed);
+        self.halt(Error::unavailable("the daemon is shutting down"))
+            .await;
         if let Err(error) = self.meter.close().await {
             tracing::warn!(%error, "save the usage ledger");
         }
@@ -222,6 +222,9 @@ impl Member {
         let Part::Halted(identity, why) = &*part else {
             return true;
         };
+        if self.is_ending.load(Ordering::Relaxed) {
+            return true;
+        }
         let (identity, logged) = (identity.clone(), why.to_string());
         match self.start(identity.clone(), Beginning::Again).await {
             Ok(running) => *part = Part::AtWork(running),
@@ -285,7 +288,7 @@ impl Member {
             Part::AtWork(running) => {
                 let identity = running.identity.clone();
                 if let Err(error) = running.stop().await {
-                    tracing::debug!(%error, "stop the node's cluster components");
+                    tracing::warn!(%error, "stop the node's cluster components");
                 }
                 *part = Part::Halted(identity.clone(), why);
                 Some(identity)
