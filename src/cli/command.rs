@@ -259,6 +259,9 @@ fn parse_frequent(words: &[OsString]) -> Option<Cli> {
         "run" => run::Run::augment_args(clap::Command::new("run")),
         "exec" => exec::Exec::augment_args(clap::Command::new("exec")),
         "ps" => ps::Ps::augment_args(clap::Command::new("ps")),
+        "up" => ShortUp::augment_args(clap::Command::new("up")),
+        "down" => ShortDown::augment_args(clap::Command::new("down")),
+        "compose" => Compose::augment_args(clap::Command::new("compose")),
         _ => return None,
     };
     let root = clap::Command::new("orc").args_override_self(true);
@@ -281,6 +284,10 @@ fn foreground(cli: &Cli) -> Option<Outcome> {
 }
 
 fn in_runtime(cli: Cli) -> Outcome {
+    if let Command::Up(_) | Command::Down(_) | Command::Plan(_) | Command::Compose(_) = cli.command
+    {
+        orc_node::allocator::use_mimalloc();
+    }
     // One thread is enough for a command that waits for a daemon, and it starts at once.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -387,6 +394,14 @@ mod tests {
             "orc exec -u 1 -e A=b web ls -l",
             "orc exec",
             "orc ps -aq --filter name=a",
+            "orc up -d -f a.yaml -f b.yaml --scale web=2 --cluster web",
+            "orc up -h",
+            "orc down -t 0 -t 1 -v --data-root /a",
+            "orc compose -p a -p b --profile c config --format json --format yaml",
+            "orc compose run --rm -e A=b web sh -c true",
+            "orc compose logs -f --run-root /a web",
+            "orc compose help up",
+            "orc compose",
         ] {
             let words = Vec::from_iter(line.split(' ').map(OsString::from));
             let expected = Cli::try_parse_from(&words).ok();

@@ -1,7 +1,7 @@
-//! The system's allocator, until the daemon becomes a manager; then mimalloc.
+//! The system's allocator, until the process becomes a manager or runs a Compose command; then mimalloc.
 //!
-//! A manager spends a third of its time in glibc's allocator. Every other process of this binary is better off with
-//! it, because mimalloc's heap would be many times the size of a shim.
+//! Those would spend a third of their time in glibc's allocator. Every other process of this binary is better off
+//! with it, because mimalloc's heap would be many times the size of a shim.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,8 @@ const MAX_MIMALLOC_BYTES: usize = 1024;
 #[derive(Debug)]
 pub struct Allocator;
 
-pub(crate) fn use_mimalloc() {
+/// Takes small blocks from mimalloc from now on.
+pub fn use_mimalloc() {
     USES_MIMALLOC.store(true, Ordering::Relaxed);
 }
 

@@ -26,9 +26,9 @@ pub struct Service {
     /// Digest of what the file says about its containers: docker compose's.
     #[serde(skip)]
     pub hash: String,
-    /// The hashes that Compose 2 and orc 0.1.0 compute for the same configuration.
+    /// The values that Compose 2 and orc 0.1.0 hash, in this order. They are hashed only if `hash` does not match.
     #[serde(skip)]
-    pub other_hashes: Vec<String>,
+    pub other_values: [serde_json::Value; 2],
     /// The values to hash, if the label also depends on the IDs of other containers.
     #[serde(skip)]
     pub shared_config: Option<serde_json::Value>,

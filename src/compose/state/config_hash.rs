@@ -72,12 +72,9 @@ pub(crate) fn assign(service: &mut Service, node: &Node, default_platform: Optio
         add_api_socket(&mut config);
     }
     service.hash = of_service(&config, Dialect::V5);
-    service.other_hashes = vec![
-        of_service(&config, Dialect::V2),
-        of_service(&legacy_values(node), Dialect::Legacy),
-    ];
     let shares = service.shares_with().next().is_some() || !service.volumes_from.is_empty();
-    service.shared_config = shares.then_some(config);
+    service.shared_config = shares.then(|| config.clone());
+    service.other_values = [config, legacy_values(node)];
 }
 
 /// Compose implements `use_api_socket` by adding these to the service.
@@ -142,8 +139,10 @@ pub(crate) fn resolved<'a>(config: &Json, id_of: impl Fn(&str) -> Option<&'a str
 
 /// Whether a container with the hash `label` has the configuration of `service`.
 pub(crate) fn matches(service: &Service, observed: &Observed, label: &str) -> bool {
+    let [v2, legacy] = &service.other_values;
     label == service.hash
-        || service.other_hashes.iter().any(|hash| hash == label)
+        || label == of_service(v2, Dialect::V2)
+        || label == of_service(legacy, Dialect::Legacy)
         || service.shared_config.as_ref().is_some_and(|config| {
             let id_of =
                 |name: &str| Some(observed.of_service(name).into_iter().next()?.id.as_str());

@@ -90,7 +90,7 @@ fn what_is_printed_loads_as_the_same_project() {
         for (name, service) in &first.services {
             let mut reloaded = second.services[name].clone();
             // The printed file spells out defaults, which changes what orc 0.1.0 would hash.
-            reloaded.other_hashes.clone_from(&service.other_hashes);
+            reloaded.other_values.clone_from(&service.other_values);
             assert_eq!(*service, reloaded);
         }
         assert_eq!(first.networks, second.networks);

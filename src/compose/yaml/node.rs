@@ -4,7 +4,7 @@
 //! `compose.yaml:12:7: services.web.ports[0]: …`. Maps are in order of their keys, which makes all
 //! later stages and their output deterministic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::fmt;
 use std::sync::Arc;
 
@@ -89,9 +89,10 @@ pub(crate) enum Value {
     Map(Map),
 }
 
-/// Keys, each with its own place, and their values.
+/// Keys, each with its own place, and their values. Clones share them until one is changed.
+/// Entries are boxed because most maps are small, and a B-tree node has room for eleven.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Map(BTreeMap<String, Entry>);
+pub(crate) struct Map(Arc<BTreeMap<String, Box<Entry>>>);
 
 /// One line of a map.
 #[derive(Debug, Clone, PartialEq)]
@@ -185,16 +186,20 @@ impl Node {
 }
 
 impl Map {
+    fn entries_mut(&mut self) -> &mut BTreeMap<String, Box<Entry>> {
+        Arc::make_mut(&mut self.0)
+    }
+
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         self.0.get(key).map(|entry| &entry.node)
     }
 
     pub(crate) fn get_mut(&mut self, key: &str) -> Option<&mut Node> {
-        self.0.get_mut(key).map(|entry| &mut entry.node)
+        self.entries_mut().get_mut(key).map(|entry| &mut entry.node)
     }
 
     pub(crate) fn entry(&self, key: &str) -> Option<&Entry> {
-        self.0.get(key)
+        self.0.get(key).map(|entry| &**entry)
     }
 
     pub(crate) fn contains(&self, key: &str) -> bool {
@@ -202,7 +207,7 @@ impl Map {
     }
 
     pub(crate) fn remove(&mut self, key: &str) -> Option<Entry> {
-        self.0.remove(key)
+        self.entries_mut().remove(key).map(|entry| *entry)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -211,14 +216,15 @@ impl Map {
 
     /// Sets a key that has a place of its own.
     pub(crate) fn put(&mut self, key: impl Into<String>, entry: Entry) -> Option<Entry> {
-        self.0.insert(key.into(), entry)
+        let old = self.entries_mut().insert(key.into(), Box::new(entry));
+        old.map(|entry| *entry)
     }
 
     /// Sets a key that stands where its value stands.
     pub(crate) fn set(&mut self, key: impl Into<String>, node: Node) {
         let key_span = node.span.clone();
-        self.0.insert(
-            key.into(),
+        self.put(
+            key,
             Entry {
                 key: key_span,
                 node,
@@ -234,28 +240,35 @@ impl Map {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Entry)> {
-        self.0.iter()
+        self.0.iter().map(|(key, entry)| (key, &**entry))
     }
 
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&String, &mut Entry)> {
-        self.0.iter_mut()
+        self.entries_mut()
+            .iter_mut()
+            .map(|(key, entry)| (key, &mut **entry))
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }
 
-    pub(crate) fn retain(&mut self, keep: impl FnMut(&String, &mut Entry) -> bool) {
-        self.0.retain(keep);
+    pub(crate) fn retain(&mut self, mut keep: impl FnMut(&String, &mut Entry) -> bool) {
+        self.entries_mut().retain(|key, entry| keep(key, entry));
     }
 }
 
 impl IntoIterator for Map {
     type Item = (String, Entry);
-    type IntoIter = std::collections::btree_map::IntoIter<String, Entry>;
+    type IntoIter = std::iter::Map<
+        btree_map::IntoIter<String, Box<Entry>>,
+        fn((String, Box<Entry>)) -> Self::Item,
+    >;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
+        Arc::unwrap_or_clone(self.0)
+            .into_iter()
+            .map(|(key, entry)| (key, *entry))
     }
 }
 
