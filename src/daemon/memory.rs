@@ -4,6 +4,13 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
+/// Each arena and each block in a thread's cache keeps pages from being returned. glibc reads this only
+/// from the environment at the start, so the supervisor and the systemd units set it.
+pub(super) const TUNABLES: (&str, &str) = (
+    "GLIBC_TUNABLES",
+    "glibc.malloc.arena_max=2:glibc.malloc.tcache_count=1",
+);
+
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The CPU time in one interval from which the daemon counts as busy.
 const BUSY: Duration = Duration::from_millis(150);
@@ -20,4 +27,11 @@ pub(super) async fn trim_when_idle() {
         }
         last = used;
     }
+}
+
+#[test]
+fn the_units_set_the_same_tunables() {
+    let line = format!("\nEnvironment={}={}\n", TUNABLES.0, TUNABLES.1);
+    assert!(include_str!("../../packaging/systemd/orc.service").contains(&line));
+    assert!(include_str!("../../packaging/orc-user.service").contains(&line));
 }

@@ -15,6 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::daemon::LOCKED;
 use crate::daemon::config::{self, Config};
+use crate::daemon::memory::TUNABLES;
 use crate::daemon::systemd::{self, ContainersUnit, RUNTIME_CGROUP};
 
 const RESTART_DELAY: Duration = Duration::from_millis(100);
@@ -68,7 +69,7 @@ async fn supervise(dirs: &Dirs, flags: &[OsString], lock: &File) -> Result<u8> {
     let mut failures = 0;
     while failures < MAX_QUICK_FAILURES {
         let mut command = tokio::process::Command::new(&program);
-        command.args(flags).args(["daemon", "run"]);
+        command.args(flags).args(["daemon", "run"]).envs([TUNABLES]);
         if failures > 0 {
             // A half-edited configuration file must not turn a crash into an outage.
             command.arg("--config-file").arg(config::last_good(dirs));

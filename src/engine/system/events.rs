@@ -20,16 +20,41 @@ const BEHIND: usize = 4096;
 
 /// All events of one engine.
 pub(crate) struct Events {
-    past: Mutex<VecDeque<Arc<Event>>>,
+    past: Mutex<History>,
     future: broadcast::Sender<Arc<Event>>,
     clock: Arc<dyn Clock>,
+}
+
+/// The latest events, as JSON in one buffer. As thousands of small allocations, they would keep most
+/// of the heap's pages resident after a burst of work.
+#[derive(Default)]
+struct History {
+    text: VecDeque<u8>,
+    lengths: VecDeque<usize>,
+}
+
+impl History {
+    fn push(&mut self, event: &Event) {
+        if self.lengths.len() == REMEMBERED {
+            self.text.drain(..self.lengths.pop_front().unwrap_or(0));
+        }
+        // Serialization cannot fail: all keys are strings.
+        let json = serde_json::to_vec(event).unwrap_or_default();
+        self.text.extend(&json);
+        self.lengths.push_back(json.len());
+    }
+
+    fn events(&mut self) -> impl Iterator<Item = Event> {
+        let events = serde_json::Deserializer::from_slice(self.text.make_contiguous());
+        events.into_iter().map_while(Result::ok)
+    }
 }
 
 impl Events {
     /// Nothing has happened yet.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
-            past: Mutex::new(VecDeque::with_capacity(REMEMBERED)),
+            past: Mutex::default(),
             future: broadcast::channel(BEHIND).0,
             clock,
         }
@@ -51,10 +76,7 @@ impl Events {
             id: id.into(),
             attributes,
         });
-        if past.len() == REMEMBERED {
-            past.pop_front();
-        }
-        past.push_back(event.clone());
+        past.push(&event);
         // Nobody listens: fine.
         let _ = self.future.send(event);
     }
@@ -63,12 +85,11 @@ impl Events {
     pub(crate) fn listen(&self, filter: EventFilter) -> Stream<Event> {
         let (past, receiver) = {
             // The same lock as in `say`: no event is missed or doubled between the two.
-            let past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
-            let remembered: VecDeque<Arc<Event>> = match filter.since {
+            let mut past = self.past.lock().unwrap_or_else(PoisonError::into_inner);
+            let remembered = match filter.since {
                 Some(_) => past
-                    .iter()
+                    .events()
                     .filter(|event| filter.matches(event))
-                    .cloned()
                     .collect(),
                 None => VecDeque::new(),
             };
@@ -89,7 +110,7 @@ impl Events {
 }
 
 struct Listener {
-    past: VecDeque<Arc<Event>>,
+    past: VecDeque<Event>,
     receiver: broadcast::Receiver<Arc<Event>>,
     filter: EventFilter,
     deadline: Option<tokio::time::Instant>,
@@ -99,7 +120,7 @@ struct Listener {
 impl Listener {
     async fn next(mut self) -> Option<(Result<Event>, Self)> {
         if let Some(event) = self.past.pop_front() {
-            return Some((Ok((*event).clone()), self));
+            return Some((Ok(event), self));
         }
         if self.lost {
             return None;
@@ -168,15 +189,20 @@ mod tests {
     #[tokio::test]
     async fn ends_at_until_and_remembers_a_bounded_past() {
         let (events, _) = events();
-        for _ in 0..REMEMBERED + 9 {
-            say(&events, "start");
+        let action = |number: usize| format!("exec_start: \"é\n{}", "x".repeat(number % 97));
+        for number in 0..3 * REMEMBERED {
+            say(&events, &action(number));
         }
         let past = events.listen(EventFilter {
             since: Some(Time::EPOCH),
             until: Some(Time::from_secs(100)),
             ..EventFilter::default()
         });
-        assert_eq!(past.count().await, REMEMBERED);
+        let actions: Vec<_> = past.map(|event| event.unwrap().action).collect().await;
+        assert_eq!(
+            actions,
+            Vec::from_iter((2 * REMEMBERED..3 * REMEMBERED).map(action))
+        );
     }
 
     #[tokio::test]
