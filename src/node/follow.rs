@@ -2,6 +2,7 @@
 //! certificate should be.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,17 +167,19 @@ impl Follower {
     async fn hear(&self) -> Result<bool> {
         let scope = Scope::all(&NODE);
         let list = self.objects.list(&scope, &ListOptions::default()).await?;
-        let named = |node: Object| (node.name().to_owned(), node);
-        let mut nodes: BTreeMap<String, Object> = list.items.into_iter().map(named).collect();
+        let named = |node: &Object| (node.name().to_owned(), Summary::of(node));
+        let mut nodes: BTreeMap<_, _> = list.items.iter().map(named).collect();
+        let name = self.identity.record().node;
+        let mut own = list.items.into_iter().find(|node| node.name() == name);
         let options = WatchOptions {
             version: list.version,
             ..WatchOptions::default()
         };
         let mut watch = self.objects.watch(&scope, &options).await?;
-        let (own, mut due) = (self.identity.record().node, Instant::now());
+        let mut due = Instant::now();
         loop {
             if due <= Instant::now() {
-                if self.learn(&nodes).await? {
+                if self.learn(&nodes, own.as_ref()).await? {
                     return Ok(true);
                 }
                 due = Instant::now() + KEY_CHECK;
@@ -189,36 +192,42 @@ impl Follower {
                 Some(WatchEvent::Bookmark(_)) => {}
                 Some(WatchEvent::Deleted(node)) => {
                     nodes.remove(node.name());
+                    own.take_if(|_| node.name() == name);
                     due = Instant::now();
                 }
                 Some(WatchEvent::Added(node) | WatchEvent::Modified(node)) => {
-                    if node.name() == own
-                        || nodes.get(node.name()).map(summary) != Some(summary(&node))
-                    {
+                    let summary = Summary::of(&node);
+                    if node.name() == name || nodes.get(node.name()) != Some(&summary) {
                         due = Instant::now();
                     }
-                    nodes.insert(node.name().to_owned(), node);
+                    nodes.insert(node.name().to_owned(), summary);
+                    if node.name() == name {
+                        own = Some(node);
+                    }
                 }
             }
         }
     }
 
-    async fn learn(&self, nodes: &BTreeMap<String, Object>) -> Result<bool> {
-        let managers = nodes.values().filter(|node| is_manager(node));
-        let managers = managers.filter_map(|node| {
-            let address = node.annotations().get(node_keys::ADDRESS).copied()?;
+    async fn learn(&self, nodes: &BTreeMap<String, Summary>, own: Option<&Object>) -> Result<bool> {
+        let managers = nodes
+            .iter()
+            .filter(|(_, node)| node.fellow.role == Role::Manager);
+        let managers = managers.filter_map(|(name, node)| {
             Some(Manager {
-                node: node.name().to_owned(),
-                address: address.parse().ok()?,
+                node: name.clone(),
+                address: node.address?,
             })
         });
         self.identity.set_managers(managers.collect())?;
-        self.identity
-            .set_nodes(nodes.values().map(fellow).collect());
+        let fellows = nodes
+            .iter()
+            .map(|(name, node)| (name.clone(), node.fellow.clone()));
+        self.identity.set_nodes(fellows.collect());
         self.api.set_members(members(&self.identity)?);
         let record = self.identity.record();
         // It was removed, perhaps.
-        let Some(own) = nodes.get(&record.node) else {
+        let Some(own) = own else {
             return Ok(true);
         };
         if is_manager(own) != (record.role() == Role::Manager) {
@@ -252,7 +261,7 @@ impl Follower {
             self.identity
                 .update(|record| record.welcome.networks.vip = None)?;
         }
-        let life = if nodes.values().all(is_ready) {
+        let life = if nodes.values().all(|node| node.is_ready) {
             KEY_LIFE
         } else {
             POSTPONED_KEY_LIFE
@@ -321,26 +330,29 @@ impl Follower {
 }
 
 /// All that [`Follower::learn`] reads of another node. Most changes of a Node leave it as it is.
-fn summary(node: &Object) -> (Fellow, Option<&str>, bool) {
-    (
-        fellow(node).1,
-        node.annotation(node_keys::ADDRESS),
-        is_ready(node),
-    )
+#[derive(PartialEq)]
+struct Summary {
+    fellow: Fellow,
+    address: Option<SocketAddr>,
+    is_ready: bool,
 }
 
-/// A node as its Node tells it.
-fn fellow(node: &Object) -> (String, Fellow) {
-    let numbers = node.annotations().get(node_keys::CERTIFICATES).copied();
-    let numbers = numbers.unwrap_or_default().split(',');
-    let fellow = Fellow {
-        role: match is_manager(node) {
-            true => Role::Manager,
-            false => Role::Worker,
-        },
-        certificates: numbers.map(str::to_owned).collect(),
-    };
-    (node.name().to_owned(), fellow)
+impl Summary {
+    fn of(node: &Object) -> Self {
+        let numbers = node.annotation(node_keys::CERTIFICATES).unwrap_or_default();
+        let address = node.annotation(node_keys::ADDRESS);
+        Self {
+            fellow: Fellow {
+                role: match is_manager(node) {
+                    true => Role::Manager,
+                    false => Role::Worker,
+                },
+                certificates: numbers.split(',').map(str::to_owned).collect(),
+            },
+            address: address.and_then(|address| address.parse().ok()),
+            is_ready: is_ready(node),
+        }
+    }
 }
 
 fn is_manager(node: &Object) -> bool {

@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// While there are no routes, the delay doubles up to this.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The period over which request rates are averaged.
 const WINDOW: Duration = Duration::from_secs(10);
 
@@ -94,7 +96,7 @@ async fn sync(
     mut routes: watch::Receiver<Arc<ClusterRoutes>>,
     shared: Arc<Shared>,
 ) {
-    let (mut held, mut history) = (None, VecDeque::new());
+    let (mut held, mut history, mut delay) = (None, VecDeque::new(), RETRY_DELAY);
     loop {
         let wanted = routes.borrow_and_update().clone();
         let is_current = held.as_ref() == Some(&wanted.version);
@@ -114,7 +116,7 @@ async fn sync(
                 {
                     shared.demand.notify_one();
                 }
-                held = Some(version);
+                (held, delay) = (Some(version), RETRY_DELAY);
                 let rates = rates(&mut history, &traffic);
                 shared.reports().insert(
                     node.clone(),
@@ -140,7 +142,12 @@ async fn sync(
                         .values_mut()
                         .for_each(|upstream| (upstream.active, upstream.waiting) = (0, 0));
                 }
-                tokio::time::sleep(RETRY_DELAY).await;
+                if wanted.version.is_empty() {
+                    let _ = tokio::time::timeout(delay, routes.changed()).await;
+                    delay = MAX_RETRY_DELAY.min(delay * 2);
+                } else {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
             }
         }
     }
