@@ -5,6 +5,8 @@ use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    // The linker of `make dist` reads it.
+    println!("cargo::rerun-if-changed=packaging/hot-functions.gz");
     let is = |name, value| var(name).is_ok_and(|actual| actual == value);
     if !is("CARGO_CFG_TARGET_ENV", "gnu") {
         return;
