@@ -18,13 +18,13 @@ cc "${unstripped[@]}" -o "$symbols"
 
 order=$(mktemp)
 trap 'rm "$order"' EXIT
-# A line of the list has a name without its hash, which differs between builds, and a size, which tells the
+# A line of the list has a name without its hash or number, which differ between builds, and a size, which tells the
 # instances of a generic function apart. If none has that size any more, all of them are taken.
 nm --print-size --defined-only "$symbols" | awk -v list=<(gzip -dc "$list") '
     BEGIN { while ((getline <list) > 0) { hot_names[$1]; hot[$1, $2] } }
     NF == 4 {
         name = $4
-        sub(/17h[0-9a-f]+E([.].*)?$/, "", name)
+        sub(/17h[0-9a-f]+E([.].*)?$|[.][0-9]+$/, "", name)
         sub(/^0+/, "", $2)
         if ((name, $2) in hot) { print $4; found[name] } else if (name in hot_names) others[name] = others[name] $4 "\n"
     }

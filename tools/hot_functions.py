@@ -30,7 +30,7 @@ def functions(binary: str) -> dict[int, set[str]]:
     result: dict[int, set[str]] = {}
     table = subprocess.check_output(["nm", "--print-size", binary], text=True)
     for address, size, symbol in re.findall(r"^(\w+) 0*(\w+) [tTWi] (\S+)$", table, re.MULTILINE):
-        name = re.sub(r"17h[0-9a-f]+E(\..*)?$", "", symbol)
+        name = re.sub(r"17h[0-9a-f]+E(\..*)?$|\.[0-9]+$", "", symbol)
         result.setdefault(int(address, 16), set()).add(f"{name} {size}")
     return result
 
