@@ -5,9 +5,12 @@ use orc_base::{Error, Result};
 use orc_host::cluster::{Ipv6Prefix, PublicKey};
 use rustix::net::netlink::GENERIC;
 
-use super::{Device, KEEPALIVE_SECONDS, Peer};
+use super::{Device, Peer};
 use crate::kernel::netlink::{Message, Request, Socket, attribute, attributes};
 use crate::kernel::nft::octets;
+
+/// Keeps sessions established, so that no first packet waits for a handshake.
+const KEEPALIVE_SECONDS: u16 = 25;
 
 const CMD_GET_DEVICE: u8 = 0;
 const CMD_SET_DEVICE: u8 = 1;

@@ -23,9 +23,6 @@ use crate::kernel::route::{self, Routes};
 pub use userspace::Launcher;
 use userspace::Userspace;
 
-/// Keeps sessions established, so that no first packet waits for a handshake.
-const KEEPALIVE_SECONDS: u16 = 25;
-
 /// The configuration of an interface.
 #[derive(Debug, Serialize, Deserialize)]
 struct Device {

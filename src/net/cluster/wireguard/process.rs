@@ -21,7 +21,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{self, CapabilitySet, CapabilitySets, Gid, Uid};
 use serde::{Deserialize, Serialize};
 
-use super::{Device, KEEPALIVE_SECONDS, Peer, PrivateKey};
+use super::{Device, Peer, PrivateKey};
 
 /// The first argument of `orc` that makes it this process.
 pub const WORD: &str = "wireguard-process";
@@ -185,11 +185,13 @@ impl Tunnels {
                 continue;
             }
             self.next_index = self.next_index.wrapping_add(1) % (1 << INDEX_BITS);
+            // No persistent keepalive, so idle sessions expire. With it, both ends of every tunnel would start a
+            // handshake at the same moment, without jitter, and repeat it until this thread has caught up.
             let mut tunnel = Tunn::new(
                 own.key.secret(),
                 peer.key.0.into(),
                 None,
-                Some(KEEPALIVE_SECONDS),
+                None,
                 self.next_index,
                 Some(own.limiter.clone()),
             );
