@@ -10,11 +10,13 @@ mod table;
 pub(crate) mod tracker;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use orc_base::{Result, Time};
 use orc_kube::kinds::{ENDPOINT_SLICE, NETWORK_POLICY, NODE, POD, SERVICE};
 use orc_kube::{FieldSelector, Objects};
+use tokio::time::{Instant, sleep_until};
 
 use crate::events::EventQueue;
 use crate::informer::{CacheUpdate, Followed, Informers};
@@ -25,11 +27,17 @@ use crate::object::Facts;
 use crate::operation::EventSpec;
 use crate::reference::Ref;
 
+/// A full update costs time in proportion to the number of service ports. New Services wait that much longer
+/// for the next one, up to a limit.
+const PAUSE_PER_PORT: Duration = Duration::from_millis(5);
+const MAX_PAUSE: Duration = Duration::from_secs(3);
+
 /// A node's network as it changes.
 pub struct Networks {
     objects: Arc<dyn Objects>,
     informers: Informers,
     tracker: Tracker,
+    new_services_due: Instant,
 }
 
 impl Networks {
@@ -45,6 +53,7 @@ impl Networks {
             informers: informers.await?,
             objects,
             tracker,
+            new_services_due: Instant::now(),
         })
     }
 
@@ -55,10 +64,20 @@ impl Networks {
                 self.tracker.learn(news);
             }
             self.follow_policies().await?;
+            if self.new_services_due <= Instant::now() {
+                self.tracker.include_new_services();
+            }
             if let Some(update) = self.tracker.update() {
+                if let Update::Full(network) = &update {
+                    let pause = PAUSE_PER_PORT * network.services.len() as u32;
+                    self.new_services_due = Instant::now() + pause.min(MAX_PAUSE);
+                }
                 return Ok(update);
             }
-            let event = self.informers.wait().await;
+            let event = tokio::select! {
+                event = self.informers.wait() => event,
+                () = sleep_until(self.new_services_due), if self.tracker.has_new_services => continue,
+            };
             for news in self.informers.read(&*self.objects, event).await? {
                 self.tracker.learn(news);
             }

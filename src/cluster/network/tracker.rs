@@ -1,6 +1,7 @@
 //! Turns changes of objects into updates of a node's network. Pure.
 //!
-//! A changed EndpointSlice recomputes only its service. Any other change recomputes everything.
+//! A changed EndpointSlice recomputes only its service. Any other change recomputes everything, but most new Services
+//! wait for [`Tracker::include_new_services`], so that many of them share one computation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use orc_host::cluster::ClusterNetwork;
 use orc_host::endpoints::{EndpointChanges, ServiceChanges};
+use orc_swarm::keys::NETWORKS;
 
 use crate::cache::{Cache, Change, Seen};
 use crate::informer::{self, CacheUpdate};
@@ -42,6 +44,8 @@ pub(crate) struct Tracker {
     network: Option<ClusterNetwork>,
     /// What `network` consists of, or `None` if it must be recomputed.
     layout: Option<Layout>,
+    /// Whether `layout` lacks some Services.
+    pub(crate) has_new_services: bool,
 }
 
 struct Layout {
@@ -65,6 +69,7 @@ impl Tracker {
             changed: BTreeSet::new(),
             network: None,
             layout: None,
+            has_new_services: false,
         }
     }
 
@@ -93,7 +98,27 @@ impl Tracker {
         };
         if change.target.kind == Kind::of::<EndpointSlice>() {
             self.index_slice(&change);
+        } else if self.can_wait(&change) {
+            self.has_new_services = true;
         } else {
+            self.layout = None;
+        }
+    }
+
+    /// Whether it is about a Service that is not served yet. One on an overlay network also isolates its pods.
+    fn can_wait(&self, change: &Change) -> bool {
+        let key = (change.target.namespace.clone(), change.target.name.clone());
+        let is_new = |layout: &Layout| !layout.parts.contains_key(&key);
+        change.target.kind == Kind::of::<Service>()
+            && self.layout.as_ref().is_some_and(is_new)
+            && change
+                .both()
+                .all(|seen| !seen.annotations().contains_key(NETWORKS))
+    }
+
+    /// Makes the next update include them.
+    pub(crate) fn include_new_services(&mut self) {
+        if self.has_new_services {
             self.layout = None;
         }
     }
@@ -174,6 +199,7 @@ impl Tracker {
     }
 
     fn recompute(&mut self) -> Option<ClusterNetwork> {
+        self.has_new_services = false;
         let (mut network, mut overlays) = table::without_services(&self.cache, &self.place)?;
         let (mut parts, mut lists) = (BTreeMap::new(), <[Records; 2]>::default());
         for service in self.cache.services.all() {

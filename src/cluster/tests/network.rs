@@ -297,3 +297,47 @@ fn changes_of_endpoints_add_up_to_the_recomputed_network() {
     }
     assert!(!partial.contains(&0), "{partial:?}");
 }
+
+#[test]
+fn new_services_wait_without_delaying_other_changes() {
+    let learn = |tracker: &mut Tracker, line: &str| {
+        let (kind, value) = object(line);
+        tracker.learn(CacheUpdate::Is(kind, value));
+    };
+    let slice = |service: &str| {
+        let slice = json!({
+            "metadata": { "namespace": "default", "name": service, "labels": { "kubernetes.io/service-name": service } },
+            "addressType": "IPv4",
+            "ports": [{ "port": 80 }],
+            "endpoints": [{ "addresses": ["10.244.2.2"] }],
+        });
+        CacheUpdate::Is(Kind::of::<EndpointSlice>(), slice)
+    };
+    let service = |name: &str, host: u8| {
+        format!("svc default/{name} serves=80 spec:clusterIP=10.96.0.{host}")
+    };
+    let mut followed = tracker(&service("old", 7));
+    full(&mut followed);
+
+    learn(&mut followed, &service("new", 8));
+    followed.learn(slice("new"));
+    assert!(followed.update().is_none());
+    followed.learn(slice("old"));
+    assert!(matches!(followed.update(), Some(Update::Endpoints(_))));
+    followed.include_new_services();
+    let ports = full(&mut followed).services;
+    assert_eq!(
+        Vec::from_iter(ports.iter().map(|port| port.endpoints.len())),
+        [1, 1]
+    );
+    assert!(!followed.has_new_services);
+
+    // A change of a served one, and one that isolates pods.
+    learn(&mut followed, &service("new", 9));
+    full(&mut followed);
+    learn(
+        &mut followed,
+        "svc default/task spec:clusterIP=None annotation:orc.dev/networks=back",
+    );
+    assert_eq!(full(&mut followed).segments.len(), 1);
+}
