@@ -27,7 +27,7 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::node::{members, silence};
+use crate::node::{address, members, silence};
 use crate::record::{Fellow, Identity};
 
 /// A pause after a failure.
@@ -340,7 +340,6 @@ struct Summary {
 impl Summary {
     fn of(node: &Object) -> Self {
         let numbers = node.annotation(node_keys::CERTIFICATES).unwrap_or_default();
-        let address = node.annotation(node_keys::ADDRESS);
         Self {
             fellow: Fellow {
                 role: match is_manager(node) {
@@ -349,7 +348,7 @@ impl Summary {
                 },
                 certificates: numbers.split(',').map(str::to_owned).collect(),
             },
-            address: address.and_then(|address| address.parse().ok()),
+            address: address(node),
             is_ready: is_ready(node),
         }
     }

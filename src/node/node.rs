@@ -23,6 +23,11 @@ use orc_kube::{Object, Objects, Target};
 
 use crate::record::Identity;
 
+/// Where a node's daemon listens. A Node that was only created through the API has none.
+pub(crate) fn address(node: &Object) -> Option<SocketAddr> {
+    node.annotation(node_keys::ADDRESS)?.parse().ok()
+}
+
 /// Finds nodes by what their Nodes say.
 pub(crate) struct Nodes(pub(crate) Arc<dyn Objects>, pub(crate) Arc<Identity>);
 
@@ -33,9 +38,7 @@ impl Find for Nodes {
             return Ok(self.1.local());
         }
         let found = self.0.get(&Target::new(&NODE, "", node), "0").await?;
-        let address = found.annotations().get(node_keys::ADDRESS).copied();
-        let address = address.and_then(|address| address.parse().ok());
-        address.ok_or_else(|| Error::unavailable("the node's address is unknown"))
+        address(&found).ok_or_else(|| Error::unavailable("the node's address is unknown"))
     }
 }
 

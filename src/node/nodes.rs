@@ -1,5 +1,7 @@
 //! Nodes as Swarm's users know them, over the cluster's Nodes.
 
+use std::collections::BTreeMap;
+
 use orc_apiserver::join::new_member;
 use orc_base::{Error, Kind, Result};
 use orc_host::swarm::{self, Availability, ManagerStatus, Node, NodeSpec, NodeState};
@@ -14,6 +16,7 @@ use orc_swarm::keys::DRAINED;
 use serde_json::{Map, Value, json};
 
 use crate::manager::Manager;
+use crate::node::address;
 
 /// Labels below these domains are not the user's.
 const SYSTEM: [&str; 2] = ["kubernetes.io", "orc.dev"];
@@ -39,12 +42,10 @@ pub(crate) async fn list(manager: &Manager) -> Result<Vec<Node>> {
         .objects
         .list(&Scope::all(&NODE), &ListOptions::default())
         .await?;
-    let records = manager.members.nodes().await?;
+    let records = BTreeMap::from_iter(manager.members.nodes().await?);
     let status = manager.store.status();
     let nodes = list.items.iter().map(|object| {
-        let mut records = records.iter();
-        let record = records.find(|(name, _)| name == object.name());
-        let seat = record.and_then(|(_, record)| record.member);
+        let seat = records.get(object.name()).and_then(|record| record.member);
         lift(object, seat, &status)
     });
     Ok(nodes.collect())
@@ -60,8 +61,7 @@ fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
         Some(_) => NodeState::Down,
         None => NodeState::Unknown,
     };
-    let address = object.annotations().get(node_keys::ADDRESS).copied();
-    let address: Option<std::net::SocketAddr> = address.and_then(|text| text.parse().ok());
+    let address = address(object);
     let info = |field| object.text(&["status", "nodeInfo", field]).to_owned();
     let amount = |of| {
         let text = object.text(&["status", "capacity", of]);

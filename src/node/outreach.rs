@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::follow::is_ready;
 use crate::manager::Manager;
-use crate::node::OtherDaemon;
+use crate::node::{OtherDaemon, address};
 use crate::record::Identity;
 
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -46,7 +46,8 @@ impl Outreach {
             .objects
             .list(&Scope::all(&NODE), &ListOptions::default())
             .await?;
-        let visits = nodes.items.iter().map(async |node| {
+        let reachable = nodes.items.iter().filter(|node| address(node).is_some());
+        let visits = reachable.map(async |node| {
             let visit = async {
                 if is_ready(node) && !has_moved {
                     self.report_volumes(node).await
@@ -63,10 +64,8 @@ impl Outreach {
     }
 
     async fn announce(&self, node: &Object) -> Result<()> {
-        let address = node
-            .annotation(node_keys::ADDRESS)
-            .and_then(|text| text.parse().ok());
-        let Some(address) = address.filter(|_| node.label(node_keys::MANAGER).is_none()) else {
+        let Some(address) = address(node).filter(|_| node.label(node_keys::MANAGER).is_none())
+        else {
             return Ok(());
         };
         let members = self.manager.members.nodes().await?.into_iter();

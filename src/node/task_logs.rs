@@ -13,6 +13,7 @@ use orc_kube::{Scope, WatchEvent, WatchOptions};
 use orc_telemetry::logs::{Archive, tails};
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::node::address;
 use crate::peers::Peers;
 
 /// The archive's directory in the cluster's.
@@ -42,7 +43,7 @@ impl Collector {
                     if matches!(event, WatchEvent::Deleted(_)) {
                         followers.remove(node);
                         self.lose(node);
-                    } else if !node.is_empty() && !followers.contains_key(node) {
+                    } else if !followers.contains_key(node) && address(event.object()).is_some() {
                         let follower = tokio::spawn(self.clone().follow(node.to_owned()));
                         followers.insert(node.to_owned(), AbortOnDropHandle::new(follower));
                     }

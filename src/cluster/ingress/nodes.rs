@@ -1,6 +1,6 @@
 //! Sends the routes to each node, and collects its traffic.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,8 +13,6 @@ use tokio::time::Instant;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// While there are no routes, the delay doubles up to this.
-const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The period over which request rates are averaged.
 const WINDOW: Duration = Duration::from_secs(10);
 
@@ -53,14 +51,19 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Makes these nodes serve these routes. One that already has an empty table is left alone.
-    pub(super) fn publish(&mut self, names: &[&str], routes: ClusterRoutes, connect: Connect<'_>) {
+    pub(super) fn publish(
+        &mut self,
+        names: &BTreeSet<&str>,
+        routes: ClusterRoutes,
+        connect: Connect<'_>,
+    ) {
         if self.routes.borrow().version != routes.version {
             self.routes.send_replace(Arc::new(routes));
         }
-        self.tasks.retain(|name, _| names.contains(&name.as_str()));
+        self.tasks.retain(|name, _| names.contains(name.as_str()));
         self.shared
             .reports()
-            .retain(|name, _| names.contains(&name.as_str()));
+            .retain(|name, _| names.contains(name.as_str()));
         for name in names {
             self.tasks.entry((*name).to_owned()).or_insert_with(|| {
                 let tasks = Tasks::default();
@@ -96,7 +99,7 @@ async fn sync(
     mut routes: watch::Receiver<Arc<ClusterRoutes>>,
     shared: Arc<Shared>,
 ) {
-    let (mut held, mut history, mut delay) = (None, VecDeque::new(), RETRY_DELAY);
+    let (mut held, mut history) = (None, VecDeque::new());
     loop {
         let wanted = routes.borrow_and_update().clone();
         let is_current = held.as_ref() == Some(&wanted.version);
@@ -116,7 +119,7 @@ async fn sync(
                 {
                     shared.demand.notify_one();
                 }
-                (held, delay) = (Some(version), RETRY_DELAY);
+                held = Some(version);
                 let rates = rates(&mut history, &traffic);
                 shared.reports().insert(
                     node.clone(),
@@ -142,12 +145,7 @@ async fn sync(
                         .values_mut()
                         .for_each(|upstream| (upstream.active, upstream.waiting) = (0, 0));
                 }
-                if wanted.version.is_empty() {
-                    let _ = tokio::time::timeout(delay, routes.changed()).await;
-                    delay = MAX_RETRY_DELAY.min(delay * 2);
-                } else {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }

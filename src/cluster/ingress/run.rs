@@ -222,7 +222,9 @@ impl Controller<'_> {
             routes.version = orc_ingress::digest(&serde_json::to_string(&routes)?);
         }
         self.rates.set(self.measure(&routes));
-        let names: Vec<&str> = self.view.all(NODE.kind).map(Object::name).collect();
+        let nodes = self.view.all(NODE.kind);
+        let reachable = nodes.filter(|node| !node.text(&["address"]).is_empty());
+        let names = reachable.map(Object::name).collect();
         self.nodes.publish(&names, routes, self.connect);
         self.nodes
             .served()
