@@ -40,14 +40,14 @@ pub async fn reconcile(
         .list(&Scope::all(&NODE), &ListOptions::default())
         .await?;
     let mut failures = Vec::new();
+    let mut unknown = BTreeMap::from_iter(found.items.iter().map(|node| (node.name(), node)));
     for (name, record) in &nodes {
-        let node = found.items.iter().find(|node| node.name() == name);
+        let node = unknown.remove(name.as_str());
         let made = make(objects, &cluster, name, record, &wanted, node).await;
         failures.extend(made.err());
     }
-    for node in &found.items {
-        let is_known = nodes.iter().any(|(name, _)| name == node.name());
-        if !is_known && node.annotations().contains_key(node_keys::SHARE) {
+    for node in unknown.into_values() {
+        if node.annotations().contains_key(node_keys::SHARE) {
             let gone = objects
                 .delete(&Target::of(&NODE, node), &DeleteOptions::default())
                 .await;
@@ -149,11 +149,16 @@ async fn make(
             _ => Ok(()),
         };
     };
+    let mut wanted = annotations.as_object().into_iter().flatten();
+    if found.label(node_keys::MANAGER) == is_manager.then_some("")
+        && wanted.all(|(key, value)| found.annotation(key) == value.as_str())
+    {
+        return Ok(());
+    }
     let label = if is_manager { json!("") } else { Value::Null };
     let patch = Patch::Merge(json!({
         "metadata": { "annotations": annotations, "labels": { node_keys::MANAGER: label } },
     }));
-    // Nothing is written when nothing is different.
     objects
         .patch(&Target::of(&NODE, found), &patch, &options)
         .await?;
