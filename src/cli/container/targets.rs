@@ -1,5 +1,7 @@
 //! The `NAME...` arguments of commands that accept both containers and Compose services.
 
+use std::cell::LazyCell;
+
 use clap::Args;
 use orc_base::{Kind, Result};
 use orc_client::exit::Outcome;
@@ -23,9 +25,10 @@ impl Targets {
     /// A container stays as it was typed; a service becomes the names of its containers.
     pub(crate) async fn resolve(self, host: &dyn Host) -> Vec<Result<String>> {
         let flags = ProjectFlags::from(self.project);
+        let project = LazyCell::new(|| flags.load_or_name(&[]));
         let mut found = Vec::new();
         for name in self.names {
-            match containers::find(host, &name, || flags.load_or_name(&[])).await {
+            match containers::find(host, &name, || project.clone()).await {
                 Err(error) => found.push(Err(error)),
                 Ok(Target::Container(_)) => found.push(Ok(name)),
                 Ok(Target::Service(all)) => found.extend(all.into_iter().map(|one| Ok(one.name))),

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use orc_host::container::{Container, ContainerFilter, Details, NamespaceMode, NetworkMode};
+use orc_host::label::has_labels;
 use orc_image::image::Image;
 
 use crate::config::mounts;
@@ -106,6 +107,8 @@ pub(crate) fn list(core: &Core, filter: &ContainerFilter) -> Vec<Container> {
         filter.images.extend(with_descendants(core, &name));
     }
     let mut cells: Vec<Arc<Cell>> = core.containers.all();
+    // First, since describing a container reads files.
+    cells.retain(|cell| has_labels(&cell.record().effective.labels, &filter.labels));
     cells.sort_by_key(|cell| Reverse(cell.record().created));
     cells
         .iter()
