@@ -19,7 +19,7 @@ use crate::addressing::address::Mac;
 use crate::driver::reaper::Reaper;
 use crate::driver::{Driver, EndpointTarget};
 use crate::kernel::netlink;
-use crate::kernel::netns;
+use crate::kernel::netns::{self, Ipv6Sysctls};
 use crate::kernel::route::{self, Inside, Link, Routes};
 use crate::model::{Endpoint, Network};
 
@@ -68,6 +68,7 @@ pub(crate) struct Bridge {
     routes: Routes,
     reaper: Reaper,
     home: OwnedFd,
+    ipv6: Ipv6Sysctls,
 }
 
 impl Bridge {
@@ -78,6 +79,7 @@ impl Bridge {
             routes: Routes::open()?,
             reaper: Reaper::start()?,
             home: netns::current()?,
+            ipv6: Ipv6Sysctls::open(),
         })
     }
 
@@ -127,7 +129,7 @@ impl Bridge {
         let name = &network.bridge;
         match network.ipv6 {
             Some(_) => still_ipv6(name)?,
-            None => quiet_ipv6(name)?,
+            None => self.ipv6.disable(name)?,
         }
         if !network.internal {
             // Lets answers to this host's 127.0.0.1 come back from a published port; the chain
@@ -160,7 +162,7 @@ impl Bridge {
             route::create_veth(name, bridge.index, network.mtu, &inside),
             route::tag(name, &self.alias(place.container)),
         ])?;
-        quiet_ipv6(name)?;
+        self.ipv6.disable(name)?;
         self.routes.apply(port_requests(network, name))?;
         netns::inside(place.namespace, || {
             set_up_inside(endpoint, &place.gateways(endpoint))
@@ -298,12 +300,6 @@ fn addresses(network: &Network) -> Vec<(IpAddr, u8)> {
     all
 }
 
-/// Keeps IPv6 off a link of an IPv4 network, router advertisements first of all.
-pub(super) fn quiet_ipv6(link: &str) -> Result<()> {
-    netns::sysctl(&format!("net/ipv6/conf/{link}/accept_ra"), "0")?;
-    netns::sysctl(&format!("net/ipv6/conf/{link}/disable_ipv6"), "1")
-}
-
 /// Gives a link IPv6, but no address that nobody gave it.
 fn still_ipv6(link: &str) -> Result<()> {
     let set = |what: &str, value| netns::sysctl(&format!("net/ipv6/conf/{link}/{what}"), value);
@@ -343,7 +339,7 @@ fn default_routes(index: u32, gateways: &[IpAddr]) -> Vec<netlink::Request> {
 pub(super) fn set_up_inside(endpoint: &Endpoint, gateways: &[IpAddr]) -> Result<()> {
     match endpoint.ipv6 {
         Some(_) => still_ipv6(&endpoint.interface)?,
-        None => quiet_ipv6(&endpoint.interface)?,
+        None => Ipv6Sysctls::open().disable(&endpoint.interface)?,
     }
     if endpoint.underlay.is_some() {
         // On a LAN, neighbours may have cached another MAC address, and routers advertise prefixes.

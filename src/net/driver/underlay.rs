@@ -10,7 +10,7 @@ use std::time::Duration;
 use orc_base::{Context, Error, Id, Kind, Result};
 
 use crate::driver::EndpointTarget;
-use crate::driver::bridge::{quiet_ipv6, set_up_inside};
+use crate::driver::bridge::set_up_inside;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes};
 use crate::model::{Endpoint, Network};
@@ -57,7 +57,7 @@ impl UnderlayDriver {
         let alias = self.alias(&network.id);
         self.routes.apply(vec![route::tag(name, &alias)])?;
         if network.ipv6.is_none() {
-            quiet_ipv6(name)?;
+            netns::Ipv6Sysctls::open().disable(name)?;
         }
         self.routes.apply(vec![route::set_up(name)])?;
         self.routes.existing(name)

@@ -5,7 +5,7 @@
 //! is unpinned and nothing runs in it any more; the kernel then deletes its interfaces by itself.
 
 use std::fs::File;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use orc_base::{Context, Error, Result};
@@ -134,13 +134,46 @@ fn pin(path: &Path) -> Result<()> {
 /// Sets a parameter of the calling thread's namespace unless it has that value; fine when this
 /// kernel has no such parameter (no IPv6).
 pub(crate) fn sysctl(name: &str, value: &str) -> Result<()> {
-    let path = Path::new("/proc/sys").join(name);
-    match std::fs::read(&path) {
+    set_sysctl(&Path::new("/proc/sys").join(name), name, value)
+}
+
+fn set_sysctl(path: &Path, name: &str, value: &str) -> Result<()> {
+    match std::fs::read(path) {
         Ok(now) if now.trim_ascii() == value.as_bytes() => return Ok(()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
         _ => {}
     }
-    std::fs::write(&path, value).context(|| format!("set {} to {value}", name.replace('/', ".")))
+    std::fs::write(path, value).context(|| format!("set {} to {value}", name.replace('/', ".")))
+}
+
+/// The IPv6 parameters of the links in the calling thread's namespace. Their directory stays open, because each
+/// lookup of it searches those of all namespaces.
+#[derive(Debug)]
+pub(crate) struct Ipv6Sysctls(Option<File>);
+
+impl Ipv6Sysctls {
+    pub(crate) fn open() -> Self {
+        Self(File::open("/proc/sys/net/ipv6/conf").ok())
+    }
+
+    /// Keeps IPv6 off a link of an IPv4 network, router advertisements first of all.
+    pub(crate) fn disable(&self, link: &str) -> Result<()> {
+        self.set(link, "accept_ra", "0")?;
+        self.set(link, "disable_ipv6", "1")
+    }
+
+    fn set(&self, link: &str, key: &str, value: &str) -> Result<()> {
+        let name = format!("net/ipv6/conf/{link}/{key}");
+        // The module may have been loaded since.
+        let Some(directory) = &self.0 else {
+            return sysctl(&name, value);
+        };
+        let path = format!(
+            "/proc/thread-self/fd/{}/{link}/{key}",
+            directory.as_raw_fd()
+        );
+        set_sysctl(Path::new(&path), &name, value)
+    }
 }
 
 /// Makes the host answer ARP requests on `bridge` for the other addresses of its subnet, without delay.
