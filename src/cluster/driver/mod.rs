@@ -83,6 +83,8 @@ pub struct Driver {
     placing: Placing,
     notes: EventQueue,
     slow: SlowWrites,
+    /// Since when only controllers have run.
+    busy_since: Option<Time>,
 }
 
 /// What one turn came to.
@@ -96,6 +98,8 @@ pub enum Turn {
 
 /// How long to wait when nothing has a time.
 const CALM: Duration = Duration::from_secs(60);
+/// How long busy controllers may keep the scheduler and the events waiting.
+const MAX_BUSY: Duration = Duration::from_millis(500);
 /// How long work continues before the watches are polled again.
 const TIME_SLICE: Duration = Duration::from_micros(500);
 
@@ -121,6 +125,7 @@ impl Driver {
             placing: Placing::new(settings.seed),
             notes: EventQueue::default(),
             slow: SlowWrites::default(),
+            busy_since: None,
         };
         // Behind all of them: a rule that looked before would see too little.
         for change in &changes {
@@ -203,13 +208,21 @@ impl Driver {
     /// Does one piece of work that is due.
     pub async fn work(&mut self) -> Turn {
         let now = self.clock.now();
+        let is_overdue = |since: &mut Time| now.since(*since) >= MAX_BUSY;
+        if self.busy_since.take_if(is_overdue).is_some() {
+            self.place(now).await;
+            self.notes.flush(&*self.objects).await;
+            return Turn::Worked;
+        }
         if let Some(((rule, subject), since)) = self.queue.pop(now) {
+            self.busy_since.get_or_insert(now);
             let name = [("name", self.rules[rule].name())];
             metrics::WAITS.observe(&name, now.since(since));
             self.decide(rule, &subject, now).await;
             metrics::WORKS.observe(&name, self.clock.now().since(now));
             return Turn::Worked;
         }
+        self.busy_since = None;
         if self.place(now).await {
             return Turn::Worked;
         }

@@ -89,7 +89,7 @@ impl Town {
         town
     }
 
-    async fn make(&self, scope: &Scope, object: Object) {
+    pub(super) async fn make(&self, scope: &Scope, object: Object) {
         let by = WriteOptions::by("town");
         self.objects.create(scope, object, &by).await.unwrap();
     }
@@ -127,6 +127,14 @@ impl Town {
             }
         }
         panic!("the controllers go round in circles");
+    }
+
+    /// One turn of the driver, which takes a tenth of a second.
+    pub(super) async fn work_slowly(&mut self) {
+        let driver = self.driver.as_mut().unwrap();
+        driver.absorb().await.unwrap();
+        assert_eq!(driver.work().await, Turn::Worked);
+        self.clock.advance(Duration::from_millis(100));
     }
 
     pub(super) async fn run_pods(&self) {
