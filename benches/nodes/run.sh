@@ -33,12 +33,12 @@ deploy() { # VERSION
 
 # Until all pods of a version are ready, on nodes with a number below the limit.
 until_ready() { # VERSION LIMIT
-    local ready deadline=$((SECONDS + 900))
+    local ready deadline=$((SECONDS + 1800))
     while [ $SECONDS -lt $deadline ]; do
         ready=$(kubectl get pods -l "version=$1" -o wide | awk -v limit="$2" '$2 == "1/1" && substr($7, 2) + 0 < limit' | wc -l)
         [ "$ready" -lt $pods ] || return 0
         echo "$ready of $pods pods are ready"
-        sleep 3
+        sleep 5
     done
     return 1
 }
@@ -50,6 +50,15 @@ step() { # TITLE DETAILS COMMAND...
 }
 
 step 'start and join' '3 of them managers' orc lab create --managers 3 --workers $((nodes - 3))
+# Real managers have processors of their own, so these get priority over the workers.
+for node in n1 n2 n3; do
+    group=$ORC_CGROUP_PARENT/labs/lab/$node
+    if [ -d "/sys/fs/cgroup/cpu$group" ]; then
+        echo 102400 >"/sys/fs/cgroup/cpu$group/cpu.shares"
+    else
+        echo 10000 >"/sys/fs/cgroup$group/cpu.weight"
+    fi
+done
 orc lab kubeconfig >"$KUBECONFIG"
 kubectl get nodes --watch --no-headers >nodes.log &
 seq "$nodes" | xargs -P4 -I{} orc lab exec n{} -- orc import "$source/target/images/busybox.tar" busybox:1 >log
