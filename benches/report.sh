@@ -20,7 +20,7 @@ function table(    row, field, target, goal, margin, y, label, bars) {
         split(figures[titles[row]], field)
         goal = ""
         if (split(field[5], target, " ")) {
-            margin = target[1] == ">=" ? field[3] / target[2] : target[2] / field[3]
+            margin = target[1] == ">=" ? field[3] / target[2] : field[3] > 0 ? target[2] / field[3] : 2
             goal = (target[1] == ">=" ? "at least " : "at most ") shown(target[2], field[4]) (margin < 1 ? ": **missed**" : "")
             y += 22
             label = field[2]

@@ -33,7 +33,7 @@ deploy() { # VERSION
 
 # Until all pods of a version are ready, on nodes with a number below the limit.
 until_ready() { # VERSION LIMIT
-    local ready deadline=$((SECONDS + 1800))
+    local ready deadline=$((SECONDS + 900))
     while [ $SECONDS -lt $deadline ]; do
         ready=$(kubectl get pods -l "version=$1" -o wide | awk -v limit="$2" '$2 == "1/1" && substr($7, 2) + 0 < limit' | wc -l)
         [ "$ready" -lt $pods ] || return 0
@@ -71,4 +71,4 @@ measure request kubectl exec deployment/s1 -- timeout 10 wget -O- "s$services"
 # The watch must have lasted, or it would have missed failures.
 grep -q "^n$nodes .*NotReady" nodes.log
 awk -v at="$killed_at" -v last=$((nodes - lost)) '$2 != "Ready" && (NR <= at || substr($1, 2) + 0 <= last) { print $1 }' nodes.log | sort -u >failed
-figure "$nodes nodes: false node failures" "$(wc -l <failed)" '' '' 'with the default heartbeat'
+figure "$nodes nodes: false node failures" "$(wc -l <failed)" '' '<= 0' 'with the default heartbeat'
