@@ -5,26 +5,29 @@ use std::sync::Arc;
 use orc_kube::kinds::LEASE;
 use orc_kube::{Object, Patch, Reason, Scope, Target, WriteOptions, microseconds};
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::task::JoinSet;
 
 use crate::agent::shared::Shared;
 use crate::control::node::{LEASES, MISSED};
 
-/// Renews the lease for good. A renewal that takes longer than its period is given up for the next one.
+/// Starts a renewal in each period. Slow ones overlap: cancelling them would make a slow manager hear nothing.
 pub(crate) async fn renew(shared: Arc<Shared>) {
     let mut heartbeat = shared.parts.heartbeat.clone();
+    let mut renewals = JoinSet::new();
     loop {
-        let period = *heartbeat.borrow_and_update();
-        let next = Instant::now() + period;
-        match tokio::time::timeout(period, renew_once(&shared)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(status)) => {
-                tracing::debug!(why = status.message(), "failed to renew the node lease");
+        let (period, shared) = (*heartbeat.borrow_and_update(), shared.clone());
+        while renewals.try_join_next().is_some() {}
+        renewals.spawn(async move {
+            match tokio::time::timeout(period * MISSED, renew_once(&shared)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(status)) => {
+                    tracing::debug!(why = status.message(), "failed to renew the node lease");
+                }
+                Err(_) => tracing::debug!("failed to renew the node lease: timed out"),
             }
-            Err(_) => tracing::debug!("failed to renew the node lease: timed out"),
-        }
+        });
         tokio::select! {
-            () = tokio::time::sleep_until(next) => {}
+            () = tokio::time::sleep(period) => {}
             // A node that has just begun hears only now how soon it is missed.
             true = async { heartbeat.wait_for(|now| *now != period).await.is_ok() } => {}
         }

@@ -119,11 +119,16 @@ impl Bench {
 
     /// Starts the agent.
     pub(super) fn start(&mut self) {
+        self.start_with(self.objects.clone());
+    }
+
+    /// Starts the agent with another client of the API.
+    pub(super) fn start_with(&mut self, objects: Arc<dyn Objects>) {
         let agent = Agent::new(Parts {
             node: NODE_NAME.into(),
             address: [192, 0, 2, 1].into(),
             port: 2377,
-            objects: self.objects.clone(),
+            objects,
             host: Arc::new(self.host.clone()),
             clock: self.clock.clone(),
             peers: Arc::new(Neighbours),

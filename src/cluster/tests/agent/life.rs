@@ -1,5 +1,6 @@
 //! Lives of pods from their binding to their end.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::Time;
@@ -9,6 +10,7 @@ use orc_kube::kinds::{CONFIG_MAP, LEASE, NODE, POD, SECRET, SERVICE};
 use serde_json::{Value, json};
 
 use super::bench::{Bench, NODE_NAME, holds, runs, shell, sleeps};
+use crate::tests::sim::chaos::Chaos;
 
 /// The status of a container.
 fn container<'p>(pod: &'p Object, name: &str) -> &'p Value {
@@ -436,6 +438,24 @@ async fn a_node_says_how_it_is() {
             lease.is_some_and(|lease| renewed(lease) > before)
         })
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn renews_in_each_period_through_a_slow_api_server() {
+    let mut bench = Bench::new().await;
+    bench.kill().await;
+    let mut slow = Chaos::new((*bench.objects).clone(), 0, 0);
+    slow.patch_delay = Some(Duration::from_secs(5));
+    bench.start_with(Arc::new(slow));
+    let version = |lease: &Object| lease.text(&["metadata", "resourceVersion"]).to_owned();
+    let (mut last, mut times) = (None, Vec::new());
+    for _ in 0..4 {
+        let is_new = |lease: Option<&Object>| lease.map(version) != last;
+        let lease = bench.see(&LEASE, "kube-node-lease", NODE_NAME, is_new);
+        last = lease.await.as_ref().map(version);
+        times.push(bench.clock.now());
+    }
+    assert_eq!(times[3].since(times[0]), Duration::from_secs(6));
 }
 
 /// Else it would be missed before its next word.

@@ -3,6 +3,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use orc_apiserver::LocalObjects;
@@ -38,7 +39,7 @@ impl Chance {
 }
 
 /// Objects with bad luck.
-pub(super) struct Chaos {
+pub(crate) struct Chaos {
     inner: LocalObjects,
     chance: Mutex<Chance>,
     /// Writes that fail, of a hundred.
@@ -47,16 +48,19 @@ pub(super) struct Chaos {
     left: AtomicI64,
     /// Writes that failed.
     pub(super) faults: AtomicU64,
+    /// How long a patch waits before it is applied.
+    pub(crate) patch_delay: Option<Duration>,
 }
 
 impl Chaos {
-    pub(super) fn new(inner: LocalObjects, seed: u64, percent: u64) -> Self {
+    pub(crate) fn new(inner: LocalObjects, seed: u64, percent: u64) -> Self {
         Self {
             inner,
             chance: Mutex::new(Chance::new(seed)),
             percent,
             left: AtomicI64::new(-1),
             faults: AtomicU64::new(0),
+            patch_delay: None,
         }
     }
 
@@ -120,6 +124,9 @@ impl Objects for Chaos {
         patch: &Patch,
         options: &WriteOptions,
     ) -> Result<Written> {
+        if let Some(delay) = self.patch_delay {
+            tokio::time::sleep(delay).await;
+        }
         self.inner.patch(target, patch, options).await
     }
 

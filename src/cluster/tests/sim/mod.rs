@@ -7,7 +7,7 @@
 //! are over. `SIM_SEED=n` lives one life again, `SIM_SEEDS=n` lives more of them.
 
 mod agent;
-mod chaos;
+pub(super) mod chaos;
 mod checks;
 mod life;
 mod user;
