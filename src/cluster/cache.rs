@@ -138,7 +138,7 @@ pub struct Cache {
     pub policies: Table<NetworkPolicy>,
     /// The kind of each established `CustomResourceDefinition`, in its storage version.
     pub definitions: BTreeMap<String, Kind>,
-    /// When each node was last seen alive, by the clock of whoever looks.
+    /// When each node's grace period starts, by the leader's clock: normally at its last heartbeat.
     pub heartbeats: HashMap<String, Time>,
     /// Why the API refused the last creation of a controller, by the controller's name and its subject.
     pub refusals: BTreeMap<(&'static str, Ref), String>,

@@ -8,10 +8,10 @@
 //! pods for the scheduler, or events to tell. Slow writes go on concurrently (`slow.rs`).
 
 mod execute;
+mod heartbeats;
 pub(crate) mod placing;
 mod queue;
 mod slow;
-mod timing;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,10 +49,10 @@ use crate::control::stateful_set::StatefulSets;
 use crate::control::update::Updates;
 use crate::control::volume::Volumes;
 use crate::driver::execute::Carrier;
+use crate::driver::heartbeats::{Heartbeats, is_renewal};
 use crate::driver::placing::Placing;
 use crate::driver::queue::{Key, Queue};
 use crate::driver::slow::{Finished, SlowWrites};
-use crate::driver::timing::backoff;
 use crate::events::EventQueue;
 use crate::informer::{self, CacheUpdate, Followed, Informers};
 use crate::metrics;
@@ -83,6 +83,7 @@ pub struct Driver {
     placing: Placing,
     notes: EventQueue,
     slow: SlowWrites,
+    heartbeats: Heartbeats,
     /// Since when only controllers have run.
     busy_since: Option<Time>,
 }
@@ -111,9 +112,16 @@ impl Driver {
         settings: Settings,
     ) -> Result<Self> {
         let mut cache = Cache::new(informer::kinds());
+        let mut heartbeats = Heartbeats::new(settings.nodes.grace, clock.now());
         let mut changes = Vec::new();
         let informers = Informers::open(&*objects, informer::everything(), |kind, object| {
-            changes.extend(enter(&mut cache, kind, &object, clock.now()));
+            changes.extend(enter(
+                &mut cache,
+                &mut heartbeats,
+                kind,
+                &object,
+                clock.now(),
+            ));
         });
         let mut driver = Self {
             informers: informers.await?,
@@ -125,6 +133,7 @@ impl Driver {
             placing: Placing::new(settings.seed),
             notes: EventQueue::default(),
             slow: SlowWrites::default(),
+            heartbeats,
             busy_since: None,
         };
         // Behind all of them: a rule that looked before would see too little.
@@ -208,6 +217,7 @@ impl Driver {
     /// Does one piece of work that is due.
     pub async fn work(&mut self) -> Turn {
         let now = self.clock.now();
+        self.heartbeats.check_stall(&mut self.cache, now);
         let is_overdue = |since: &mut Time| now.since(*since) >= MAX_BUSY;
         if self.busy_since.take_if(is_overdue).is_some() {
             self.place(now).await;
@@ -421,7 +431,8 @@ impl Driver {
         if !self.informers.is_news(&self.cache, kind, object) {
             return None;
         }
-        enter(&mut self.cache, kind, object, self.clock.now())
+        let now = self.clock.now();
+        enter(&mut self.cache, &mut self.heartbeats, kind, object, now)
     }
 
     /// Queues whom a change concerns.
@@ -440,11 +451,17 @@ impl Driver {
 }
 
 /// Puts an object into the world; nothing when it cannot be read.
-fn enter(cache: &mut Cache, kind: Kind, object: &Value, now: Time) -> Option<Change> {
-    let heard = timing::renewal(cache, kind, object);
+fn enter(
+    cache: &mut Cache,
+    heartbeats: &mut Heartbeats,
+    kind: Kind,
+    object: &Value,
+    now: Time,
+) -> Option<Change> {
+    let renewed = is_renewal(cache, kind, object);
     match cache.set(kind, object) {
         Ok(change) => {
-            timing::hear(cache, &change, heard, now);
+            heartbeats.observe(cache, &change, renewed, now);
             Some(change)
         }
         Err(error) => {
@@ -452,6 +469,12 @@ fn enter(cache: &mut Cache, kind: Kind, object: &Value, now: Time) -> Option<Cha
             None
         }
     }
+}
+
+/// The wait after that many failures in a row: 10 ms, doubled each time, and at most 30 s.
+fn backoff(failures: u32) -> Duration {
+    let doubled = 1_u64 << failures.saturating_sub(1).min(16);
+    Duration::from_millis(10 * doubled).min(Duration::from_secs(30))
 }
 
 fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {

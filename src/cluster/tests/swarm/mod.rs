@@ -1,5 +1,6 @@
 //! Swarm's services over a cluster that lives: the contract, and lives of services.
 
+mod heartbeats;
 mod lives;
 mod round_trip;
 mod town;

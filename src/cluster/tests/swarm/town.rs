@@ -32,7 +32,8 @@ pub(super) struct Town {
     pub(super) objects: Arc<LocalObjects>,
     pub(super) swarm: Swarm,
     driver: Option<Driver>,
-    nodes: Vec<String>,
+    /// Those that renew their leases.
+    pub(super) nodes: Vec<String>,
 }
 
 /// A container that runs `image` for ever.

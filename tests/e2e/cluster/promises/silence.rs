@@ -50,3 +50,21 @@ fn ends_only_tasks_that_moved() {
     cluster.host().orc_line("lab unpause n2").ok();
     shows("single", "^n1 Running Running");
 }
+
+#[test]
+fn a_stalled_manager_marks_no_node_as_down() {
+    let cluster = Cluster::new("stall", 1, 1);
+    cluster.host().orc_line("lab pause n1").ok();
+    // Longer than the grace period of 8 s.
+    std::thread::sleep(std::time::Duration::from_secs(9));
+    cluster.host().orc_line("lab unpause n1").ok();
+    let line = "get lease -n kube-node-lease n2 -o jsonpath={.spec.renewTime}";
+    for _ in 0..2 {
+        let before = cluster.kubectl(line).ok();
+        until("the worker renews its lease", || {
+            (cluster.kubectl(line).ok() != before).then_some(())
+        });
+    }
+    let events = cluster.kubectl("get events -A").ok();
+    assert!(!events.contains("NodeNotReady"), "{events}");
+}
