@@ -126,7 +126,8 @@ async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Re
     loop {
         revision.mark_unchanged();
         let record = identity.record();
-        let is_local_only = record.welcome.address.ip().is_loopback() || record.has_lost_address();
+        let is_local_only =
+            record.welcome.address.ip().is_loopback() || record.has_lost_address().await;
         let local_port = is_local_only.then_some(record.listen.port());
         if let Err(error) = reconcile(
             &*manager.objects,

@@ -74,7 +74,7 @@ impl Membership for Member {
             id: id::of(&record.node),
             cluster: record.cluster().to_owned(),
             address: Some(record.welcome.address),
-            has_lost_address: record.has_lost_address(),
+            has_lost_address: record.has_lost_address().await,
             is_locked: false,
             is_manager: record.role() == Role::Manager,
             managers: managers
@@ -394,7 +394,7 @@ impl Membership for Member {
         let record = identity.record();
         let server = if let Some(vip) = record.welcome.networks.vip {
             (vip, record.listen.port()).into()
-        } else if record.has_lost_address() {
+        } else if record.has_lost_address().await {
             identity.local()
         } else {
             record.welcome.address

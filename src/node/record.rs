@@ -10,6 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, Manager};
 use orc_base::fs::{self, Durability};
+use orc_base::task::blocking;
 use orc_base::{Clock, Error, Result};
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::live::Live;
@@ -48,8 +49,11 @@ impl Record {
         &self.welcome.answer.cluster
     }
 
-    pub(crate) fn has_lost_address(&self) -> bool {
-        self.owns_address && !crate::addresses::is_local(self.welcome.address.ip())
+    /// Listing interfaces can wait seconds for the kernel's RTNL lock, which must not stall raft and the controllers.
+    pub(crate) async fn has_lost_address(&self) -> bool {
+        let address = self.welcome.address.ip();
+        let is_local = move || Ok(crate::addresses::is_local(address));
+        self.owns_address && !blocking(is_local).await.unwrap_or(true)
     }
 
     /// A manager's number in the store.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use orc_base::{Error, Result};
 use orc_net::cluster::vip;
 use orc_store::Status;
+use tokio::task::block_in_place;
 
 use crate::addresses::is_local;
 use crate::manager::Manager;
@@ -88,9 +89,11 @@ async fn hold(manager: &Manager) {
                 }
                 continue;
             };
-            let mut renewed = vip::hold(address, (!is_alone(manager)).then_some(LEASE));
+            // Both can wait for the RTNL lock. A detached thread could add the address after its release.
+            let lease = (!is_alone(manager)).then_some(LEASE);
+            let mut renewed = block_in_place(|| vip::hold(address, lease));
             if renewals < ANNOUNCEMENTS || renewals % ANNOUNCEMENTS == 0 {
-                renewed = renewed.and_then(|()| vip::announce(address));
+                renewed = renewed.and_then(|()| block_in_place(|| vip::announce(address)));
             }
             if let (Err(error), false) = (&renewed, failing) {
                 tracing::warn!(%error, "hold the virtual IP");
