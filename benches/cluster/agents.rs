@@ -31,7 +31,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(crate) fn compare() {
     let host = super::apiserver::manager("--dispatcher-heartbeat 10s --availability drain");
-    let most = std::env::var("BENCH_AGENTS").unwrap_or_else(|_| "5000".into());
+    let most = std::env::var("BENCH_AGENTS").unwrap_or_else(|_| "10000".into());
     let status = host
         .command([&super::this(), "client", "kube.json", "agents", &most])
         .status();
