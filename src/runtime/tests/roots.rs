@@ -310,7 +310,7 @@ async fn huge_account_files_are_refused(bed: Bed) {
 
 async fn a_directory_of_another_container_can_be_joined(bed: Bed) {
     let mut first = bed.script(
-        "echo theirs > /dev/shm/a; echo ready; while [ ! -e /dev/shm/b ]; do sleep 0.01; done; cat /dev/shm/b",
+        "echo theirs > /dev/shm/a; echo ready; while [ ! -s /dev/shm/b ]; do sleep 0.01; done; cat /dev/shm/b",
     );
     first.shm_bytes = 3 << 20;
     let monitor = bed.start(&first).await;
