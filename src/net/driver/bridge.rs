@@ -128,7 +128,7 @@ impl Bridge {
     fn set_up_bridge(&mut self, network: &Network) -> Result<()> {
         let name = &network.bridge;
         match network.ipv6 {
-            Some(_) => still_ipv6(name)?,
+            Some(_) => self.ipv6.enable(name)?,
             None => self.ipv6.disable(name)?,
         }
         if !network.internal {
@@ -300,16 +300,6 @@ fn addresses(network: &Network) -> Vec<(IpAddr, u8)> {
     all
 }
 
-/// Gives a link IPv6, but no address that nobody gave it.
-fn still_ipv6(link: &str) -> Result<()> {
-    let set = |what: &str, value| netns::sysctl(&format!("net/ipv6/conf/{link}/{what}"), value);
-    set("accept_ra", "0")?;
-    // `IN6_ADDR_GEN_MODE_NONE`: it would make a link-local address and ask for a second whether
-    // another has it.
-    set("addr_gen_mode", "1")?;
-    set("disable_ipv6", "0")
-}
-
 /// What makes a link a port as the network wants it.
 fn port_requests(network: &Network, name: &str) -> Vec<netlink::Request> {
     let mut requests = vec![route::set_hairpin(name)];
@@ -338,7 +328,7 @@ fn default_routes(index: u32, gateways: &[IpAddr]) -> Vec<netlink::Request> {
 
 pub(super) fn set_up_inside(endpoint: &Endpoint, gateways: &[IpAddr]) -> Result<()> {
     match endpoint.ipv6 {
-        Some(_) => still_ipv6(&endpoint.interface)?,
+        Some(_) => Ipv6Sysctls::open().enable(&endpoint.interface)?,
         None => Ipv6Sysctls::open().disable(&endpoint.interface)?,
     }
     if endpoint.underlay.is_some() {

@@ -7,11 +7,14 @@
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use orc_base::{Context, Error, Result};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{CWD, Mode, OFlags};
 use rustix::io::Errno;
-use rustix::mount::UnmountFlags;
+use rustix::mount::{
+    FsMountFlags, FsOpenFlags, MountAttrFlags, UnmountFlags, fsconfig_create, fsmount, fsopen,
+};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 use rustix::thread::{LinkNameSpaceType, UnshareFlags};
 
@@ -21,6 +24,8 @@ use crate::kernel::route::{self, Routes};
 const NSFS_MAGIC: i64 = 0x6e73_6673;
 /// More mounts than this on one path are not ours.
 const UNMOUNT_LIMIT: usize = 64;
+/// Keeps lookups short, and spreads the cost of a new procfs over many starts.
+const PROCFS_USES: usize = 64;
 
 /// Makes a namespace with its loopback up and pins it at `path`, replacing what a crash left there.
 pub(crate) fn create(path: &Path) -> Result<()> {
@@ -122,7 +127,7 @@ fn unshare() -> Result<()> {
 /// Interfaces that come later have no IPv6, so that no router advertisement gives them any; the
 /// loopback is here already and keeps its `::1`.
 fn prepare() -> Result<()> {
-    sysctl("net/ipv6/conf/default/disable_ipv6", "1")?;
+    Ipv6Sysctls::open().set("default", "disable_ipv6", "1")?;
     Routes::open()?.apply(vec![route::set_up("lo")])
 }
 
@@ -146,14 +151,22 @@ fn set_sysctl(path: &Path, name: &str, value: &str) -> Result<()> {
     std::fs::write(path, value).context(|| format!("set {} to {value}", name.replace('/', ".")))
 }
 
-/// The IPv6 parameters of the links in the calling thread's namespace. Their directory stays open, because each
-/// lookup of it searches those of all namespaces.
+/// The IPv6 parameters of the links in the calling thread's namespace.
 #[derive(Debug)]
-pub(crate) struct Ipv6Sysctls(Option<File>);
+pub(crate) struct Ipv6Sysctls(Option<OwnedFd>);
 
 impl Ipv6Sysctls {
     pub(crate) fn open() -> Self {
-        Self(File::open("/proc/sys/net/ipv6/conf").ok())
+        let shared = |_| open_directory(CWD, "/proc/sys/net/ipv6/conf");
+        Self(open_privately("sys/net/ipv6/conf").or_else(shared).ok())
+    }
+
+    /// Gives a link IPv6, but no automatic addresses.
+    pub(crate) fn enable(&self, link: &str) -> Result<()> {
+        self.set(link, "accept_ra", "0")?;
+        // `IN6_ADDR_GEN_MODE_NONE`: duplicate address detection of a link-local address takes a second.
+        self.set(link, "addr_gen_mode", "1")?;
+        self.set(link, "disable_ipv6", "0")
     }
 
     /// Keeps IPv6 off a link of an IPv4 network, router advertisements first of all.
@@ -174,6 +187,30 @@ impl Ipv6Sysctls {
         );
         set_sysctl(Path::new(&path), &name, value)
     }
+}
+
+/// Opens a directory of a private, detached procfs. A rootless daemon may not mount one.
+///
+/// A procfs caches an entry below `sys/net` for each namespace that looked it up, and every lookup searches them
+/// all: 3 ms per start with 1,000 containers. So it is replaced after [`PROCFS_USES`] lookups.
+fn open_privately(path: &str) -> Result<OwnedFd, Errno> {
+    static PROCFS: Mutex<Option<(OwnedFd, usize)>> = Mutex::new(None);
+    let mut current = PROCFS.lock().unwrap_or_else(PoisonError::into_inner);
+    let (procfs, uses) = match current.take() {
+        Some((procfs, uses)) if uses < PROCFS_USES => (procfs, uses),
+        _ => {
+            let context = fsopen("proc", FsOpenFlags::FSOPEN_CLOEXEC)?;
+            fsconfig_create(&context)?;
+            let flags = FsMountFlags::FSMOUNT_CLOEXEC;
+            (fsmount(&context, flags, MountAttrFlags::empty())?, 0)
+        }
+    };
+    open_directory(current.insert((procfs, uses + 1)).0.as_fd(), path)
+}
+
+fn open_directory(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    rustix::fs::openat(parent, path, flags, Mode::empty())
 }
 
 /// Makes the host answer ARP requests on `bridge` for the other addresses of its subnet, without delay.
@@ -237,6 +274,31 @@ mod tests {
         remove(&path).unwrap();
         assert!(!path.exists());
         assert_eq!(open(&path).unwrap_err().kind(), Kind::NotFound);
+    }
+
+    #[test]
+    fn ipv6_parameters_stay_writable_when_the_procfs_is_replaced() {
+        let read = |name: &str| read_sysctl(&format!("net/ipv6/conf/{name}")).unwrap();
+        let device = |sysctls: &Ipv6Sysctls| {
+            let directory = sysctls.0.as_ref().unwrap();
+            rustix::fs::fstat(directory).unwrap().st_dev
+        };
+        alone(|| {
+            let first = Ipv6Sysctls::open();
+            assert_ne!(device(&first), rustix::fs::stat("/proc").unwrap().st_dev);
+            for _ in 0..PROCFS_USES {
+                alone(|| assert_eq!(read("default/disable_ipv6"), "1"));
+            }
+            let second = Ipv6Sysctls::open();
+            assert_ne!(device(&first), device(&second));
+            first.disable("lo").unwrap();
+            assert_eq!([read("lo/disable_ipv6"), read("lo/accept_ra")], ["1", "0"]);
+            second.enable("lo").unwrap();
+            assert_eq!(
+                [read("lo/disable_ipv6"), read("lo/addr_gen_mode")],
+                ["0", "1"]
+            );
+        });
     }
 
     #[test]
