@@ -321,7 +321,10 @@ impl Runner {
         } else {
             &request.ports[..]
         };
-        let mut held = port::reserve_all(ports, reach, &self.registry().ports())?;
+        let mut held = match ports {
+            [] => Vec::new(),
+            _ => port::reserve_all(ports, reach, &self.registry().ports())?,
+        };
         sandbox.ports = held.iter().map(|held| held.port).collect();
         let beside = port::reserve_localhost(&held);
         sandbox.relayed = beside.iter().map(|held| held.port).collect();
