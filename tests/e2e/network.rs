@@ -570,7 +570,12 @@ networks:
         .ok();
     assert!(resolves("new", "far") && resolves("right", "west"));
     assert!(!resolves("left", "west"));
-    lab.orc_line("rm -f other new left right").ok();
+    // A new daemon knows the link too, and rewrites the hosts file when the peer starts.
+    lab.orc_line("daemon restart").ok();
+    lab.docker("rename left moved").ok();
+    lab.docker("restart -t 0 moved").ok();
+    lab.docker("exec right grep -w moved /etc/hosts").ok();
+    lab.orc_line("rm -f other new moved right").ok();
     lab.orc_line("network rm shared").ok();
 }
 

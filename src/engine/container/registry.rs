@@ -1,12 +1,13 @@
 //! All containers by id and name. Names are unique, also while a container is being made.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::{Error, Id, Name, Result, random_name};
 
 use crate::container::cell::Cell;
 use crate::container::names::{self, Reservation};
+use crate::state::records::ContainerRecord;
 
 /// The containers of one engine.
 #[derive(Default)]
@@ -16,6 +17,8 @@ pub(crate) struct Registry(Mutex<Entries>);
 struct Entries {
     names: BTreeMap<Name, Id>,
     cells: BTreeMap<Id, Arc<Cell>>,
+    /// The containers that have had links.
+    linking: BTreeSet<Id>,
 }
 
 impl Registry {
@@ -36,6 +39,7 @@ impl Registry {
 
     /// Adds a container that has its records; its name was reserved or is on disk.
     pub(crate) fn insert(&self, cell: Arc<Cell>) {
+        self.index_links(&cell.record());
         let mut entries = self.lock();
         entries
             .names
@@ -47,6 +51,7 @@ impl Registry {
     pub(crate) fn remove(&self, id: &Id) {
         let mut entries = self.lock();
         entries.cells.remove(id);
+        entries.linking.remove(id);
         entries.names.retain(|_, other| other != id);
     }
 
@@ -86,6 +91,22 @@ impl Registry {
     /// All containers.
     pub(crate) fn all(&self) -> Vec<Arc<Cell>> {
         self.lock().cells.values().cloned().collect()
+    }
+
+    /// Call whenever a container may have gained links.
+    pub(crate) fn index_links(&self, record: &ContainerRecord) {
+        let mut places = record.places.iter();
+        if places.any(|place| !place.spec.links.is_empty()) {
+            self.lock().linking.insert(record.id.clone());
+        }
+    }
+
+    /// The containers that may have links.
+    pub(crate) fn linking(&self) -> Vec<Arc<Cell>> {
+        let entries = self.lock();
+        let ids = entries.linking.iter();
+        ids.filter_map(|id| entries.cells.get(id).cloned())
+            .collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {

@@ -193,6 +193,7 @@ async fn keep(
     }
     let (inner, saved) = (core.clone(), record.clone());
     blocking(move || inner.store.save_container(&saved)).await?;
+    core.containers.index_links(&record);
     cell.set_record(record);
     Ok(())
 }

@@ -81,7 +81,7 @@ pub(crate) fn check_running(core: &Core, record: &ContainerRecord) -> Result<()>
 
 /// The running containers that link to `peer`.
 pub(crate) fn dependents(core: &Core, peer: &Cell) -> Vec<Arc<Cell>> {
-    let mut cells = core.containers.all();
+    let mut cells = core.containers.linking();
     cells.retain(|cell| {
         let record = cell.record();
         let is_linked = peers(core, &record).any(|(_, other)| other.id() == peer.id());
@@ -93,7 +93,7 @@ pub(crate) fn dependents(core: &Core, peer: &Cell) -> Vec<Arc<Cell>> {
 /// Points the links to a renamed container at its new name.
 pub(crate) async fn follow_rename(core: &Arc<Core>, old: &Name, new: &Name) -> Result<()> {
     let is_stale = |link: &Link| link.peer == old.as_str();
-    for cell in core.containers.all() {
+    for cell in core.containers.linking() {
         if !links(&cell.record()).iter().any(is_stale) {
             continue;
         }
