@@ -155,7 +155,7 @@ impl Shelf {
         }
     }
 
-    /// Removes what a command that was killed left of a lab before it was one.
+    /// Removes the directories that a killed `create` or `rm` left without a record.
     pub fn sweep(&self) -> Result<()> {
         for name in self.names()? {
             let places = self.places(&name);
@@ -165,6 +165,10 @@ impl Shelf {
             {
                 places.remove()?;
             }
+        }
+        // This fails while there are labs.
+        for path in [&self.data, &self.run] {
+            let _ = std::fs::remove_dir(path);
         }
         Ok(())
     }

@@ -234,6 +234,16 @@ fn half_made_labs_are_removed() {
         host.orc_line("lab rm --all").ok();
         before.is_back(&host);
     }
+    // A timed kill rarely falls between the creation of these directories and the record.
+    for directory in [
+        host.data_root().join("labs"),
+        host.data_root().join("labs/lab"),
+        host.run_root().join("labs"),
+    ] {
+        std::fs::create_dir_all(directory).expect("a directory");
+        host.orc_line("lab rm --all").ok();
+        before.is_back(&host);
+    }
     // Whoever interrupts it gets the same without asking.
     let mut create = host.spawn(["orc", "lab", "create", "--no-cluster", "--managers", "3"]);
     std::thread::sleep(Duration::from_millis(40));
