@@ -32,12 +32,14 @@ deploy() { # VERSION
 }
 
 # Until all pods of a version are ready, on nodes with a number below the limit.
+# The lab saturates the host, so its speed is a result. A step fails when it stalls for 5 minutes, or after 30.
 until_ready() { # VERSION LIMIT
-    local ready deadline=$((SECONDS + 900))
-    while [ $SECONDS -lt $deadline ]; do
+    local ready most=0 start=$SECONDS progress=$SECONDS
+    while ((SECONDS - progress < 300 && SECONDS - start < 1800)); do
         ready=$(kubectl get pods -l "version=$1" -o wide | awk -v limit="$2" '$2 == "1/1" && substr($7, 2) + 0 < limit' | wc -l)
         [ "$ready" -lt $pods ] || return 0
-        echo "$ready of $pods pods are ready"
+        [ "$ready" -le "$most" ] || most=$ready progress=$SECONDS
+        echo "$((SECONDS - start)) s: $ready of $pods pods are ready"
         sleep 5
     done
     return 1
