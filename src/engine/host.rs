@@ -34,7 +34,7 @@ use crate::container::{archive, commit, create, inspect, remove, start, stats, s
 use crate::core::{Core, blocking, whole};
 use crate::engine::Engine;
 use crate::image::{images, registries};
-use crate::network::connect;
+use crate::network::{connect, overlays};
 use crate::sandbox::{host_path, namespaces};
 use crate::state::check;
 use crate::stdio::{attach, logs, run_exec};
@@ -471,6 +471,7 @@ impl orc_host::Networks for Engine {
     async fn remove_network(&self, name: &str) -> Result<()> {
         let (core, name) = (self.core.clone(), name.to_owned());
         whole(async move {
+            overlays::check_local(&core, &name).await?;
             let record = core.networks.remove(&core.net, &name).await?;
             core.say_network("destroy", &record);
             Ok(())
@@ -480,7 +481,8 @@ impl orc_host::Networks for Engine {
 
     async fn inspect_network(&self, name: &str) -> Result<Network> {
         let on = |id: &Id| connect::on_network(&self.core, id);
-        match self.core.networks.inspect(name, on) {
+        let local = overlays::check_local(&self.core, name).await;
+        match local.and_then(|()| self.core.networks.inspect(name, on)) {
             Err(error) if error.kind() == orc_base::Kind::NotFound => {
                 connect::inspect_overlay(&self.core, name)
                     .await

@@ -4,7 +4,6 @@
 //! replacements are all or nothing: one that has stopped the old container is completed, and one that
 //! has not is removed.
 
-use orc_base::Kind;
 use orc_host::Host;
 use orc_host::container::RemoveOptions;
 
@@ -72,8 +71,9 @@ pub(crate) async fn remove(host: &dyn Host, container: &str) -> bool {
 /// Brings back networks that were removed and not recreated, so that their containers can start.
 pub(crate) async fn restore_networks(plan: &Plan, host: &dyn Host) {
     for spec in &plan.replaced_networks {
+        // The name may also be the ID prefix of another network.
         let found = host.inspect_network(&spec.name).await;
-        if found.is_err_and(|error| error.kind() == Kind::NotFound)
+        if !found.is_ok_and(|network| network.spec.name == spec.name)
             && let Err(error) = host.create_network(spec).await
         {
             tracing::warn!(%error, network = spec.name, "failed to restore a network");

@@ -69,10 +69,12 @@ impl References {
     }
 
     fn network(&self, wanted: &str) -> Result<String> {
-        let here = find(&self.predefined, wanted, named).map(|(_, name)| name);
-        let found = here.or_else(|| find(&self.networks, wanted, named).map(|(id, _)| id));
-        found
-            .cloned()
+        // One search, so that an overlay's name goes before the ID prefix of a predefined network.
+        let predefined = self.predefined.iter().map(|one| (one, &one.1));
+        let overlays = self.networks.iter().map(|one| (one, &one.0));
+        let all: Vec<_> = predefined.chain(overlays).collect();
+        find(&all, wanted, |(one, _)| named(one))
+            .map(|(_, inside)| (*inside).clone())
             .ok_or_else(|| Error::not_found(format!("network {} not found", printable(wanted))))
     }
 
@@ -193,6 +195,14 @@ mod tests {
         ] {
             assert_eq!(found(wanted), expected, "{wanted}");
         }
+    }
+
+    #[test]
+    fn a_name_goes_before_an_id_prefix() {
+        let mut references = references();
+        assert_eq!(references.network("h").unwrap(), "host");
+        references.networks.push(("xyz".into(), "h".into()));
+        assert_eq!(references.network("h").unwrap(), "xyz");
     }
 
     #[test]

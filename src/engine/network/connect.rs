@@ -103,16 +103,20 @@ pub(crate) async fn disconnect(core: &Arc<Core>, cell: &Arc<Cell>, network: &str
     {
         return leave_none(core, cell, record).await;
     }
-    let id = core.networks.find(network).map(|found| found.network.id);
-    let at = record.places.iter().position(|place| match &id {
-        Err(_) if place.overlay.is_some() => {
-            place.network_name == network
-                || !network.is_empty() && place.network_id().starts_with(network)
-        }
-        Ok(id) => place.network == *id,
-        // The network may be gone while a stopped container still wants it.
-        Err(_) => place.network_name == network,
-    });
+    let local = overlays::check_local(core, network).await;
+    let id = local.and_then(|()| Ok(core.networks.find(network)?.network.id));
+    let position = |is_meant: &dyn Fn(&Attachment) -> bool| record.places.iter().position(is_meant);
+    let at = match &id {
+        Ok(id) => position(&|place| place.network == *id),
+        // An overlay, or a network that is gone while a stopped container still wants it.
+        Err(_) => position(&|place| place.network_name == network).or_else(|| {
+            position(&|place| {
+                place.overlay.is_some()
+                    && !network.is_empty()
+                    && place.network_id().starts_with(network)
+            })
+        }),
+    };
     let Some(at) = at else {
         return Err(match id {
             Err(error) => error,

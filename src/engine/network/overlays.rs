@@ -16,7 +16,7 @@ use orc_host::swarm::find;
 use crate::container::cell::Cell;
 use crate::core::Core;
 use crate::network::{cluster, endpoints};
-use crate::state::records::{Attachment, ContainerRecord, OverlayRecord};
+use crate::state::records::{Attachment, ContainerRecord, NetworkRecord, OverlayRecord};
 
 /// How long a container waits for the pod network, after `swarm init` or a reboot.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,11 +48,26 @@ pub(crate) async fn lookup(core: &Core, typed: &str) -> Result<Option<Network>> 
     Ok(find(&all, typed, |network| (&network.id, &network.spec.name)).cloned())
 }
 
+/// `NotFound` if `typed` is the name of an overlay network, and only an ID prefix among the host's networks.
+/// As in Docker, the name goes first, and the prefix still works while no manager responds.
+pub(crate) async fn check_local(core: &Core, typed: &str) -> Result<()> {
+    let is_prefix = match core.networks.find(typed) {
+        Ok(NetworkRecord { network, .. }) => {
+            network.name.as_str() != typed && network.id.as_str() != typed
+        }
+        Err(error) => error.kind() != Kind::NotFound,
+    };
+    if is_prefix && matches!(lookup(core, typed).await, Ok(Some(found)) if found.spec.name == typed)
+    {
+        return Err(Error::not_found(format!("network {typed} not found")));
+    }
+    Ok(())
+}
+
 /// The networks that a new container joins.
 pub(crate) async fn places(core: &Core, spec: &ContainerSpec) -> Result<Vec<Attachment>> {
-    match endpoints::places(spec, |network| core.networks.find(network)) {
-        Err(error) if error.kind() == Kind::NotFound && !spec.networks.is_empty() => {}
-        local => return local,
+    if spec.networks.is_empty() || !spec.joins_networks() {
+        return endpoints::places(spec, |network| core.networks.find(network));
     }
     let mut places = Vec::new();
     for endpoint in &spec.networks {
@@ -63,7 +78,10 @@ pub(crate) async fn places(core: &Core, spec: &ContainerSpec) -> Result<Vec<Atta
 
 /// One network that a container joins: the host's, or else the cluster's.
 pub(crate) async fn place(core: &Core, endpoint: &EndpointSpec) -> Result<Attachment> {
-    let missing = match endpoints::place(endpoint, |network| core.networks.find(network)) {
+    let local = check_local(core, &endpoint.network)
+        .await
+        .and_then(|()| endpoints::place(endpoint, |network| core.networks.find(network)));
+    let missing = match local {
         Err(error) if error.kind() == Kind::NotFound => error,
         local => return local,
     };

@@ -334,6 +334,40 @@ fn containers_of_a_worker_join_attachable_overlays() {
     cluster.line("docker service rm joined-task").ok();
 }
 
+/// Docker looks for a full ID, then a name, then an ID prefix, among the local and the swarm's networks together.
+#[test]
+fn an_overlays_name_goes_before_a_local_id_prefix() {
+    let script = format!(
+        r#"set -ex
+        prefix() {{ orc network inspect -f '{{{{.Id}}}}' $1 | cut -c-8; }}
+        orc network create shadowed >&2
+        local=$(prefix shadowed) bridge=$(prefix bridge)
+        orc network create -d overlay --attachable $local >&2
+        id=$(orc network create -d overlay $bridge)
+
+        orc service create -qd --name shadow --replicas 0 --network $bridge {BUSYBOX} >&2
+        test $(orc service inspect -f '{{{{(index .Spec.TaskTemplate.Networks 0).Target}}}}' shadow) = $id
+        orc service rm shadow >&2
+
+        networks() {{ orc inspect -f '{{{{range $name, $_ := .NetworkSettings.Networks}}}}{{{{$name}}}} {{{{end}}}}' shadow | xargs; }}
+        orc create --name shadow --network $local {BUSYBOX} >&2
+        test "$(networks)" = $local
+        orc network connect shadowed shadow
+        orc network disconnect $local shadow
+        networks
+        orc network connect $local shadow
+        test "$(networks)" = "$local shadowed"
+        orc rm shadow >&2
+
+        orc network inspect -f '{{{{.Driver}}}}' $local
+        orc network rm $local >&2
+        orc network inspect -f '{{{{.Name}}}}' $local
+        orc network rm $local >&2"#
+    );
+    let said = CLUSTER.get().sh(&script).ok();
+    assert_eq!(said, "shadowed\noverlay\nshadowed\n");
+}
+
 #[test]
 fn jobs_end_and_global_services_are_everywhere() {
     let cluster = CLUSTER.get();
