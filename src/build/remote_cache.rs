@@ -232,6 +232,7 @@ impl RemoteCache {
                     blob: blob.clone(),
                     diff_id: diff_id.clone(),
                     line: Arc::new(Line::new(blob.digest.short(), &reports)),
+                    writeback: Arc::default(),
                 };
                 layer.bring(&Semaphore::new(1)).await
             }

@@ -432,7 +432,7 @@ impl Store {
     }
 
     /// Brings everything written so far to the disk, in one call instead of one for each file.
-    fn sync(&self) -> Result<()> {
+    pub(crate) fn sync(&self) -> Result<()> {
         if self.0.durability == Durability::Synced {
             let directory = File::open(&self.0.directory)?;
             rustix::fs::syncfs(&directory).context(|| "sync the image store")?;

@@ -27,6 +27,7 @@ use crate::store::layers::Staged;
 use crate::transfer::download::{self, Held};
 use crate::transfer::flight::Flight;
 use crate::transfer::relay::Line;
+use crate::transfer::writeback::Writeback;
 use crate::unpack::unpacker::{self, Unpacking, Work};
 
 /// A layer to be brought here.
@@ -41,6 +42,8 @@ pub struct Layer {
     pub diff_id: Digest,
     /// Receives progress.
     pub line: Arc<Line>,
+    /// Learns how much was unpacked.
+    pub writeback: Arc<Writeback>,
 }
 
 /// Why one pass failed.
@@ -196,7 +199,9 @@ impl Layer {
     /// Reports how far the unpacking is, once `when` says that there is nothing else to report.
     fn extracting(&self, when: Arc<AtomicBool>) -> impl FnMut(u64) + Send + 'static {
         let (line, total) = (Arc::clone(&self.line), self.blob.size);
+        let (writeback, mut before) = (Arc::clone(&self.writeback), 0);
         move |current| {
+            writeback.unpacked(current - std::mem::replace(&mut before, current));
             if when.load(Ordering::Relaxed) {
                 line.count(EXTRACTING, current, total);
             }

@@ -15,6 +15,7 @@ pub(crate) mod refetch;
 pub mod relay;
 pub mod resolve;
 pub(crate) mod tail;
+pub mod writeback;
 
 #[cfg(test)]
 mod tests;

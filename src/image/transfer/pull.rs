@@ -30,6 +30,7 @@ use crate::store::{Commit, Ingest, Store};
 use crate::transfer::layer::Layer;
 use crate::transfer::relay::{self, Line};
 use crate::transfer::resolve::{self, Resolved};
+use crate::transfer::writeback::Writeback;
 
 /// How to pull.
 #[derive(Debug, Clone, Default)]
@@ -66,7 +67,7 @@ pub async fn pull_layers(
         let (credentials, platform) = (options.credentials.clone(), options.platform.as_ref());
         let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
         let image = resolve::resolve(&session, ingest.store(), reference, platform).await?;
-        fetch_layers(session, ingest, &image, progress).await?;
+        fetch_layers(session, ingest, &image, &Arc::default(), progress).await?;
         Ok::<_, orc_base::Error>(image)
     };
     pulled
@@ -121,7 +122,13 @@ async fn take(
     progress: &dyn ProgressSink,
 ) -> Result<Image> {
     failpoint("pull", "resolved");
-    fetch_layers(session, ingest, &image, progress).await?;
+    let writeback = Arc::default();
+    let layers = fetch_layers(session, ingest, &image, &writeback, progress);
+    let sync = || {
+        let store = ingest.store().clone();
+        blocking(move || store.sync())
+    };
+    writeback.during(layers, sync).await?;
     failpoint("pull", "layers");
     let (ingest, reference) = (ingest.clone(), reference.clone());
     blocking(move || keep(&ingest, &reference, &image)).await
@@ -147,6 +154,7 @@ async fn fetch_layers(
     session: Session,
     ingest: &Ingest,
     image: &Resolved,
+    writeback: &Arc<Writeback>,
     progress: &dyn ProgressSink,
 ) -> Result<()> {
     let (reports, events) = mpsc::unbounded_channel();
@@ -166,6 +174,7 @@ async fn fetch_layers(
             blob: blob.clone(),
             diff_id: diff_id.clone(),
             line,
+            writeback: Arc::clone(writeback),
         };
         let lanes = Arc::clone(&lanes);
         tasks.spawn(async move {
