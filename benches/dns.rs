@@ -1,4 +1,4 @@
-//! Queries per second for a container's name, beside aardvark-dns, Podman's DNS server.
+//! Queries per second and latency for a container's name, beside aardvark-dns, Podman's DNS server.
 //!
 //! dnsperf runs in a container's network namespace and queries both servers in alternating rounds.
 //! aardvark-dns sits behind a bare veth pair, without the bridge and firewall rules that it has
@@ -10,8 +10,6 @@ use crate::support::lab::Lab;
 
 const ROUNDS: usize = 5;
 const ROUND_SECONDS: u32 = 2;
-/// Pairs of client sockets and queries in flight.
-const LOADS: [(u32, u32); 2] = [(1, 1), (20, 100)];
 const AARDVARK_ADDRESS: &str = "10.89.0.1";
 const ECHO_ADDRESS: &str = "127.0.0.12";
 
@@ -28,25 +26,36 @@ pub(crate) fn main() {
     let mut echo = lab.spawn(["nsenter", "-n", "-t", &pid_text, &this, "dns-echo"]);
 
     let version = peer.host([&aardvark, "--version"]).ok();
-    for load @ (_, in_flight) in LOADS {
-        let mut rates = [Vec::new(), Vec::new(), Vec::new()];
+    let medians = |load, field| {
+        let mut values = [Vec::new(), Vec::new(), Vec::new()];
         for _ in 0..ROUNDS {
-            rates[0].push(dnsperf(&lab, pid, "127.0.0.11", load));
-            rates[1].push(dnsperf(&lab, pid, AARDVARK_ADDRESS, load));
-            rates[2].push(dnsperf(&lab, pid, ECHO_ADDRESS, load));
+            let servers = ["127.0.0.11", AARDVARK_ADDRESS, ECHO_ADDRESS];
+            for (values, server) in values.iter_mut().zip(servers) {
+                values.push(dnsperf(&lab, pid, server, load, field));
+            }
         }
-        let [ours, theirs, echoes] = rates.map(|mut rates| {
-            rates.sort_by(f64::total_cmp);
-            rates[ROUNDS / 2]
-        });
-        let title = format!("DNS queries, {in_flight} in flight: orc / aardvark-dns");
-        let details = format!(
-            "{ours:.0} / {theirs:.0} a second, {}; a bare UDP echo reaches {:.2}x",
-            version.trim(),
-            echoes / theirs
-        );
-        figure(&title, ours / theirs, "x", ">= 2", &details);
-    }
+        values.map(|mut values| {
+            values.sort_by(f64::total_cmp);
+            values[ROUNDS / 2]
+        })
+    };
+
+    let [ours, theirs, echoes] = medians("-c 20 -q 100", "Queries per second:");
+    let details = format!(
+        "{ours:.0} / {theirs:.0} a second, {}; a bare UDP echo reaches {:.2}x",
+        version.trim(),
+        echoes / theirs
+    );
+    let title = "DNS queries, 100 in flight: orc / aardvark-dns";
+    figure(title, ours / theirs, "x", ">= 2", &details);
+
+    // With one query in flight, dnsperf is idle for half of a round, so its rate says little about the server.
+    let [ours, theirs, echoes] =
+        medians("-c 1 -q 1", "Average Latency (s):").map(|seconds| seconds * 1e6);
+    let details = format!("{theirs:.0} / {ours:.0} µs; a bare UDP echo takes {echoes:.0} µs");
+    let title = "DNS latency, 1 in flight: aardvark-dns / orc";
+    figure(title, theirs / ours, "x", "", &details);
+
     echo.kill().expect("the echo server runs");
     echo.wait().expect("the echo server ends");
 }
@@ -87,11 +96,10 @@ fn start_aardvark(peer: &Lab, binary: &str, pid: u32) {
     peer.host(["sh", "-ec", &script, binary]).ok();
 }
 
-/// Queries per second in one round, in which every response must be `NOERROR`.
-fn dnsperf(lab: &Lab, pid: u32, server: &str, (clients, in_flight): (u32, u32)) -> f64 {
-    let line = format!(
-        "nsenter -n -t {pid} dnsperf -s {server} -d queries -c {clients} -q {in_flight} -l {ROUND_SECONDS}"
-    );
+/// A number from the report of one round, in which every response must be `NOERROR`.
+fn dnsperf(lab: &Lab, pid: u32, server: &str, load: &str, wanted: &str) -> f64 {
+    let line =
+        format!("nsenter -n -t {pid} dnsperf -s {server} -d queries {load} -l {ROUND_SECONDS}");
     let report = lab.host(line.split(' ')).ok();
     let field = |name| {
         let value = report
@@ -104,5 +112,6 @@ fn dnsperf(lab: &Lab, pid: u32, server: &str, (clients, in_flight): (u32, u32)) 
         codes.starts_with("NOERROR") && !codes.contains(','),
         "{report}"
     );
-    field("Queries per second:").parse().expect("a number")
+    let number = field(wanted).split(' ').next();
+    number.and_then(|text| text.parse().ok()).expect(&report)
 }
