@@ -25,10 +25,10 @@ run() { # NAME [PART]
     fi
 }
 
-logs=() failed=()
-for benchmark in "${benchmarks[@]}"; do
+failed=()
+# pull runs first: ext4 without a journal creates files slowly for minutes after the others have deleted theirs.
+for benchmark in pull "${benchmarks[@]}"; do
     log=target/bench/$benchmark.log
-    logs+=("$log")
     [[ $benchmark != [[:upper:]]* ]] || echo "heading | $benchmark" >"$log"
     [ ! "$log" -nt "$ORC_BIN" ] || continue
     IFS=- read -ra words <<<"$benchmark"
@@ -40,6 +40,5 @@ for benchmark in "${benchmarks[@]}"; do
     fi
 done
 [ ${#failed[@]} = 0 ] || { echo "failed: ${failed[*]}" >&2; exit 1; }
-cat "${logs[@]}" >target/bench/log
-rm "${logs[@]}"
+(cd target/bench && cat "${benchmarks[@]/%/.log}" >log && rm "${benchmarks[@]/%/.log}")
 benches/report.sh target/bench/log

@@ -16,7 +16,7 @@ clean_up() {
 trap clean_up EXIT
 
 cd "$lab"
-# crun refuses hybrid cgroups. The PID namespace takes Podman's helpers with it.
+# crun refuses hybrid cgroups. The namespaces take Podman's helpers and its lock file with them.
 # shellcheck disable=SC2016 # The inner shells expand these.
 echo '. "$SOURCE/benches/rootless/compare.sh"' | unshare --mount --net --pid --fork --mount-proc sh -c \
-    'ip link set lo up; umount -q /sys/fs/cgroup/unified; "$SOURCE/tests/e2e/isolation/login.sh"'
+    'ip link set lo up; umount -q /sys/fs/cgroup/unified; mount -t tmpfs tmpfs /dev/shm; "$SOURCE/tests/e2e/isolation/login.sh"'
