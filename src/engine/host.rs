@@ -372,7 +372,7 @@ impl orc_host::Images for Engine {
     }
 
     async fn build_image(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
-        builds::build(&self.core, request)
+        builds::build(&self.core, request).await
     }
 }
 

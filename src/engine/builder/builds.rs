@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::builder::steps::{Settings, Steps};
 use crate::core::Core;
 use crate::image::images::reader;
+use crate::network::overlays;
 
 /// How many events may wait for whoever reads before output and progress are left out; how far steps
 /// are is always told.
@@ -27,7 +28,7 @@ const WAITING: usize = 4096;
 const CLIPPED: &[u8] = b"[output clipped: it came faster than it was read]\n";
 
 /// Builds an image.
-pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<BuildEvent>> {
+pub(crate) async fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<BuildEvent>> {
     let BuildRequest {
         spec,
         archive,
@@ -44,6 +45,7 @@ pub(crate) fn build(core: &Arc<Core>, request: BuildRequest) -> Result<Stream<Bu
     let network = spec.network.clone();
     let network = network.filter(|name| !predefined.contains(&name.as_str()));
     if let Some(name) = &network {
+        overlays::check_local(core, name).await?;
         core.networks.find(name)?;
     }
     let steps = Arc::new(Steps::new(core.clone(), settings, network));

@@ -359,6 +359,9 @@ fn an_overlays_name_goes_before_a_local_id_prefix() {
         test "$(networks)" = "$local shadowed"
         orc rm shadow >&2
 
+        # Builds cannot join overlays.
+        echo FROM {BUSYBOX} | orc build --network $local - 2>&1 | grep "network $local not found" >&2
+
         orc network inspect -f '{{{{.Driver}}}}' $local
         orc network rm $local >&2
         orc network inspect -f '{{{{.Name}}}}' $local
