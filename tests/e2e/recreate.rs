@@ -84,6 +84,21 @@ networks: {default: {ipam: {config: [{subnet: '10.213.${V:-1}.0/24'}]}}}",
 }
 
 #[test]
+fn a_network_is_restored_although_its_name_is_an_id_prefix() {
+    let lab = Lab::with_busybox("recreate-prefix");
+    write(
+        &lab,
+        "services: {a: {IDLE}}
+networks: {default: {name: $PREFIX, ipam: {config: [{subnet: '10.213.${V:-1}.0/24'}]}}}",
+    );
+    lab.script("echo PREFIX=$(orc network create --subnet 10.213.3.0/24 taken | cut -c-8) >.env");
+    lab.script("orc up -d");
+    lab.sh(lab.path(), "V=3 orc up -d").refused();
+    lab.script("orc compose start");
+    assert_eq!(lab.script("orc exec a hostname -i"), "10.213.1.2\n");
+}
+
+#[test]
 fn two_commands_on_one_project_take_turns() {
     let lab = Lab::with_busybox("recreate-turns");
     write(
