@@ -34,6 +34,9 @@ pub use machines::{
 pub const PORT: u16 = 2377;
 /// The label of a stack's service: its image as the file names it. Docker's.
 pub const STACK_IMAGE: &str = "com.docker.stack.image";
+/// The label, with the value `true`, of a service that `orc up` deployed. Where Compose on one host and
+/// Swarm differ, such a service behaves as on one host.
+pub const COMPOSE: &str = "orc.dev/compose";
 /// The only template driver of secrets and configs.
 pub const TEMPLATE_DRIVER: &str = "golang";
 
@@ -283,6 +286,13 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Whether the service has the label [`COMPOSE`].
+    pub fn is_compose(&self) -> bool {
+        self.labels
+            .get(COMPOSE)
+            .is_some_and(|value| value == "true")
+    }
+
     /// Adds what the image says of its health where the service says nothing: nodes do not ask the image. One
     /// that `host` does not have says nothing.
     pub async fn heed_image(&mut self, host: &dyn Host) {

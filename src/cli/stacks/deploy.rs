@@ -8,6 +8,7 @@ use orc_compose::load::{LoadOptions, load};
 use orc_compose::output::render::{Format, render};
 use orc_compose::plan::BuildPolicy;
 use orc_compose::stack::deploy::Options;
+use orc_compose::stack::model::Semantics;
 use orc_compose::stack::settle::Until;
 use orc_project::stack::deployment::{DeployRequest, bring};
 use orc_project::stack::images;
@@ -101,6 +102,7 @@ impl Deploy {
         }
         let wish = DeployRequest {
             verb: "deploy",
+            semantics: Semantics::Swarm,
             build: BuildPolicy::Always,
             resolve: self.resolve_image.into(),
             registry_auth: self.registry_auth.with_registry_auth,

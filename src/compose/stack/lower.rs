@@ -15,7 +15,7 @@ use crate::model::resources::FileSource;
 use crate::model::{Project, Severity, Subject};
 use crate::plan::refuse::mounts_volume;
 use crate::stack::contents::Contents;
-use crate::stack::model::{Stack, StackSource};
+use crate::stack::model::{Semantics, Stack, StackSource};
 use crate::stack::service::{Sources, service};
 use crate::stack::sidecars;
 
@@ -26,12 +26,15 @@ pub struct Given<'a> {
     pub contents: &'a Contents,
     /// By which names nodes find the images of services, where that is not the file's.
     pub images: &'a BTreeMap<String, String>,
+    /// Whose behaviour the services have.
+    pub semantics: Semantics,
 }
 
 /// What the services that are on ask of a cluster. `Unsupported` and `Invalid` tell all that cannot be.
 pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
     let mut stack = Stack {
         name: project.name.clone(),
+        semantics: given.semantics,
         ..Stack::default()
     };
     let mut refusals = findings(project, &mut stack);

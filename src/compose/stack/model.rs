@@ -3,11 +3,23 @@
 use orc_host::network::NetworkSpec;
 use orc_host::swarm::{ServiceSpec, SourceKind, SourceSpec};
 
+/// Whose behaviour a stack has where Compose on one host and Swarm differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Semantics {
+    /// `stack deploy`, and `orc up --cluster` before release 0.3.0.
+    #[default]
+    Swarm,
+    /// `orc up`.
+    Compose,
+}
+
 /// A project in the words of a cluster.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Stack {
     /// Its name.
     pub name: String,
+    /// Whose behaviour its services have.
+    pub semantics: Semantics,
     /// The networks that are made for it.
     pub networks: Vec<NetworkSpec>,
     /// The secrets and configs that are made for it.

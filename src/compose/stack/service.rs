@@ -13,8 +13,8 @@ use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::isolation::UserNamespace;
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{
-    FailureAction, Hooks, Resolution, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
-    SourceKind, TaskSpec, UpdatePolicy, autoscale,
+    COMPOSE, FailureAction, Hooks, Resolution, STACK, STACK_IMAGE, ServiceMode, ServiceSpec,
+    SourceFile, SourceKind, TaskSpec, UpdatePolicy, autoscale,
 };
 
 use crate::lower::{self, grants};
@@ -22,7 +22,7 @@ use crate::model::Project;
 use crate::model::service::{DeployLimits, Hook, Service};
 use crate::model::update::UpdateConfig;
 use crate::stack::contents::File;
-use crate::stack::model::Stack;
+use crate::stack::model::{Semantics, Stack};
 use crate::stack::ports;
 use crate::stack::sidecars;
 use crate::state::labels;
@@ -78,6 +78,9 @@ pub(super) fn service(
     }
     labels.insert(STACK.to_owned(), project.name.clone());
     labels.insert(STACK_IMAGE.to_owned(), named);
+    if stack.semantics == Semantics::Compose {
+        labels.insert(COMPOSE.to_owned(), "true".to_owned());
+    }
     Ok(ServiceSpec {
         name: format!("{}_{}", project.name, service.name),
         labels,

@@ -52,6 +52,7 @@ fn contents(text: &str) -> Contents {
 fn stack(text: &str) -> orc_base::Result<Stack> {
     let images = BTreeMap::from([("built".to_owned(), "demo-built:1a2b".to_owned())]);
     let given = Given {
+        semantics: crate::stack::model::Semantics::Swarm,
         contents: &contents(text),
         images: &images,
     };

@@ -46,7 +46,12 @@ pub fn lower(project: &Project, contents: &Contents) -> Result<Bundle> {
     };
     let portable = portable(project, &mut all.warnings)?;
     let images = &BTreeMap::new();
-    let stack = orc_compose::stack::lower::lower(&portable, Given { contents, images })?;
+    let given = Given {
+        contents,
+        images,
+        semantics: orc_compose::stack::model::Semantics::Swarm,
+    };
+    let stack = orc_compose::stack::lower::lower(&portable, given)?;
     stack
         .warnings
         .iter()

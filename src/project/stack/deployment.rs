@@ -13,7 +13,7 @@ use orc_compose::stack::contents::contents;
 use orc_compose::stack::deploy::{Options, deploy};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::lower::{Given, lower};
-use orc_compose::stack::model::Stack;
+use orc_compose::stack::model::{Semantics, Stack};
 use orc_compose::stack::settle::{Until, settle};
 use orc_compose::stack::sidecars::with_company;
 use orc_compose::stack::{pins, plan};
@@ -33,6 +33,8 @@ use crate::stack::{credentials, routes, volumes};
 pub struct DeployRequest {
     /// What people typed, for the header of progress.
     pub verb: &'static str,
+    /// Whose behaviour the services have.
+    pub semantics: Semantics,
     /// Which images are built first.
     pub build: BuildPolicy,
     /// When registries are asked.
@@ -56,6 +58,7 @@ impl DeployRequest {
     pub fn new(verb: &'static str, build: BuildPolicy) -> Self {
         Self {
             verb,
+            semantics: Semantics::Compose,
             build,
             resolve: Resolve::Never,
             registry_auth: None,
@@ -156,6 +159,7 @@ pub async fn rehearse(
     let given = Given {
         contents: &contents(project)?,
         images: &images,
+        semantics: wish.semantics,
     };
     let mut stack = lower(project, given)?;
     keep_pins(&mut stack, wish, &running, &nodes);
@@ -195,6 +199,7 @@ async fn lowered(
     let given = Given {
         contents: &contents(project)?,
         images: &images,
+        semantics: wish.semantics,
     };
     let mut stack = lower(project, given)?;
     for spec in &mut stack.services {
