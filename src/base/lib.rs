@@ -14,6 +14,7 @@ pub mod id;
 pub mod metrics;
 pub mod name;
 mod random_name;
+pub mod schedule;
 mod seal;
 pub mod server;
 pub mod sockets;

@@ -75,7 +75,7 @@ fn row(route: RouteStatus, is_table: bool) -> Row {
         notes,
         errors,
         traffic,
-        cluster: _,
+        ..
     } = route;
     let errors = errors.iter().map(|error| format!("error: {error}"));
     let status = errors.chain(notes).collect::<Vec<_>>().join("; ");

@@ -123,6 +123,10 @@ pub(crate) enum ExitAction {
     Remove(Id),
     /// It is unhealthy, and is to be stopped so that it restarts.
     Unhealthy(Id),
+    /// It has started with new namespaces, after it last exited at this time.
+    Started(Id, Option<Time>),
+    /// Its next scheduled run was set to this time.
+    Scheduled(Id, Time),
 }
 
 impl Core {

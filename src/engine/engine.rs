@@ -29,6 +29,7 @@ use crate::container::registry::Registry;
 use crate::container::remove::remove;
 use crate::container::start::retry;
 use crate::container::stop::for_shutdown;
+use crate::container::{dependencies, rejoin, scheduled_run};
 use crate::core::{Core, ExitAction, blocking, whole};
 use crate::image::pulls::Pulls;
 use crate::network::networks::Networks;
@@ -343,7 +344,17 @@ async fn fulfil(core: &Arc<Core>, wish: ExitAction) {
     let (id, result) = match wish {
         ExitAction::Retry(_) if core.closing.load(Ordering::Relaxed) => return,
         ExitAction::Retry(id) => match core.containers.get(&id) {
-            Some(cell) => (id, retry(core, &cell).await),
+            Some(cell) if dependencies::wait_after_boot(core, &cell).await => {
+                (id, retry(core, &cell).await)
+            }
+            _ => return,
+        },
+        ExitAction::Started(id, last_exit) => match core.containers.get(&id) {
+            Some(cell) => (id, rejoin::sharers_of(core, &cell, last_exit).await),
+            None => return,
+        },
+        ExitAction::Scheduled(id, due) => match core.containers.get(&id) {
+            Some(cell) => (id, scheduled_run::run_at(core, &cell, due).await),
             None => return,
         },
         ExitAction::Unhealthy(id) => match core.containers.get(&id) {

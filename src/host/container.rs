@@ -22,6 +22,10 @@ pub const IMAGE_VIEW_LABEL: &str = "orc.dev/image-view";
 pub const HEALTH_ON_FAILURE_LABEL: &str = "orc.dev/health-on-failure";
 /// The label of a container whose bind sources need to exist only when it starts.
 pub const LATE_BINDS_LABEL: &str = "orc.dev/late-binds";
+/// The label of a container or a replicated job that runs on a [`Schedule`](orc_base::schedule::Schedule).
+pub const SCHEDULE_LABEL: &str = "orc.dev/schedule";
+/// The label with the static addresses of a container's project, joined by commas. It gets none of them dynamically.
+pub const RESERVED_ADDRESSES_LABEL: &str = "orc.dev/reserved-addresses";
 
 /// A container to make. `None` and empty values mean the image's or the machine's default.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -543,9 +547,28 @@ pub struct Details {
     pub peer_ids: BTreeMap<String, String>,
     /// Its execs that have not ended. Lists leave them out.
     pub exec_ids: Vec<String>,
+    /// Whether the host acts on its [`SCHEDULE_LABEL`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_scheduled: bool,
+    /// When its schedule starts it next, unless that is suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_run: Option<Time>,
 }
 
 impl Container {
+    /// What a schedule adds to its status, such as `, next run in 5 hours`.
+    pub fn schedule_status(&self, now: Time) -> String {
+        match self.details.next_run {
+            Some(next) if next > now => {
+                let wait = orc_base::units::human_duration(next.since(now));
+                format!(", next run in {}", wait.to_lowercase())
+            }
+            Some(_) => ", next run waits for its dependencies".into(),
+            None if self.details.is_scheduled => ", schedule suspended".into(),
+            None => String::new(),
+        }
+    }
+
     /// The exposed ports of the spec and the image.
     pub fn exposed_ports(&self) -> BTreeSet<Port> {
         &self.spec.exposed_ports | &self.details.exposed_ports

@@ -1,5 +1,7 @@
 //! Further processes in a running container.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::stream::TerminalSize;
@@ -30,6 +32,9 @@ pub struct ExecSpec {
     pub privileged: bool,
     /// The terminal's size at the start.
     pub size: Option<TerminalSize>,
+    /// When the engine kills it with its children. The Docker API has no member for it.
+    #[serde(skip)]
+    pub timeout: Option<Duration>,
 }
 
 /// What became of it.

@@ -1,11 +1,12 @@
 //! HTTP routes: their settings, the table that the proxy serves, and what it reports.
 
 mod api;
+pub mod replacement;
 pub mod settings;
 pub mod table;
 pub mod traffic;
 
 pub use crate::ingress::api::{
-    CanaryState, ClusterRoutes, Ingress, LocalIngress, RouteChanges, RouteReport, RouteStatus,
-    RoutedService, ServiceRoutes, SyncReply, SyncRequest,
+    CanaryState, CertificateState, ClusterRoutes, Ingress, LocalIngress, RouteChanges, RouteReport,
+    RouteStatus, RoutedService, ServiceRoutes, SyncReply, SyncRequest, refusal,
 };

@@ -31,6 +31,7 @@ async fn containers<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<
     let all = host.list_containers(&ContainerFilter::everything()).await?;
     let ended = |one: &Container| {
         matches!(one.state, State::Created { .. } | State::Exited { .. })
+            && one.details.next_run.is_none()
             && filter.matches(Some(one.created), &one.labels)
     };
     let doomed: Vec<String> = all.into_iter().filter(ended).map(|one| one.id).collect();

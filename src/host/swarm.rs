@@ -286,6 +286,11 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Whether it is a job that runs on a schedule. It has no task between runs, and never completes.
+    pub fn is_scheduled(&self) -> bool {
+        self.labels.contains_key(crate::container::SCHEDULE_LABEL)
+    }
+
     /// Whether the service has the label [`COMPOSE`].
     pub fn is_compose(&self) -> bool {
         self.labels

@@ -23,7 +23,6 @@ pub mod pod_rules;
 mod quantity;
 pub mod remote;
 pub mod resources;
-pub mod schedule;
 pub mod schema;
 pub mod selector;
 mod status;

@@ -180,6 +180,8 @@ pub struct EndpointSpec {
     pub preferred: bool,
     /// A fixed address.
     pub address: Option<Ipv4Addr>,
+    /// The static addresses of other containers. One of them is chosen only if no other is free.
+    pub avoided: Vec<IpAddr>,
     /// A fixed hardware address; follows from the address when `None`.
     pub mac: Option<Mac>,
     /// Names beside the container's own name and short id: service, aliases, host name.
@@ -200,6 +202,7 @@ impl EndpointSpec {
             interface: None,
             preferred: false,
             address: None,
+            avoided: Vec::new(),
             mac: None,
             names: Vec::new(),
             ipv6: None,

@@ -301,7 +301,7 @@ impl Registry {
         let links: Vec<_> = links.flat_map(|link| [&link.alias, &link.peer]).collect();
         check_names(&links)?;
         let used = self.used(network, |endpoint| Some(endpoint.address));
-        let address = ipam::choose_address(&network.ipv4(), &used, spec.address)?;
+        let address = ipam::choose_avoiding(&network.ipv4(), used, spec.address, &spec.avoided)?;
         let ipv6 = self.plan_ipv6_place(network, spec, address)?;
         check_link_local(spec, network)?;
         let underlay = network.underlay.as_ref().map(|underlay| underlay.mode);
@@ -347,7 +347,7 @@ impl Registry {
         // The cluster's rules rely on a pod's IPv6 address ending in its IPv4 address.
         let derived = (network.name.as_str() == POD_NETWORK)
             .then(|| Ipv6Prefix(plan.subnet.address()).embed(ipv4));
-        let address = ipam::choose_address(&plan, &used, derived.or(spec.ipv6))?;
+        let address = ipam::choose_avoiding(&plan, used, derived.or(spec.ipv6), &spec.avoided)?;
         Ok(Some(Ipv6Endpoint {
             address,
             prefix: plan.subnet.prefix(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 use orc_base::Time;
-use orc_kube::schedule::Schedule;
+use orc_base::schedule::Schedule;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};

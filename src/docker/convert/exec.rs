@@ -23,7 +23,7 @@ mapping! {
         stderr => attach_stderr,
         privileged => privileged,
     } except {
-        command, size,
+        command, size, timeout,
     }
 }
 
@@ -113,6 +113,7 @@ mod tests {
             stdout: true,
             stderr: false,
             privileged: true,
+            timeout: None,
             size: Some(TerminalSize {
                 rows: 24,
                 columns: 80,

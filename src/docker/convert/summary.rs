@@ -86,7 +86,7 @@ fn ports(found: &Container) -> Vec<wire::SummaryPort> {
 pub(crate) fn status(found: &Container, now: Time) -> String {
     let ago = |time: Time| human_duration(now.since(time));
     match &found.state {
-        State::Created { .. } => "Created".into(),
+        State::Created { .. } => format!("Created{}", found.schedule_status(now)),
         State::Running { started_at, .. } => {
             match found.health.as_ref().map(|health| health.status) {
                 None => format!("Up {}", ago(*started_at)),
@@ -100,7 +100,12 @@ pub(crate) fn status(found: &Container, now: Time) -> String {
         State::Restarting { exit } => {
             format!("Restarting ({}) {} ago", exit.code, ago(exit.finished_at))
         }
-        State::Exited { exit } => format!("Exited ({}) {} ago", exit.code, ago(exit.finished_at)),
+        State::Exited { exit } => format!(
+            "Exited ({}) {} ago{}",
+            exit.code,
+            ago(exit.finished_at),
+            found.schedule_status(now)
+        ),
         State::Removing => "Removal In Progress".into(),
     }
 }

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use orc_base::schedule::Schedule;
 use orc_base::{Context, Error, Result};
 use orc_host::container::{
-    ContainerSpec, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy,
+    ContainerSpec, Mount, NamespaceMode, NetworkMode, Resources, RestartPolicy, SCHEDULE_LABEL,
 };
 use orc_host::image::Healthcheck;
 use orc_host::network::{EndpointSpec, PortBinding};
@@ -37,6 +38,10 @@ pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
         return Err(Error::invalid(format!(
             "invalid value {action:?} of the label orc.dev/health-on-failure: use `restart` or `none`"
         )));
+    }
+    if let Some(text) = spec.labels.get(SCHEDULE_LABEL) {
+        text.parse::<Schedule>()
+            .map_err(|error| error.within(format!("label {SCHEDULE_LABEL}")))?;
     }
     if spec.sandbox.is_some() {
         check_member(spec)?;

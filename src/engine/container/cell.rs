@@ -35,6 +35,7 @@ struct Inner {
     run: Option<Arc<Run>>,
     /// See [`Cell::bridge`].
     bridged: Option<Phase>,
+    next_run: Option<Time>,
 }
 
 impl Inner {
@@ -93,6 +94,7 @@ impl Cell {
                 state,
                 run: None,
                 bridged: None,
+                next_run: None,
             }),
             disk: Mutex::new(()),
             pulse: watch::Sender::new(pulse),
@@ -137,6 +139,16 @@ impl Cell {
     /// Whether it is unhealthy and has asked to be restarted then, whatever its restart policy.
     pub(crate) fn restarts_as_unhealthy(&self) -> bool {
         self.lock().restarts_as_unhealthy()
+    }
+
+    /// When its schedule starts it next.
+    pub(crate) fn next_run(&self) -> Option<Time> {
+        self.lock().next_run
+    }
+
+    /// Sets the time of the next scheduled run, in memory.
+    pub(crate) fn set_next_run(&self, time: Option<Time>) {
+        self.lock().next_run = time;
     }
 
     /// Its phase.

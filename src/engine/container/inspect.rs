@@ -9,6 +9,7 @@ use orc_image::image::Image;
 
 use crate::config::mounts;
 use crate::container::cell::Cell;
+use crate::container::schedule;
 use crate::container::start::owner_of_files;
 use crate::core::Core;
 use crate::network::endpoints;
@@ -41,7 +42,10 @@ pub(crate) fn container(core: &Core, cell: &Cell) -> Container {
         healthcheck: record.effective.healthcheck.clone(),
         stop_signal: record.effective.stop_signal.clone(),
         hostname: info::hostname(&record),
-        details: details(core, &record, runs, has_run),
+        details: Details {
+            next_run: cell.next_run(),
+            ..details(core, &record, runs, has_run)
+        },
         state: state.life.phase.state(),
         health: state.health.filter(|_| runs),
         restart_count: state.life.restarts,
@@ -80,6 +84,8 @@ fn details(core: &Core, record: &ContainerRecord, runs: bool, has_run: bool) -> 
         network_namespace: (runs && has_namespace).then(|| core.net.namespace_path(owner)),
         peer_ids: peers.into_iter().filter_map(peer_id).collect(),
         exec_ids: Vec::new(),
+        is_scheduled: schedule::is_scheduled(record),
+        next_run: None,
     }
 }
 

@@ -15,6 +15,7 @@ use crate::config::{cdi, translate};
 use crate::container::cell::{Cell, Run};
 use crate::container::health::{self, MAX_OUTPUT, Schedule};
 use crate::container::lifecycle::Phase;
+use crate::container::process_tree;
 use crate::core::{Core, ExitAction};
 use crate::stdio::pipes::Reader;
 use crate::system::info::hostname;
@@ -129,7 +130,7 @@ async fn execute(
     match ended {
         Ok(code) => Ok((Some(code), output)),
         Err(_) => {
-            let _ = exec.signal(orc_runtime::signal::KILL);
+            process_tree::kill(core, cell.id(), &exec).await;
             // What waits for a disk is left to the kernel.
             let _ = tokio::time::timeout(KILL_TIMEOUT, exec.wait()).await;
             Ok((None, output))

@@ -4,7 +4,7 @@ use std::sync::{Arc, PoisonError};
 
 use futures_util::future::join_all;
 use orc_base::{Error, Result};
-use orc_host::container::{ContainerSpec, RestartPolicy};
+use orc_host::container::{ContainerSpec, RestartPolicy, SCHEDULE_LABEL};
 
 use crate::container::stop;
 use crate::core::Core;
@@ -27,7 +27,9 @@ pub(crate) async fn stop_all(core: &Arc<Core>) -> Result<()> {
 /// Warns once per Compose project if nothing will apply its restart policies at boot.
 pub(crate) fn boot_warning(core: &Core, spec: &ContainerSpec) -> Option<String> {
     let project = in_flight::project_of(spec)?;
-    if core.starts_at_boot || spec.restart == RestartPolicy::No {
+    if core.starts_at_boot
+        || (spec.restart == RestartPolicy::No && !spec.labels.contains_key(SCHEDULE_LABEL))
+    {
         return None;
     }
     let mut warned = core
@@ -39,6 +41,7 @@ pub(crate) fn boot_warning(core: &Core, spec: &ContainerSpec) -> Option<String> 
         false => "sudo orc system install",
     };
     warned.insert(project.clone()).then(|| {
-        format!("restart policies will not survive a reboot, because the daemon does not start at boot: run `{install}`")
+        let what = if spec.restart == RestartPolicy::No { "schedules" } else { "restart policies" };
+        format!("{what} will not survive a reboot, because the daemon does not start at boot: run `{install}`")
     })
 }

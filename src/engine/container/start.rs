@@ -3,14 +3,15 @@
 //! The intent is on disk before the first side effect; every side effect has a name that follows
 //! from the container's id, so whoever finds the intent after a crash can undo it all.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use orc_base::failpoint::failpoint;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Result};
-use orc_host::container::{NamespaceMode, NetworkMode};
-use orc_net::model::{AttachRequest, Sandbox};
+use orc_host::container::{NamespaceMode, NetworkMode, RESERVED_ADDRESSES_LABEL};
+use orc_net::model::{AttachRequest, EndpointSpec, Sandbox};
 use orc_runtime::capability;
 use orc_runtime::gate::Gate;
 use orc_runtime::spec::{ContainerSpec, Mount, Namespace, Namespaces, Rootfs};
@@ -26,12 +27,12 @@ use crate::container::actions::{perform, tear_down};
 use crate::container::cell::{Cell, Run};
 use crate::container::lifecycle::Event;
 use crate::container::supervise::supervise;
-use crate::container::{inspect, restart_marker};
-use crate::core::{Core, blocking};
+use crate::container::{inspect, restart_marker, schedule};
+use crate::core::{Core, ExitAction, blocking};
 use crate::isolation::users;
 use crate::network::{endpoints, links, overlays, sysctls};
 use crate::sandbox::namespaces;
-use crate::state::records::ContainerRecord;
+use crate::state::records::{Attachment, ContainerRecord};
 use crate::stdio::log_config;
 use crate::system::info::{hostname, machine_name};
 
@@ -43,7 +44,16 @@ const MAX_NETWORK_CHAIN: usize = 64;
 /// Starts a container for someone.
 pub(crate) async fn start(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
     let _turn = cell.turn.lock().await;
-    launch(core, cell, Event::Start).await
+    activate(core, cell).await
+}
+
+/// Starts a container, or resumes its schedule if it has one. The caller holds its turn.
+pub(crate) async fn activate(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
+    if schedule::is_scheduled(&cell.record()) {
+        schedule::resume(core, cell).await
+    } else {
+        launch(core, cell, Event::Start).await
+    }
 }
 
 /// Starts a container for its restart policy, unless someone was faster.
@@ -61,6 +71,7 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
     if !cell.phase().is_running() {
         cell.until_settled().await;
     }
+    let last_exit = cell.phase().exit().map(|exit| exit.finished_at);
     let is_marked = why == Event::Retry && core.store.is_marked_started(cell.id());
     cell.step(why, core.now())
         .context(|| format!("container {name}"))?;
@@ -87,6 +98,9 @@ pub(crate) async fn launch(core: &Arc<Core>, cell: &Arc<Cell>, why: Event) -> Re
             // A state that could not be written says `Starting`, which is adopted just as well.
             cell.save_or_warn(&core.store, Durability::Process);
             update_dependents(core, cell);
+            let _ = core
+                .wishes
+                .send(ExitAction::Started(cell.id().clone(), last_exit));
             // Told before anyone looks for the end: `start` comes before `die`.
             perform(core, cell, actions).await;
             supervise(core, cell, run);
@@ -323,7 +337,7 @@ async fn connect(
     own: Option<PathBuf>,
 ) -> Result<()> {
     if let Some(namespace) = own.filter(|_| record.spec.network_mode != NetworkMode::None) {
-        let sandbox = core.net.attach(request(record, namespace)?).await?;
+        let sandbox = core.net.attach(request(core, record, namespace)?).await?;
         cell.set_sandbox(Some(sandbox));
         for place in &record.places {
             sysctls::apply(core, &record.id, place).await?;
@@ -363,12 +377,37 @@ fn file_of_other(core: &Core, other: &str, name: &str) -> Result<PathBuf> {
     Ok(run.monitor.namespace_path(name))
 }
 
+/// A container's endpoint, which avoids the static addresses of stopped containers and of its project's services.
+pub(crate) fn endpoint_of(
+    core: &Core,
+    record: &ContainerRecord,
+    place: &Attachment,
+) -> Result<EndpointSpec> {
+    let mut endpoint = endpoints::endpoint(place, &record.effective.hostname)?;
+    if let Some(list) = record.spec.labels.get(RESERVED_ADDRESSES_LABEL) {
+        endpoint.avoided = list.split(',').flat_map(str::parse).collect();
+    }
+    for other in core.containers.all() {
+        for theirs in &other.record().places {
+            if theirs.network_name == place.network_name {
+                endpoint.avoided.extend(theirs.spec.ipv4.map(IpAddr::V4));
+                endpoint.avoided.extend(theirs.spec.ipv6.map(IpAddr::V6));
+            }
+        }
+    }
+    Ok(endpoint)
+}
+
 /// The networks, ports and DNS settings of a container, for the network layer.
-pub(crate) fn request(record: &ContainerRecord, namespace: PathBuf) -> Result<AttachRequest> {
+pub(crate) fn request(
+    core: &Core,
+    record: &ContainerRecord,
+    namespace: PathBuf,
+) -> Result<AttachRequest> {
     let spec = &record.spec;
     let endpoints = endpoints::by_priority(&record.places)
         .into_iter()
-        .map(|place| endpoints::endpoint(place, &record.effective.hostname))
+        .map(|place| endpoint_of(core, record, place))
         .collect::<Result<_>>()?;
     Ok(AttachRequest {
         container: record.id.clone(),

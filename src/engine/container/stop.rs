@@ -13,8 +13,8 @@ use orc_runtime::signal;
 
 use crate::container::cell::{Cell, Run};
 use crate::container::lifecycle::{Action, Event, Phase};
-use crate::container::restart_marker;
-use crate::container::start::launch;
+use crate::container::start::activate;
+use crate::container::{restart_marker, schedule};
 use crate::core::{Core, blocking};
 
 /// How long the kernel may take to end what was killed.
@@ -23,7 +23,11 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Asks a container to end, and kills it when it does not in time.
 pub(crate) async fn stop(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) -> Result<()> {
     let _turn = cell.turn.lock().await;
-    end(core, cell, how).await?;
+    let was_scheduled = schedule::suspend(core, cell).await?;
+    match end(core, cell, how).await {
+        Err(error) if was_scheduled && error.kind() == Kind::Unchanged => {}
+        ended => ended?,
+    }
     core.say(cell, "stop", &[]);
     Ok(())
 }
@@ -44,13 +48,18 @@ pub(crate) async fn restart(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOption
     restarted
 }
 
-async fn end_and_launch(core: &Arc<Core>, cell: &Arc<Cell>, how: &StopOptions) -> Result<()> {
+/// Stops a container if it runs, and starts it. The caller holds its turn.
+pub(crate) async fn end_and_launch(
+    core: &Arc<Core>,
+    cell: &Arc<Cell>,
+    how: &StopOptions,
+) -> Result<()> {
     match end(core, cell, how).await {
         Ok(()) => core.say(cell, "stop", &[]),
         Err(error) if error.kind() == Kind::Unchanged => {}
         Err(error) => return Err(error),
     }
-    launch(core, cell, Event::Start).await
+    activate(core, cell).await
 }
 
 /// Ends a container in the caller's turn. `Unchanged` when it does not run.

@@ -9,7 +9,7 @@ use orc_host::network::{EndpointSpec, Network, NetworkEndpoint};
 
 use crate::container::cell::Cell;
 use crate::container::resource_events;
-use crate::container::start::{request, write_files};
+use crate::container::start::{endpoint_of, request, write_files};
 use crate::core::{Core, blocking};
 use crate::network::{endpoints, overlays, sysctls};
 use crate::state::records::{Attachment, ContainerRecord};
@@ -52,7 +52,7 @@ pub(crate) async fn connect(
     }
     let needs_interface = !shares_interface(&record, &place);
     if runs && needs_interface {
-        let mut wish = endpoints::endpoint(&place, &record.effective.hostname)?;
+        let mut wish = endpoint_of(core, &record, &place)?;
         let mut others = record
             .places
             .iter()
@@ -88,7 +88,7 @@ async fn leave_none(core: &Arc<Core>, cell: &Arc<Cell>, mut record: ContainerRec
     let runs = cell.run().is_some();
     if runs {
         let namespace = core.net.namespace_path(cell.id());
-        core.net.attach(request(&record, namespace)?).await?;
+        core.net.attach(request(core, &record, namespace)?).await?;
     }
     keep(core, cell, record, runs).await
 }

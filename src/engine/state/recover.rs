@@ -21,6 +21,7 @@ use crate::container::cell::{Cell, Run};
 use crate::container::create::discard_half;
 use crate::container::lifecycle::{Event, Phase};
 use crate::container::remove::discard;
+use crate::container::schedule;
 use crate::container::start::{Failure, give_up, write_files};
 use crate::container::supervise::{SHIM_LOST, ended, supervise};
 use crate::core::{Core, ExitAction, blocking};
@@ -67,6 +68,9 @@ pub(crate) async fn recover(core: &Arc<Core>) -> Result<()> {
             .map(|(cell, found)| settle(core, cell, found)),
     )
     .await;
+    for cell in &cells {
+        schedule::restore(core, cell);
+    }
     sweep(core, loaded, &left).await;
     Ok(())
 }

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use crate::config::{cdi, translate};
 use crate::container::cell::Cell;
 use crate::container::lifecycle::Phase;
+use crate::container::process_tree;
 use crate::core::Core;
 use crate::network::links;
 use crate::stdio::pipes::{Reader, Writer};
@@ -187,6 +188,11 @@ async fn follow(
     });
     let readers = futures_util::future::join_all(readers);
     let wait = async {
+        if let Some(limit) = spec.timeout
+            && tokio::time::timeout(limit, exec.wait()).await.is_err()
+        {
+            process_tree::kill(&core, cell.id(), &exec).await;
+        }
         let code = exec.wait().await;
         core.execs.ended(&id, code);
         say(&core, &cell, "exec_die", &spec, &id, Some(code));

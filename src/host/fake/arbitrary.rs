@@ -109,6 +109,7 @@ fn hook(g: &mut Generator) -> ExecSpec {
         // Hooks have no client terminal.
         size: None,
         detach_keys: None,
+        timeout: None,
     }
 }
 

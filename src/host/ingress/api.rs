@@ -1,6 +1,6 @@
 //! A daemon's routes, as its clients and the cluster's leader use them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
 use orc_base::Result;
@@ -62,6 +62,9 @@ pub struct RoutedService {
     pub digest: String,
     /// While two versions run.
     pub canary: Option<CanaryState>,
+    /// The IDs of the containers that were stopped for being idle.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub idle: Vec<String>,
 }
 
 /// How the test of a new version goes.
@@ -106,6 +109,38 @@ pub struct RouteStatus {
     pub errors: Vec<String>,
     /// Of about the last minute.
     pub traffic: RouteTraffic,
+    /// The names of its backends in the route table.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub upstreams: Vec<String>,
+    /// The ports on which ready replicas refuse connections.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub refused_ports: BTreeSet<u16>,
+    /// By host.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub certificates: BTreeMap<String, CertificateState>,
+}
+
+/// Explains one of [`RouteStatus::refused_ports`].
+pub fn refusal(port: u16) -> String {
+    format!(
+        "port {port} refuses connections: the service must listen on 0.0.0.0:{port}, or the route needs another `port`"
+    )
+}
+
+/// Where the certificate of a host comes from, or why it has none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CertificateState {
+    /// Issued by the local CA.
+    Local,
+    /// Issued by an ACME server.
+    Acme,
+    /// Read from a secret.
+    Secret,
+    /// An ACME order is in progress.
+    Ordering,
+    /// The last order or renewal failed with this one of [`RouteStatus::errors`].
+    Failed(String),
 }
 
 /// The routes of a cluster, which are the same on all nodes.

@@ -27,6 +27,7 @@ impl Ingress for HostIngress {
             let routed = RoutedService {
                 digest: record.routes.digest.clone(),
                 canary: None,
+                idle: record.idle.clone(),
             };
             Some((name.strip_prefix(&prefix)?.to_owned(), routed))
         });

@@ -1,6 +1,7 @@
 //! Cron jobs: Jobs that start on a schedule.
 
 use k8s_openapi::api::batch::v1 as api;
+use orc_base::schedule::Schedule;
 
 use crate::field::{Causes, Path};
 use crate::json::text as text_of;
@@ -11,7 +12,6 @@ use crate::kinds::job::JOB;
 use crate::kinds::plain::with_status;
 use crate::kinds::{pod_defaults, workload};
 use crate::object::Object;
-use crate::schedule::Schedule;
 
 /// Leaves room for the suffix of a Job's name.
 const MAX_NAME: usize = 52;

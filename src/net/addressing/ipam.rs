@@ -252,6 +252,21 @@ pub(crate) fn choose_address<A: Address>(
         })
 }
 
+/// Like [`choose_address`], but takes one of `avoided` only if no other address is free.
+pub(crate) fn choose_avoiding<A: Address>(
+    plan: &Plan<A>,
+    used: Used<'_, A>,
+    wanted: Option<A>,
+    avoided: &[IpAddr],
+) -> Result<A> {
+    let lowest = choose_address(plan, &used, wanted)?;
+    if !avoided.contains(&lowest.into()) {
+        return Ok(lowest);
+    }
+    let reserved = &[used.reserved, avoided].concat();
+    Ok(choose_address(plan, &Used { reserved, ..used }, wanted).unwrap_or(lowest))
+}
+
 fn check_address<A: Address>(plan: &Plan<A>, used: &Used<'_, A>, address: A) -> Result<A> {
     let network = used.network;
     if !plan.subnet.is_host(address) {

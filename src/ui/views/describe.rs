@@ -135,7 +135,7 @@ pub fn container(container: &Container, now: Time, whole: bool) -> Row {
 fn status(container: &Container, now: Time) -> String {
     let since = |time: Time| units::human_duration(now.since(time));
     match &container.state {
-        State::Created { .. } => "Created".into(),
+        State::Created { .. } => format!("Created{}", container.schedule_status(now)),
         State::Removing => "Removal In Progress".into(),
         State::Running { started_at, .. } => format!(
             "Up {}{}",
@@ -146,7 +146,12 @@ fn status(container: &Container, now: Time) -> String {
         State::Restarting { exit } => {
             format!("Restarting ({}) {} ago", exit.code, since(exit.finished_at))
         }
-        State::Exited { exit } => format!("Exited ({}) {} ago", exit.code, since(exit.finished_at)),
+        State::Exited { exit } => format!(
+            "Exited ({}) {} ago{}",
+            exit.code,
+            since(exit.finished_at),
+            container.schedule_status(now)
+        ),
     }
 }
 

@@ -54,7 +54,7 @@ impl<'w> Hooks<'w> {
     /// One after the other; the first that fails is the last.
     pub(crate) async fn run(&self, asked: Asked<'_>) -> Result<()> {
         if let Some(question) = self.own {
-            ask(asked, question).await?;
+            ask(asked, question, None).await?;
         }
         for process in &self.more {
             run(asked, process).await?;

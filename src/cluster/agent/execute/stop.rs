@@ -97,7 +97,7 @@ pub(crate) async fn probe(job: &Job, unit: &str, id: &str, purpose: Purpose) -> 
     };
     let question = Question::of_probe(probe)?;
     let patience = seconds(probe.timeout_seconds, 1);
-    let looked = tokio::time::timeout(patience, ask(asked, question)).await;
+    let looked = tokio::time::timeout(patience, ask(asked, question, Some(patience))).await;
     Some(looked.unwrap_or_else(|_| {
         let seconds = patience.as_secs();
         Err(Error::timeout(format!("timed out after {seconds}s")))

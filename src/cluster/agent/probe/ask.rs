@@ -77,14 +77,19 @@ pub(crate) struct Asked<'a> {
     pub(crate) container: &'a Container,
 }
 
-/// Asks; an error says what is not well.
-pub(crate) async fn ask(asked: Asked<'_>, question: Question<'_>) -> Result<()> {
+/// Asks; an error says what is not well. A process is killed after `timeout`.
+pub(crate) async fn ask(
+    asked: Asked<'_>,
+    question: Question<'_>,
+    timeout: Option<Duration>,
+) -> Result<()> {
     match question {
         Question::Run(command) => {
             let spec = ExecSpec {
                 command: command.to_vec(),
                 stdout: true,
                 stderr: true,
+                timeout,
                 ..ExecSpec::default()
             };
             run(asked, &spec).await

@@ -1,15 +1,18 @@
-//! The schedule of a CronJob: five cron fields, a descriptor such as `@daily`, or `@every DURATION`.
+//! The schedule of a CronJob or a scheduled service: five cron fields, a descriptor such as `@daily`, or `@every DURATION`.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};
 use jiff1::tz::TimeZone;
 use jiff1::{Timestamp, ZonedDateTime};
-use orc_base::units::parse_duration;
-use orc_base::{Error, Result, Time};
 
-/// When a CronJob runs.
+use crate::clock::Time;
+use crate::error::{Error, Result};
+use crate::units::parse_duration;
+
+/// When a job runs.
 #[derive(Debug)]
 pub struct Schedule {
     rule: Rule,
@@ -82,6 +85,45 @@ impl Schedule {
         let time = Timestamp::from_second(time.secs()).ok()?;
         Some(time.to_zoned_datetime(self.zone.clone()))
     }
+}
+
+/// The notation of a label, as in a crontab: `0 3 * * *` or `CRON_TZ=Europe/Berlin 0 3 * * *`.
+impl FromStr for Schedule {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let schedule = match text
+            .strip_prefix("CRON_TZ=")
+            .and_then(|rest| rest.split_once(' '))
+        {
+            Some((zone, text)) => Self::parse(text, Some(zone))?,
+            None => Self::parse(text, None)?,
+        };
+        if schedule.next(Time::EPOCH).is_none() {
+            return Err(Error::invalid("no date matches the schedule"));
+        }
+        Ok(schedule)
+    }
+}
+
+/// As in Vixie cron. Berlin has no 02:30 on 29 March 2026, and has it twice on 25 October.
+#[test]
+fn a_daily_job_runs_once_when_the_clocks_change() {
+    let schedule: Schedule = "CRON_TZ=Europe/Berlin 30 2 * * *".parse().unwrap();
+    for (now, next) in [
+        ("2026-03-28T01:30:00Z", "2026-03-29T01:00:00Z"),
+        ("2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"),
+        ("2026-10-24T00:30:00Z", "2026-10-25T00:30:00Z"),
+        ("2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"),
+        ("2026-10-25T01:10:00Z", "2026-10-26T01:30:00Z"),
+    ] {
+        assert_eq!(
+            schedule.next(now.parse().unwrap()),
+            next.parse().ok(),
+            "{now}"
+        );
+    }
+    assert!("0 0 30 2 *".parse::<Schedule>().is_err());
 }
 
 #[test]

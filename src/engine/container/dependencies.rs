@@ -1,0 +1,99 @@
+//! Compose's `depends_on` for the starts that no client orders: after a boot, and on a schedule.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use orc_host::container::HealthStatus;
+use orc_host::origin::{PROJECT_LABELS, SERVICE_LABELS};
+use tokio::time::Instant;
+
+use crate::container::cell::Cell;
+use crate::container::health;
+use crate::container::lifecycle::Phase;
+use crate::core::Core;
+use crate::state::records::ContainerRecord;
+
+/// `SERVICE:CONDITION:RESTART`, joined by commas.
+const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+/// How often conditions are checked.
+pub(crate) const POLL: Duration = Duration::from_millis(250);
+/// After this time, a restart policy applies although a dependency is not ready.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The project and service of a replica of a Compose service.
+pub(crate) fn service_of(record: &ContainerRecord) -> Option<(&str, &str)> {
+    let label = |key: &str| record.spec.labels.get(key).map(String::as_str);
+    if record.sandbox.is_some() || label("com.docker.compose.oneoff") == Some("True") {
+        return None;
+    }
+    label(PROJECT_LABELS[0]).zip(label(SERVICE_LABELS[0]))
+}
+
+/// The containers of the dependencies of which no replica meets its condition.
+pub(crate) fn unmet(core: &Core, cell: &Cell) -> Vec<Arc<Cell>> {
+    let record = cell.record();
+    let (Some((project, _)), Some(list)) =
+        (service_of(&record), record.spec.labels.get(DEPENDS_ON))
+    else {
+        return Vec::new();
+    };
+    let mut unmet = Vec::new();
+    for (service, rest) in list.split(',').filter_map(|entry| entry.split_once(':')) {
+        let condition = rest.split(':').next().unwrap_or_default();
+        let mut replicas = core.containers.all();
+        replicas.retain(|other| service_of(&other.record()) == Some((project, service)));
+        if !replicas.iter().any(|other| meets(other, condition)) {
+            unmet.extend(replicas);
+        }
+    }
+    unmet
+}
+
+fn meets(cell: &Cell, condition: &str) -> bool {
+    let state = cell.state();
+    let phase = &state.life.phase;
+    let has_completed =
+        matches!(phase, Phase::Exited { exit } if exit.code == 0 && !state.life.by_hand);
+    let has_check = || {
+        cell.record()
+            .effective
+            .healthcheck
+            .as_ref()
+            .and_then(health::schedule)
+            .is_some()
+    };
+    match condition {
+        "service_completed_successfully" => has_completed,
+        "service_healthy" if has_check() => {
+            phase.is_running()
+                && state
+                    .health
+                    .is_some_and(|health| health.status == HealthStatus::Healthy)
+        }
+        _ => phase.is_running() || has_completed,
+    }
+}
+
+/// Delays the first start after a boot while dependencies are still coming up. One that nothing starts is not waited
+/// for. Returns `false` if the daemon is exiting.
+pub(crate) async fn wait_after_boot(core: &Core, cell: &Cell) -> bool {
+    let is_waiting = || {
+        // Every other restart is counted before its timer starts.
+        let life = cell.state().life;
+        life.restarts == 0
+            && matches!(life.phase, Phase::Restarting { .. })
+            && unmet(core, cell)
+                .iter()
+                .any(|other| !other.phase().is_at_rest())
+    };
+    let deadline = Instant::now() + BOOT_TIMEOUT;
+    while is_waiting() {
+        if Instant::now() >= deadline {
+            tracing::warn!(container = %cell.record().name, "starting although its dependencies are not ready after {}s", BOOT_TIMEOUT.as_secs());
+            break;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    !core.closing.load(Ordering::Relaxed)
+}

@@ -1,0 +1,74 @@
+//! Kills a probe that has timed out, with the processes that it started.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use orc_base::Id;
+use orc_runtime::Exec;
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::core::Core;
+
+/// Bounds the depth of the tree, and a script that keeps starting children.
+const MAX_ROUNDS: usize = 25;
+/// The time for a parent to reap its children.
+const ROUND: Duration = Duration::from_millis(20);
+
+struct Process {
+    parent: i32,
+    session: i32,
+}
+
+/// Children are killed before their parents, which reap them. An orphan would stay a zombie under a PID 1 that is no init.
+pub(crate) async fn kill(core: &Core, container: &Id, exec: &Exec) {
+    // A zombie has left its cgroup, but has to keep its parent alive.
+    let mut tree = BTreeMap::new();
+    for round in 1..=MAX_ROUNDS {
+        let cgroup = core.runtime.cgroup(&core.cgroup_of(container));
+        let running = cgroup
+            .and_then(|cgroup| cgroup.processes())
+            .unwrap_or_default();
+        tree = descendants(exec.pid(), running.into_iter().chain(tree.into_keys()));
+        if tree.is_empty() {
+            break;
+        }
+        let is_next =
+            |pid: &&i32| round == MAX_ROUNDS || !tree.values().any(|parent| parent == *pid);
+        for pid in tree
+            .keys()
+            .filter(is_next)
+            .filter_map(|pid| Pid::from_raw(*pid))
+        {
+            let _ = kill_process(pid, Signal::KILL);
+        }
+        tokio::time::sleep(ROUND).await;
+    }
+    let _ = exec.signal(orc_runtime::signal::KILL);
+}
+
+/// The parents of the candidates that are in the session of `leader`, or descend from one that is.
+fn descendants(leader: i32, candidates: impl Iterator<Item = i32>) -> BTreeMap<i32, i32> {
+    let all: BTreeMap<i32, Process> = candidates
+        .filter_map(|pid| Some((pid, read(pid)?)))
+        .collect();
+    let descends = |process| {
+        std::iter::successors(Some(process), |one: &&Process| all.get(&one.parent))
+            .take(all.len())
+            .any(|one| one.session == leader || one.parent == leader)
+    };
+    all.iter()
+        .filter(|(_, process)| descends(process))
+        .map(|(pid, process)| (*pid, process.parent))
+        .collect()
+}
+
+/// See `proc_pid_stat(5)`. The command name may contain any bytes.
+fn read(pid: i32) -> Option<Process> {
+    let bytes = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let mut fields = text.rsplit_once(')')?.1.split_whitespace();
+    Some(Process {
+        parent: fields.nth(1)?.parse().ok()?,
+        session: fields.nth(1)?.parse().ok()?,
+    })
+}

@@ -1,0 +1,82 @@
+//! Restarts the Compose services that share the namespaces of a container which has started again.
+//!
+//! Each start creates new namespaces. A sharer would stay in the old network namespace, which has only `lo`, or in the
+//! old IPC or UTS namespace. In a PID namespace, the kernel kills it when the owner exits.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use orc_base::{Error, Result, Time};
+use orc_host::container::{NamespaceMode, NetworkMode};
+use orc_host::stop::StopOptions;
+
+use crate::container::cell::Cell;
+use crate::container::dependencies::service_of;
+use crate::container::lifecycle::Phase;
+use crate::container::{schedule, stop};
+use crate::core::Core;
+
+/// Lets a Compose command restart the sharers itself, with their hooks, and skips an owner that crashes at once.
+const DELAY: Duration = Duration::from_secs(1);
+/// The longest time between the exits of an owner and of a container that the kernel killed with it.
+const SAME_EXIT: Duration = Duration::from_secs(2);
+const KILLED: i32 = 137;
+const START_FAILED: i32 = 125;
+
+/// `last_exit` is the end of the owner's previous run.
+pub(crate) async fn sharers_of(
+    core: &Arc<Core>,
+    owner: &Cell,
+    last_exit: Option<Time>,
+) -> Result<()> {
+    if service_of(&owner.record()).is_none() {
+        return Ok(());
+    }
+    let is_owner = |name: &str| core.find(name).is_ok_and(|cell| cell.id() == owner.id());
+    let joins =
+        |mode: &NamespaceMode| matches!(mode, NamespaceMode::Container(name) if is_owner(name));
+    let mut sharers = core.containers.all();
+    sharers.retain(|cell| {
+        let record = cell.record();
+        let spec = &record.spec;
+        let shares = matches!(&spec.network_mode, NetworkMode::Container(name) if is_owner(name))
+            || [&spec.ipc, &spec.pid, &spec.uts].into_iter().any(joins);
+        shares && service_of(&record).is_some() && !schedule::is_scheduled(&record)
+    });
+    let rejoin = async |cell: &Arc<Cell>| {
+        tokio::time::sleep(DELAY).await;
+        let _turn = cell.turn.lock().await;
+        let Phase::Running {
+            started_at: since, ..
+        } = owner.phase()
+        else {
+            return Ok(());
+        };
+        let life = cell.state().life;
+        let is_cut_off = match life.phase {
+            Phase::Running {
+                started_at, paused, ..
+            } => !paused && started_at < since,
+            Phase::Exited { exit } if exit.code == KILLED && exit.error.is_none() => {
+                joins(&cell.record().spec.pid)
+                    && last_exit.is_some_and(|end| end.since(exit.finished_at) < SAME_EXIT)
+            }
+            // The owner exited again during the last attempt.
+            Phase::Exited { exit } => exit.code == START_FAILED && exit.error.is_some(),
+            _ => false,
+        };
+        if !is_cut_off || life.by_hand || core.closing.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        tracing::info!(container = %cell.record().name, owner = %owner.record().name, "restarting to rejoin shared namespaces");
+        stop::end_and_launch(core, cell, &StopOptions::default()).await
+    };
+    Error::all(
+        join_all(sharers.iter().map(rejoin))
+            .await
+            .into_iter()
+            .filter_map(Result::err),
+    )
+}

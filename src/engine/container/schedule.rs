@@ -1,0 +1,122 @@
+//! The schedule of a container: `start` resumes it without running the container, and `stop` suspends it.
+//!
+//! An active schedule is a synced file with the time of the next run, so a run that falls into a downtime is made up once.
+
+use std::path::PathBuf;
+
+use orc_base::format::Format;
+use orc_base::fs::Durability;
+use orc_base::schedule::Schedule;
+use orc_base::{Context as _, Result, Time};
+use orc_host::container::SCHEDULE_LABEL;
+use serde::{Deserialize, Serialize};
+
+use crate::container::cell::Cell;
+use crate::core::{Core, ExitAction, blocking};
+use crate::state::records::ContainerRecord;
+
+const FORMAT: Format = Format {
+    name: "schedule",
+    version: 1,
+};
+const MAX_BYTES: u64 = 4096;
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    /// `None` while the schedule is suspended.
+    next_run: Option<Time>,
+}
+
+/// An image's label does not count, and the containers of pods are started by the node agent.
+pub(crate) fn is_scheduled(record: &ContainerRecord) -> bool {
+    record.sandbox.is_none() && record.spec.labels.contains_key(SCHEDULE_LABEL)
+}
+
+/// Activates the schedule, unless it is active. The caller holds the container's turn, as for all changes.
+pub(crate) async fn resume(core: &Core, cell: &Cell) -> Result<()> {
+    if cell.next_run().is_some() {
+        return Ok(());
+    }
+    let next = next(core, cell);
+    save(core, cell, next).await?;
+    set_timer(core, cell, next);
+    core.say(cell, "update", &[]);
+    Ok(())
+}
+
+/// Returns whether the schedule was active.
+pub(crate) async fn suspend(core: &Core, cell: &Cell) -> Result<bool> {
+    let is_active = cell.next_run().is_some();
+    if is_active {
+        save(core, cell, None).await?;
+        cell.set_next_run(None);
+    }
+    Ok(is_active)
+}
+
+/// Moves on to the first run after now. A full disk must not stop the job that would clean it up.
+pub(crate) async fn advance(core: &Core, cell: &Cell) {
+    let next = next(core, cell);
+    if let Err(error) = save(core, cell, next).await {
+        tracing::error!("{error}");
+    }
+    set_timer(core, cell, next);
+}
+
+/// Continues the schedule after a start of the daemon.
+pub(crate) fn restore(core: &Core, cell: &Cell) {
+    if !is_scheduled(&cell.record()) {
+        return;
+    }
+    match FORMAT.read::<Record>(&path(core, cell), MAX_BYTES) {
+        Ok(record) => set_timer(core, cell, record.and_then(|record| record.next_run)),
+        Err(error) => {
+            tracing::error!(%error, container = %cell.record().name, "the schedule is suspended: start the container to resume it")
+        }
+    }
+}
+
+fn next(core: &Core, cell: &Cell) -> Option<Time> {
+    // The label was validated when the container was created.
+    let schedule: Schedule = cell
+        .record()
+        .spec
+        .labels
+        .get(SCHEDULE_LABEL)?
+        .parse()
+        .ok()?;
+    schedule.next(core.now())
+}
+
+fn set_timer(core: &Core, cell: &Cell, next: Option<Time>) {
+    cell.set_next_run(next);
+    if let Some(due) = next {
+        let _ = core
+            .wishes
+            .send(ExitAction::Scheduled(cell.id().clone(), due));
+    }
+}
+
+async fn save(core: &Core, cell: &Cell, next_run: Option<Time>) -> Result<()> {
+    let path = path(core, cell);
+    blocking(move || FORMAT.write(&path, &Record { next_run }, Durability::Synced))
+        .await
+        .context(|| format!("save the schedule of container {}", cell.record().name))
+}
+
+fn path(core: &Core, cell: &Cell) -> PathBuf {
+    core.store.dirs().container(cell.id()).join("schedule.json")
+}
+
+#[test]
+fn reads_format_1() {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/fixtures/schedule-1/schedule.json"
+    );
+    let record: Record = FORMAT.read(path.as_ref(), MAX_BYTES).unwrap().unwrap();
+    assert_eq!(
+        record.next_run,
+        Some("2027-01-01T02:00:00Z".parse().unwrap())
+    );
+}
