@@ -7,5 +7,6 @@ pub mod policies;
 mod private_key;
 pub mod segments;
 pub mod services;
+pub(crate) mod sources;
 pub mod vip;
 pub mod wireguard;

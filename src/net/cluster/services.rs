@@ -11,7 +11,7 @@
 //!   endpoints is refused at once, not left to wait.
 //! - Containers of other nodes are seen with their own addresses; one on the same bridge appears as that
 //!   bridge, and a client that is no container as its node when the endpoint is on another one: their
-//!   answers would take another way.
+//!   answers would take another way. [`super::sources`] exempts the tasks of overlay networks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};

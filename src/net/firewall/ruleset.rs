@@ -232,6 +232,8 @@ pub(crate) enum Statement {
     RedirectPort(u16),
     /// Rewrite the source to the address of the interface it leaves by.
     Masquerade,
+    /// Map the IPv4 source to itself, which exempts the connection from later source NAT.
+    KeepSource,
     /// Drop it and tell the client that the port is closed.
     Reject(Family),
     Do(Verdict),

@@ -566,11 +566,7 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             const DESTINATION: u32 = 1;
             choose_number(list, *by, Field::Source, Type::Address);
             lookup(list, map, Some(REGISTER));
-            expression(list, "nat", |data| {
-                data.put_be32(1, DESTINATION)
-                    .put_be32(2, u32::from(number(Family::Ip)))
-                    .put_be32(3, REGISTER);
-            });
+            rewrite_address(list, DESTINATION);
         }
         Statement::Choose(fields, map) => {
             load(list, fields);
@@ -593,6 +589,11 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
                     .put_be32(2, u32::from(number(Family::Ip)))
                     .put_be32(5, REGISTER);
             });
+        }
+        Statement::KeepSource => {
+            const SOURCE: u32 = 0;
+            load(list, &[Field::Source]);
+            rewrite_address(list, SOURCE);
         }
         Statement::Masquerade => expression(list, "masq", |_| {}),
         Statement::Reject(family) => expression(list, "reject", |data| {
@@ -685,6 +686,15 @@ fn rewrite_destination(list: &mut Message, family: Family, address: Type) {
             .put_be32(2, u32::from(number(family)))
             .put_be32(3, REGISTER)
             .put_be32(5, REGISTER + registers(address));
+    });
+}
+
+/// NAT of one side to the IPv4 address in the register.
+fn rewrite_address(list: &mut Message, side: u32) {
+    expression(list, "nat", |data| {
+        data.put_be32(1, side)
+            .put_be32(2, u32::from(number(Family::Ip)))
+            .put_be32(3, REGISTER);
     });
 }
 

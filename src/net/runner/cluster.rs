@@ -14,7 +14,7 @@ use crate::cluster::overlay::{self, Overlay, Transport};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
 use crate::cluster::wireguard::{self, guard};
-use crate::cluster::{ipv6, policies, services};
+use crate::cluster::{ipv6, policies, services, sources};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::firewall::rules;
 use crate::firewall::ruleset::Ruleset;
@@ -219,9 +219,30 @@ impl Runner {
         };
         let table = segments::table(&self.settings.table);
         let own = self.own_pods();
+        if let Some(own) = own.filter(|own| own.bridge_filter && !segments.is_empty()) {
+            match self.route_between_tasks(&table, &segments, own) {
+                Ok(()) => return Ok(()),
+                Err(error) => {
+                    tracing::warn!(%error, "tasks on this node will see each other with the gateway's address")
+                }
+            }
+        }
         self.update_tables(&table, self.ipv6_prefix(), |_, _| {
             own.map(|own| segments::render(&table, &segments, own))
                 .unwrap_or_default()
+        })
+    }
+
+    fn route_between_tasks(&mut self, table: &str, segments: &[Segment], own: Own) -> Result<()> {
+        if orc_base::bridge_net::is_separate() {
+            self.answer_arp_for_pods(own.gateway)?;
+        }
+        self.update_tables(table, self.ipv6_prefix(), |_, ipv6| {
+            let mut ruleset = segments::render(table, segments, own);
+            if !ipv6 {
+                sources::keep(&mut ruleset, segments, own);
+            }
+            ruleset
         })
     }
 

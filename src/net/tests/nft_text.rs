@@ -139,6 +139,7 @@ impl fmt::Display for Statement {
             Self::Equals(field, value) => write!(f, "{field} {value}"),
             Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),
             Self::RedirectPort(port) => write!(f, "dnat to :{port}"),
+            Self::KeepSource => f.write_str("snat to ip saddr"),
             Self::Masquerade => f.write_str("masquerade"),
             Self::Reject(_) => f.write_str("reject"),
             Self::Do(verdict) => verdict.fmt(f),
