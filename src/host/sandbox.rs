@@ -56,6 +56,10 @@ pub struct SandboxSpec {
     pub user_namespace: bool,
     /// Size of the `/dev/shm` that its containers share; 64 MiB by default.
     pub shm_bytes: Option<u64>,
+    /// It holds a Compose service, and its files in `/etc` are those of a plain container. Its ID follows from its
+    /// name, so its containers can start again once it is recreated after a reboot.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compose: bool,
 }
 
 /// The name servers of a sandbox.

@@ -52,6 +52,9 @@ pub struct LogOptions {
     pub follow: bool,
     /// Of the container before the last restart.
     pub previous: bool,
+    /// Begins with the earlier containers that the node still has. `tail` applies to each.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub earlier_runs: bool,
     /// The last so many lines.
     pub tail: Option<u64>,
     /// Only what is younger than so many seconds.

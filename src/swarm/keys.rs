@@ -18,6 +18,12 @@ pub const NAME: &str = "orc.dev/name";
 pub const ALIASES: &str = "orc.dev/aliases";
 /// Of a Service: which of its aliases hold on which network, `shop_back=store,shop_front=www`.
 pub const NETWORK_ALIASES: &str = "orc.dev/network-aliases";
+/// Of a Service: `true` if its names resolve to its virtual IP. Services that release 0.2.0 created lack it.
+pub const RESOLVES_TO_VIP: &str = "orc.dev/resolves-to-vip";
+/// Of a pod: since when it waits for its replacement on another node.
+pub const RELOCATING: &str = "orc.dev/relocating";
+/// The reason of a pod's `Ready` condition while the health check of a Compose container fails.
+pub const UNHEALTHY: &str = "Unhealthy";
 /// Of an EndpointSlice: the task name and host name of each address, as JSON.
 pub const TASK_NAMES: &str = "orc.dev/task-names";
 /// Of a secret or config: its template driver.

@@ -180,6 +180,7 @@ async fn log(
         since_s: query.number("sinceSeconds")?,
         since,
         timestamps: query.flag("timestamps")?,
+        earlier_runs: false,
         limit_bytes: query.number("limitBytes")?,
     };
     let permit = service.stream_permit()?;

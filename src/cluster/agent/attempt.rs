@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use orc_base::Time;
-use orc_host::container::{Container, Exit, Resources, State};
+use orc_host::container::{
+    Container, Exit, HEALTH_ON_FAILURE_LABEL, HealthStatus, Resources, State,
+};
 
 use crate::agent::marks::Mark;
 
@@ -29,6 +31,49 @@ pub(crate) struct Attempt {
     pub(crate) message: Option<String>,
     /// Why it ended in the cluster's words, when the machine no longer knows.
     pub(crate) told: Option<String>,
+    /// The result of the engine's health check.
+    pub(crate) health: Health,
+}
+
+/// The most characters of a health check's output in a pod's status.
+const MAX_OUTPUT: usize = 512;
+
+/// The result of the engine's health check, which only Compose containers have.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Health {
+    /// It passes, or there is none.
+    Passing,
+    /// It has no verdict yet.
+    Starting,
+    /// It fails.
+    Failing {
+        /// The output of the last probe.
+        output: String,
+        /// The container has asked to be restarted then.
+        restarts: bool,
+    },
+}
+
+impl Health {
+    fn of(container: &Container) -> Self {
+        let Some(health) = &container.health else {
+            return if container.healthcheck.is_some() {
+                Self::Starting
+            } else {
+                Self::Passing
+            };
+        };
+        let action = container.labels.get(HEALTH_ON_FAILURE_LABEL);
+        let output = health.log.last().map_or("", |probe| probe.output.trim());
+        match health.status {
+            HealthStatus::Healthy => Self::Passing,
+            HealthStatus::Starting => Self::Starting,
+            HealthStatus::Unhealthy => Self::Failing {
+                output: output.chars().take(MAX_OUTPUT).collect(),
+                restarts: action.is_some_and(|action| action == "restart"),
+            },
+        }
+    }
 }
 
 /// Where an attempt is in its life.
@@ -68,6 +113,7 @@ impl Attempt {
             resources: container.spec.resources.clone().into(),
             message: None,
             told: None,
+            health: Health::of(container),
         })
     }
 

@@ -102,6 +102,10 @@ pub(crate) struct Memory {
     pub(crate) probes: BTreeMap<String, Probes>,
     /// Containers that were ended because of a probe or a new image: they start again however they ended.
     pub(crate) replaced: BTreeSet<String>,
+    /// The run before the current one of each container that was restarted in place.
+    pub(crate) previous_runs: BTreeMap<String, Attempt>,
+    /// Containers whose start or start hook failed. They are not restarted in place.
+    pub(crate) failed_starts: BTreeSet<String>,
     /// When the pod's deletion has to be over, and what it was given for that.
     pub(crate) end: Option<(Duration, Time)>,
     /// Whether the cluster knows all that there is to tell.
@@ -137,6 +141,15 @@ impl Known {
     /// The last attempt at a unit, if it runs.
     pub(crate) fn running(&self, unit: &Unit) -> Option<&Attempt> {
         self.last(unit.name()).filter(|attempt| attempt.runs())
+    }
+
+    /// The exited container that the next run of a unit reuses, with its writable layer.
+    pub(crate) fn reusable(&self, unit: &Unit) -> Option<&Attempt> {
+        let (last, sandbox) = (self.last(unit.name())?, self.sandbox.as_ref()?);
+        let is_intact =
+            last.exit()?.started_at.is_some() && !self.memory.failed_starts.contains(&last.id);
+        let is_current = last.sandbox == sandbox.id && last.mark.image == unit.image();
+        (unit.is_compose && is_intact && is_current).then_some(last)
     }
 
     /// Whether nothing of it is on the machine.

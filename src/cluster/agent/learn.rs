@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ContainerStatus;
 use orc_base::{Error, Time};
 use orc_host::container::Exit;
 
-use crate::agent::attempt::{Attempt, Life};
+use crate::agent::attempt::{Attempt, Health, Life};
 use crate::agent::execute::outcome::{Failure, Outcome};
 use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::operation::Operation;
@@ -35,6 +35,14 @@ impl Known {
                     self.memory.replaced.insert(id.clone());
                 }
                 Busy::Ends(*until)
+            }
+            Operation::Start { unit, .. } => {
+                let mut units = self.wish().into_iter().flat_map(|wish| &wish.units);
+                let unit = units.find(|one| one.name() == unit);
+                if let Some(last) = unit.and_then(|unit| self.reusable(unit)).cloned() {
+                    self.memory.previous_runs.insert(last.id.clone(), last);
+                }
+                Busy::Works
             }
             _ => Busy::Works,
         };
@@ -65,14 +73,17 @@ impl Known {
             (Some(Outcome::Started { attempt, result }), Operation::Start { unit, .. }) => {
                 self.memory.images.remove(unit);
                 // What was made tells by itself how it ended, and when it is its time again.
-                let failure = match attempt {
-                    Some(_) => None,
+                match attempt {
+                    Some(attempt) => {
+                        if result.is_err() {
+                            self.memory.failed_starts.insert(attempt.id.clone());
+                        }
+                        self.memory.replaced.remove(&attempt.id);
+                        self.see(attempt, now);
+                        None
+                    }
                     None => result.err(),
-                };
-                if let Some(attempt) = attempt {
-                    self.see(attempt, now);
                 }
-                failure
             }
             (Some(Outcome::Resized(result)), Operation::Resize { id, resources, .. }) => {
                 if let (Ok(()), Some(attempt)) = (&result, self.attempts.get_mut(id)) {
@@ -147,7 +158,13 @@ impl Known {
     }
 
     /// The machine shows a container.
-    pub(crate) fn see(&mut self, attempt: Attempt, now: Time) {
+    pub(crate) fn see(&mut self, mut attempt: Attempt, now: Time) {
+        // The labels of a container describe its first run.
+        if let Some(known) = self.attempts.get(&attempt.id)
+            && known.mark.number > attempt.mark.number
+        {
+            attempt.mark = known.mark.clone();
+        }
         let began = self.attempts.get(&attempt.id).and_then(Attempt::began);
         let is_restarted = began.is_some() && began < attempt.began();
         if let Life::Runs { since } = attempt.life
@@ -158,7 +175,7 @@ impl Known {
                 .iter()
                 .find(|one| one.name() == attempt.mark.unit)
         {
-            let before = told(&wish, &attempt.id).filter(|_| !is_restarted);
+            let before = told(&wish, &attempt.id).filter(|_| !is_restarted && !unit.is_compose);
             let probes = Probes::begin(&unit.container, since, before, now);
             self.memory.probes.insert(attempt.id.clone(), probes);
         }
@@ -173,6 +190,8 @@ impl Known {
         self.attempts.remove(id);
         self.memory.probes.remove(id);
         self.memory.replaced.remove(id);
+        self.memory.previous_runs.remove(id);
+        self.memory.failed_starts.remove(id);
     }
 
     /// The cluster wants something else than before, or says something for the first time.
@@ -204,6 +223,10 @@ impl Known {
         let ended = self.attempts.values().filter(ended);
         let mut unheard: BTreeSet<String> = ended.map(|attempt| attempt.id.clone()).collect();
         for seen in statuses(wish) {
+            if let Some(attempt) = self.attempts.get_mut(bare(seen.container_id.as_deref())) {
+                // Only the status counts restarts in place.
+                attempt.mark.number = attempt.mark.number.max(seen.restart_count.unsigned_abs());
+            }
             let states = [&seen.state, &seen.last_state];
             for ended in states
                 .into_iter()
@@ -263,6 +286,7 @@ impl Known {
                 life: Life::Ended(exit),
                 message: None,
                 told: told.map(str::to_owned),
+                health: Health::Passing,
             };
             self.attempts.insert(id.to_owned(), attempt);
         }

@@ -95,7 +95,10 @@ pub(crate) async fn follow(
 
 fn told(event: &Event, pods: &Pods, node: &Notify) {
     match event.subject {
-        Subject::Container if LIFE.contains(&event.action.as_str()) => {
+        Subject::Container
+            if LIFE.contains(&event.action.as_str())
+                || event.action.starts_with("health_status") =>
+        {
             if let Some(uid) = event.attributes.get(marks::UID) {
                 pods.hint(uid, |mail| mail.change(&event.id));
             }

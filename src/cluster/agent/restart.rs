@@ -23,6 +23,13 @@ const WELL: Duration = Duration::from_secs(600);
 /// The wait of Docker Swarm, for tasks that say none.
 const OF_SWARM: Duration = Duration::from_secs(5);
 
+/// The first and the longest wait of a Compose container, and the run time that resets it, as on one host.
+const OF_COMPOSE: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_secs(60),
+    Duration::from_secs(10),
+];
+
 /// What comes next for a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Next {
@@ -75,6 +82,15 @@ pub(crate) fn next(unit: &Unit, pod: Policy, last: Option<&Attempt>, replaced: b
         };
     }
     let (before, wait) = match unit.pace {
+        Some(RestartTiming { delay: None, .. }) if unit.is_compose => {
+            let [first, longest, steady] = OF_COMPOSE;
+            let wait = if ran(exit) >= steady {
+                first
+            } else {
+                last.mark.wait.max(first)
+            };
+            (wait, (wait * 2).min(longest))
+        }
         Some(pace) => (pace.delay.unwrap_or(OF_SWARM), Duration::ZERO),
         None => waits(last.mark.wait, ran(exit)),
     };

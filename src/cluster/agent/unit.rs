@@ -52,6 +52,8 @@ pub(crate) struct Unit {
     pub(crate) pace: Option<RestartTiming>,
     /// For one too: the containers that are started before it, and whether they have to be healthy.
     pub(crate) after: BTreeMap<String, bool>,
+    /// It behaves as on one host: the engine runs its health check, and a restart reuses its container.
+    pub(crate) is_compose: bool,
 }
 
 impl Unit {
@@ -93,6 +95,10 @@ impl DesiredPod {
             for unit in &mut units {
                 if let Some(own) = extras.about(unit.name()) {
                     unit.pace = own.pace;
+                    unit.is_compose = extras.compose.is_some();
+                    if unit.is_compose {
+                        unit.container.readiness_probe = None;
+                    }
                     unit.after.clone_from(&own.after);
                 }
             }
@@ -186,6 +192,7 @@ fn units(spec: &PodSpec) -> Vec<Unit> {
         role,
         container: container.clone(),
         target: None,
+        is_compose: false,
         pace: None,
         after: BTreeMap::new(),
     };
@@ -200,6 +207,7 @@ fn units(spec: &PodSpec) -> Vec<Unit> {
         Unit {
             role: Role::Ephemeral,
             container,
+            is_compose: false,
             target: look.target_container_name.clone(),
             pace: None,
             after: BTreeMap::new(),

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Endpoints, Node, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
-use orc_swarm::extras::{Extras, expand, variables};
+use orc_swarm::extras::{Extras, compose, expand, variables};
 use orc_swarm::keys::{NETWORKS, TASK_NAMES};
 use serde_json::{Value, json};
 
@@ -255,7 +255,7 @@ fn wanted_slices(me: &Ref, service: &Service, backends: &[Backend<'_>]) -> BTree
     slices
 }
 
-/// The task name and host name of each endpoint, as JSON. Nodes may not read the pods of other nodes.
+/// The names of each endpoint as JSON, the canonical one first. Nodes may not read the pods of other nodes.
 fn task_names(backends: &[Backend<'_>], endpoints: &[Value]) -> String {
     let listed = endpoints
         .iter()
@@ -276,8 +276,13 @@ fn task_names(backends: &[Backend<'_>], endpoints: &[Value]) -> String {
         ));
         let templated = extras.hostname.and_then(|text| expand(&text, &facts).ok());
         let plain = pod.spec.as_ref().and_then(|spec| spec.hostname.clone());
-        let hostname = templated.or(plain).unwrap_or_else(|| pod.name().to_owned());
-        all.insert(address, json!([facts.get(".Task.Name"), hostname]));
+        let (replica, generated) = match &extras.compose {
+            Some(task) => (Some(task.replica_name(pod)), compose::default_hostname(pod)),
+            None => (None, pod.name().to_owned()),
+        };
+        let hostname = templated.or(plain).unwrap_or(generated);
+        let names = [replica.as_ref(), facts.get(".Task.Name"), Some(&hostname)];
+        all.insert(address, json!(Vec::from_iter(names.into_iter().flatten())));
     }
     json!(all).to_string()
 }

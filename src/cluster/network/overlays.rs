@@ -11,9 +11,11 @@ use orc_host::endpoints::SegmentChange;
 use orc_host::network::Protocol;
 use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::node_keys::ATTACHED;
-use orc_swarm::keys::{ALIASES, INTERNAL, NETWORK_ALIASES, NETWORKS, SERVICE, TASK_NAMES};
+use orc_swarm::keys::{
+    ALIASES, INTERNAL, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP, SERVICE, TASK_NAMES,
+};
 
-use crate::network::slices::{addresses, is_ready, is_terminating, listed, still_serves};
+use crate::network::slices::{addresses, is_compose, is_ready, is_terminating, listed, tiers};
 use crate::object::Facts;
 
 /// The overlay networks by name.
@@ -48,19 +50,40 @@ impl Overlays {
             overlay.internal |= internal.contains(&network);
             overlay.join(select(slices, |_| true));
             overlay.join(virtual_ip(service));
-            let ready = select(slices, is_ready);
-            for name in service_names(service, network) {
-                for address in &ready {
-                    overlay.name(name, *address);
+            let tasks = if is_compose(service) {
+                reachable(service, slices)
+            } else {
+                select(slices, is_ready)
+            };
+            let (shared, stable) = (service_names(service, network), stable_address(service));
+            for name in &shared {
+                if let Some(address) = stable {
+                    overlay.name(name, address);
+                }
+                for address in &tasks {
+                    overlay.name(name, stable.unwrap_or(*address));
                     overlay.name(&format!("tasks.{name}"), *address);
                 }
+            }
+            // A name that ends in the network's is the answer to reverse lookups.
+            if let Some(address) = stable {
+                overlay.name(&format!("{}.{network}", service.name()), address);
             }
             // A task that is not healthy yet has its own names: peers need them to become healthy.
             let staying = select(slices, |one| !is_terminating(one));
             for (address, names) in slices.iter().flat_map(|slice| task_names(slice)) {
                 if staying.contains(&address) {
-                    for name in names {
-                        overlay.name(&name, address);
+                    if let Some(name) = names
+                        .first()
+                        .filter(|_| stable.is_some() || is_compose(service))
+                    {
+                        overlay.name(&format!("{name}.{network}"), address);
+                    }
+                    let is_stable = |name: &str| {
+                        stable.is_some() && shared.iter().any(|one| one.eq_ignore_ascii_case(name))
+                    };
+                    for name in names.iter().filter(|name| !is_stable(name)) {
+                        overlay.name(name, address);
                     }
                 }
             }
@@ -189,14 +212,22 @@ fn virtual_ip(service: &Service) -> Option<Ipv4Addr> {
     service.annotations().get(VIRTUAL_IP)?.parse().ok()
 }
 
-/// Leads all ports of a service's virtual IP to its ready tasks, or else to those that still serve.
+/// The virtual IP, if the service's names resolve to it instead of its tasks.
+pub(super) fn stable_address(service: &Service) -> Option<Ipv4Addr> {
+    virtual_ip(service)
+        .filter(|_| is_compose(service) || service.annotations().contains_key(RESOLVES_TO_VIP))
+}
+
+fn reachable(service: &Service, slices: &[&EndpointSlice]) -> BTreeSet<Ipv4Addr> {
+    let mut tiers = tiers(service).map(|tier| select(slices, tier));
+    tiers.find(|tasks| !tasks.is_empty()).unwrap_or_default()
+}
+
+/// Leads all ports of a service's virtual IP to its tasks. Without tasks, connections to its name are refused.
 pub(super) fn virtual_port(service: &Service, slices: &[&EndpointSlice]) -> Option<ServicePort> {
     let address = virtual_ip(service)?;
-    let mut tasks = select(slices, is_ready);
-    if tasks.is_empty() {
-        tasks = select(slices, still_serves);
-    }
-    (!tasks.is_empty()).then(|| ServicePort {
+    let tasks = reachable(service, slices);
+    (!tasks.is_empty() || stable_address(service).is_some()).then(|| ServicePort {
         addresses: vec![address],
         port: 0,
         protocol: Protocol::Tcp,

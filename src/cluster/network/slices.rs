@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use orc_host::cluster::Ipv6Prefix;
+use orc_host::swarm::COMPOSE;
 
 use crate::object::Facts;
 
@@ -24,9 +25,24 @@ pub(super) fn is_terminating(endpoint: &Endpoint) -> bool {
     conditions.is_some_and(|all| all.terminating == Some(true))
 }
 
-pub(super) fn still_serves(endpoint: &Endpoint) -> bool {
+fn still_serves(endpoint: &Endpoint) -> bool {
     let conditions = endpoint.conditions.as_ref();
     is_terminating(endpoint) && conditions.is_some_and(|all| all.serving == Some(true))
+}
+
+pub(super) fn is_compose(service: &Service) -> bool {
+    service
+        .labels()
+        .get(COMPOSE)
+        .is_some_and(|value| value == "true")
+}
+
+/// The filters for the endpoints that get a service's traffic; the first that selects any applies. A Compose service
+/// is reachable while no task is healthy, because its members may need each other to become healthy.
+pub(super) fn tiers(service: &Service) -> impl Iterator<Item = fn(&Endpoint) -> bool> {
+    let all: [fn(&Endpoint) -> bool; 3] = [is_ready, still_serves, |one| !is_terminating(one)];
+    all.into_iter()
+        .take(if is_compose(service) { 3 } else { 2 })
 }
 
 pub(super) fn addresses(all: &[String]) -> impl Iterator<Item = Ipv4Addr> {

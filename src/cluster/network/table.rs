@@ -14,9 +14,9 @@ use orc_host::network::Protocol;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
 
 use crate::cache::Cache;
-use crate::network::overlays::{Overlays, virtual_port};
+use crate::network::overlays::{Overlays, stable_address, virtual_port};
 use crate::network::policy::policies;
-use crate::network::slices::{Family, is_ready, listed, still_serves};
+use crate::network::slices::{Family, is_ready, listed, tiers};
 use crate::object::Facts;
 use orc_swarm::keys::{ALIASES, LOOPBACK, SERVICE};
 
@@ -119,6 +119,11 @@ pub(super) fn part(
     ipv4.ports.extend(virtual_port(service, slices));
     let aliases = ipv4.names.first().map(|name| also_called(service, name));
     ipv4.names.extend(aliases.unwrap_or_default());
+    if let Some(address) = stable_address(service) {
+        for name in &mut ipv4.names {
+            name.target = NameTarget::Addresses(vec![address]);
+        }
+    }
     part.overlays.add(service, slices);
     part
 }
@@ -165,6 +170,7 @@ fn ports(
         let within = ServicePort {
             addresses: inside.clone(),
             endpoints: endpoints(
+                service,
                 port,
                 slices,
                 family,
@@ -178,6 +184,7 @@ fn ports(
             node_port: number(port.node_port),
             loopback: listed(service, LOOPBACK).any(|name| port.name.as_deref() == Some(name)),
             endpoints: endpoints(
+                service,
                 port,
                 slices,
                 family,
@@ -221,8 +228,9 @@ fn open(port: &Port, affinity: Option<&str>) -> Option<ServicePort> {
     })
 }
 
-/// Where a port leads: to who is ready, else to who still serves although it is leaving.
+/// Where a port leads.
 fn endpoints(
+    service: &Service,
     port: &Port,
     slices: &[&EndpointSlice],
     family: Family,
@@ -255,11 +263,10 @@ fn endpoints(
         found.dedup();
         found
     };
-    let ready = find(is_ready);
-    match ready.is_empty() {
-        true => find(still_serves),
-        false => ready,
-    }
+    tiers(service)
+        .map(find)
+        .find(|found| !found.is_empty())
+        .unwrap_or_default()
 }
 
 /// The name of a service, and who answers to it.

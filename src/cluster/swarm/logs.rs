@@ -113,6 +113,7 @@ impl Reader {
             tail: options.tail.map(|count| count as u64),
             since: options.since,
             timestamps: true,
+            earlier_runs: true,
             ..streams::LogOptions::default()
         };
         let until = options.until;

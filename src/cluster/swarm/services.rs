@@ -18,7 +18,7 @@ use crate::swarm::view::Group;
 use crate::swarm::{read, registry, room};
 use orc_swarm::id;
 use orc_swarm::identity::Identity;
-use orc_swarm::keys::{APPLIED, PREVIOUS};
+use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
 use orc_swarm::lower::{self, Lowered, strategy};
 use orc_swarm::references::References;
 use orc_swarm::source;
@@ -45,6 +45,10 @@ pub(crate) async fn make(objects: &dyn Objects, spec: &ServiceSpec, now: Time) -
     let mut made = applied.objects.clone();
     if let Some(workload) = made.first_mut() {
         mark(workload, APPLIED, Some(applied.to_text()?));
+    }
+    // Not among the applied objects, so that no update changes how an existing service resolves.
+    if let Some(service) = made.get_mut(1) {
+        mark(service, RESOLVES_TO_VIP, Some("true".into()));
     }
     let mut actions = needs.actions;
     for object in &made {

@@ -24,7 +24,7 @@ use crate::swarm::view::Group;
 use orc_host::network::EndpointSpec;
 use orc_swarm::extras::Extras;
 use orc_swarm::id;
-use orc_swarm::keys::{MOVED_FROM, SLOT};
+use orc_swarm::keys::{MOVED_FROM, SLOT, UNHEALTHY};
 use orc_swarm::lift;
 
 /// Which number a pod of a job has.
@@ -65,6 +65,10 @@ pub(crate) fn tasks(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, Str
     if let Some(before) = &before {
         // Clients tell by this which of the two is history; pods know whole seconds only.
         now.created = before.since.plus(Duration::from_nanos(1));
+        let waiting = &container(pod, whose.group.container.as_deref())["state"]["waiting"];
+        if whose.group.service.spec.is_compose() && waiting["reason"] == BACKOFF {
+            (now.exit_code, now.error) = (before.exit_code, before.error.clone());
+        }
     }
     std::iter::once(now).chain(before).chain(moved).collect()
 }
@@ -298,7 +302,11 @@ impl<'p> Seen<'p> {
                 true => TaskState::Running,
                 false => TaskState::Starting,
             };
-            seen(state, started, String::new())
+            let mut conditions = pod.list(&["status", "conditions"]).iter();
+            let unhealthy =
+                conditions.find(|one| state == TaskState::Starting && one["reason"] == UNHEALTHY);
+            let error = unhealthy.and_then(|one| one["message"].as_str());
+            seen(state, started, error.unwrap_or_default().to_owned())
         } else if !ended.is_null() || reason == BACKOFF {
             seen(TaskState::Starting, finished, String::new())
         } else if !GETS_READY.contains(&reason) {

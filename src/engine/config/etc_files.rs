@@ -128,8 +128,8 @@ impl<'a> Subject<'a> {
             sandbox,
             sysctls: &spec.sysctls,
             // A pod's DNS policy decides its options.
-            user_network: false,
-            policy: Some(spec.dns_policy),
+            user_network: spec.compose && !spec.segments.is_empty(),
+            policy: (!spec.compose).then_some(spec.dns_policy),
             server: None,
             config,
         }

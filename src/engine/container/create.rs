@@ -45,7 +45,10 @@ pub(crate) async fn create(
     check_others(core, &spec)?;
     let seat = spec.sandbox.as_deref();
     let seat = seat.map(|name| core.sandboxes.enter(name)).transpose()?;
-    let id = Id::random();
+    let id = seat
+        .as_ref()
+        .and_then(|seat| crate::sandbox::namespaces::container_id(core, &seat.record))
+        .unwrap_or_else(Id::random);
     let reservation = core.containers.reserve(name, &id)?;
     let mut effective = effective(&id, &spec, &image.config)?;
     if let Some(seat) = &seat {

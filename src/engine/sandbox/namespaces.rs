@@ -15,6 +15,7 @@ use orc_host::sandbox::{Connection, Destination, DnsPolicy, Sandbox, SandboxSpec
 use orc_net::model::{self, AttachRequest};
 use orc_runtime::sandbox::{Sandbox as Shared, SandboxSpec as SharedSpec};
 use orc_runtime::spec::{Namespace, Namespaces};
+use orc_spec::digest::Digest;
 use tokio::net::TcpStream;
 
 use crate::config::etc_files::{self, Subject};
@@ -31,7 +32,11 @@ use crate::system::info;
 pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbox> {
     let name: Name = spec.name.parse()?;
     validate::sandbox(&spec)?;
-    let id = Id::random();
+    let id = if spec.compose {
+        Digest::of(spec.name.as_bytes()).hex().parse()?
+    } else {
+        Id::random()
+    };
     let reservation = core.sandboxes.reserve(&name, &id)?;
     let places = match spec.host_network {
         true => Vec::new(),
@@ -289,4 +294,16 @@ pub(crate) fn shared(core: &Core, id: &Id) -> Shared {
 
 fn shared_dir(core: &Core, id: &Id) -> PathBuf {
     core.store.sandbox_dir(id).join("shared")
+}
+
+/// An ID for a container of a Compose sandbox that starts with the generated hostname, as a plain container's does:
+/// programs inspect `$HOSTNAME` to find their own container. `None` if another container has such an ID.
+pub(crate) fn container_id(core: &Core, sandbox: &SandboxRecord) -> Option<Id> {
+    let hostname = &sandbox.hostname;
+    if !sandbox.spec.compose || core.find(hostname).is_ok() {
+        return None;
+    }
+    format!("{hostname}{}", &Id::random().as_str()[Id::SHORT..])
+        .parse()
+        .ok()
 }

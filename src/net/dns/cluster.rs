@@ -225,8 +225,20 @@ impl Cluster {
         let is_service = |short: &str| self.short.contains(short.trim_start_matches("tasks."));
         let short = name.strip_suffix(&self.domain);
         let name = short.filter(|short| !is_service(short)).unwrap_or(name);
-        let addresses = self.networks.get(network)?.get(name)?;
+        let names = self.networks.get(network)?;
+        let addresses = names
+            .get(name)
+            .or_else(|| names.get(unqualified(name, network)?))?;
         Some(addresses.iter().copied().map(IpAddr::V4).collect())
+    }
+
+    /// The name of an address on an overlay network, such as `shop-db-1.shop_default`.
+    pub(crate) fn name_on_network(&self, network: &str, address: IpAddr) -> Option<String> {
+        let mut names = self.networks.get(network)?.iter();
+        let found = names.find(|(name, addresses)| {
+            addresses.iter().any(|own| *own == address) && unqualified(name, network).is_some()
+        });
+        found.map(|(name, _)| name.clone())
     }
 
     fn find(&self, name: &str) -> Option<impl Iterator<Item = &Service>> {
@@ -320,6 +332,12 @@ impl Cluster {
         let target = service.targets().find(|(own, _)| *own == address)?;
         Some(service.name_of(target))
     }
+}
+
+/// `db` for `db.shop_default` on the network `shop_default`.
+pub(crate) fn unqualified<'n>(name: &'n str, network: &str) -> Option<&'n str> {
+    name.strip_suffix(&network.to_ascii_lowercase())?
+        .strip_suffix('.')
 }
 
 fn dashed(address: IpAddr) -> String {

@@ -19,7 +19,7 @@ use orc_host::cluster::POD_NETWORK;
 
 use crate::cluster::segments::Segment;
 use crate::dns::answer::{Answer, Upstream};
-use crate::dns::cluster::Cluster;
+use crate::dns::cluster::{Cluster, unqualified};
 use crate::model::{Endpoint, Network, Sandbox};
 
 /// The names of all networks of a daemon.
@@ -192,6 +192,9 @@ impl Zone {
         let cluster = self.cluster.as_ref().filter(|_| client.asks());
         let asked = name;
         let name = cluster.map_or(&**name, |cluster| cluster.meant(name));
+        if let Some(addresses) = self.own_service(client, name) {
+            return Answer::of(&addresses, kind, 0);
+        }
         let found = self.linked(client, name).or_else(|| {
             let mut networks = client.networks.iter();
             networks.find_map(|index| {
@@ -202,8 +205,9 @@ impl Zone {
         });
         let service = || {
             let cluster = cluster?;
-            let mut overlays = self.segments_of(&client.addresses);
-            let found = overlays.find_map(|segment| cluster.on_network(&segment.name, name));
+            let mut links = client.links.get(name).into_iter().flatten();
+            let found = links.find_map(|(_, peer)| self.on_overlays(client, peer));
+            let found = found.or_else(|| self.on_overlays(client, name));
             let found = found.map(|addresses| Answer::of(&addresses, kind, turn));
             found.or_else(|| cluster.resolve(name, kind, turn))
         };
@@ -218,6 +222,26 @@ impl Zone {
             None if !is_host_query(kind) => Answer::Empty,
             None => Answer::AskFor(name.to_owned(), client.upstream.clone()),
         }
+    }
+
+    fn on_overlays(&self, client: &Client, name: &str) -> Option<Vec<IpAddr>> {
+        let cluster = self.cluster.as_ref()?;
+        self.segments_of(&client.addresses)
+            .find_map(|segment| cluster.on_network(&segment.name, name))
+    }
+
+    /// A Compose task links its service's names to itself. It gets its own address, to which it can bind, and then
+    /// those of the other replicas, instead of the virtual IP.
+    fn own_service(&self, client: &Client, name: &str) -> Option<Vec<IpAddr>> {
+        let short = |segment: &Segment| unqualified(name, &segment.name).unwrap_or(name);
+        let mut names = self.segments_of(&client.addresses).map(short);
+        let (name, linked) = names.find_map(|name| Some((name, self.linked(client, name)?)))?;
+        let own = *linked
+            .first()
+            .filter(|address| client.addresses.contains(address))?;
+        let replicas = self.on_overlays(client, &format!("tasks.{name}"));
+        let others = replicas.into_iter().flatten().filter(|other| *other != own);
+        Some(std::iter::once(own).chain(others).collect())
     }
 
     /// The overlay networks that have one of these addresses.
@@ -240,7 +264,10 @@ impl Zone {
 
     fn reverse(&self, client: &Client, address: IpAddr, kind: RecordType) -> Answer {
         let service = match &self.cluster {
-            Some(cluster) if client.asks() => cluster.name_of(address),
+            Some(cluster) if client.asks() => self
+                .segments_of(&client.addresses)
+                .find_map(|segment| cluster.name_on_network(&segment.name, address))
+                .or_else(|| cluster.name_of(address)),
             _ => None,
         };
         let is_ours = self.networks.iter().any(|names| names.contains(address));

@@ -7,6 +7,7 @@
 //!
 //! Nothing here gives a power that a pod could not ask for in its own words.
 
+pub mod compose;
 mod render;
 mod template;
 pub mod variables;
@@ -20,16 +21,19 @@ use orc_host::swarm::Hooks;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::extras::compose::ComposeTask;
 pub use crate::extras::render::{Payloads, render};
-pub use crate::extras::template::{asks, expand, expand_early};
+pub use crate::extras::template::{asks, escape, expand, expand_early};
 use crate::extras::variables::Variables;
 use crate::keys::{EXTRAS, OF_TASKS};
 
 /// The fields of a [`ContainerSpec`] that may be left to the extras. Any other that the pod does not say
 /// is refused when the pod is made.
-const FIELDS: [&str; 23] = [
+const FIELDS: [&str; 28] = [
     "annotations",
     "anonymous_volumes",
+    "api_socket",
+    "cgroup",
     "command",
     "device_requests",
     "device_rules",
@@ -37,10 +41,12 @@ const FIELDS: [&str; 23] = [
     "entrypoint",
     "env",
     "groups",
+    "healthcheck",
     "init",
     "labels",
     "log",
     "mounts",
+    "no_new_privileges",
     "oom_score_adj",
     "platform",
     "resources",
@@ -48,6 +54,7 @@ const FIELDS: [&str; 23] = [
     "seccomp_profile",
     "security_modules",
     "stop_signal",
+    "system_mounts",
     "ulimits",
     "user",
     "userns",
@@ -74,6 +81,12 @@ pub struct Extras {
     /// The sandbox's host name, when a pod cannot have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
+    /// The sandbox's domain name, unless it is part of `hostname`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub domain: Option<String>,
+    /// Present if the task behaves like a Compose container on one host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compose: Option<ComposeTask>,
     /// Names of the node itself: `host-gateway`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub extra_hosts: Vec<(String, String)>,
@@ -203,6 +216,12 @@ impl Extras {
     pub fn add_to_sandbox(&self, sandbox: &mut SandboxSpec, facts: &Variables) -> Result<()> {
         if let Some(hostname) = &self.hostname {
             sandbox.hostname = expand(hostname, &self.facts(facts))?;
+        }
+        if let Some(domain) = &self.domain {
+            sandbox.domain.clone_from(domain);
+            sandbox
+                .sysctls
+                .insert("kernel.domainname".into(), domain.clone());
         }
         sandbox.extra_hosts.extend(self.extra_hosts.iter().cloned());
         // So the network namespace belongs to it too.

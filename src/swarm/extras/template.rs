@@ -71,6 +71,24 @@ fn name(inner: &str) -> String {
     indexed.unwrap_or_else(|| inner.to_owned())
 }
 
+/// Turns the text of a Compose file into a template. Only what refers to the service, node or task is expanded:
+/// other braces belong to the program, as in `{{.Name}} is down`.
+pub fn escape(text: &str, facts: &Variables) -> String {
+    let mut names = OF_TASK
+        .into_iter()
+        .chain([".Service.ID", ".Service.Name", ".Service.Labels"]);
+    if names.any(|name| text.contains(name)) && expand_early(text, facts).is_ok() {
+        return text.to_owned();
+    }
+    let mut parts = text.split("{{");
+    let mut escaped = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let placeholder = fill(&["{{", part].concat(), facts);
+        escaped += &placeholder.unwrap_or_else(|_| [r#"{{"{{"}}"#, part].concat());
+    }
+    escaped
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,6 +114,34 @@ mod tests {
         }
         let later = Variables::from([(".Task.Slot".to_owned(), "3".to_owned())]);
         assert_eq!(fill("web-{{.Task.Slot}}", &later).unwrap(), "web-3");
+    }
+
+    #[test]
+    fn escaped_text_is_literal_except_for_placeholders() {
+        let service = Variables::from([(".Service.Name".to_owned(), "web".to_owned())]);
+        let task = Variables::from([(".Task.Slot".to_owned(), "3".to_owned())]);
+        let on_node = |text: &str| {
+            let stored = expand_early(&escape(text, &service), &service).unwrap();
+            expand(&stored, &task).unwrap()
+        };
+        for text in [
+            "{{.Name}} is down",
+            "{{",
+            "{{{a}}}",
+            "{{{{",
+            "a {{- 1 -}} b",
+            "{{.}}",
+            "{{.Service}}",
+            r#"{{"x"}}"#,
+            "{{/* */}}",
+        ] {
+            assert_eq!(on_node(text), text);
+        }
+        assert_eq!(
+            on_node("{{.Name}} {{.Service.Name}}.{{ .Task.Slot }}"),
+            "{{.Name}} web.3"
+        );
+        assert_eq!(on_node(r#"{{if eq .Task.Slot "3"}}a{{end}}"#), "a");
     }
 
     #[test]

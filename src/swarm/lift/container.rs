@@ -74,9 +74,9 @@ fn words(list: &Value) -> Option<Vec<String>> {
     (!words.is_empty()).then_some(words)
 }
 
-/// What `$$(` stands for.
+/// What `$$` stands for.
 fn plain(text: &str) -> String {
-    text.replace("$$(", "$(")
+    text.replace("$$", "$")
 }
 
 /// A variable with a value of its own; what comes from elsewhere is not known here.

@@ -109,6 +109,7 @@ fn add_extras(extras: &Extras, name: &str, container: &mut ContainerSpec) -> Hoo
     if extras.add(name, &mut whole, &Variables::new()).is_ok() {
         whole.labels.retain(|key, _| !key.starts_with(OF_TASKS));
         whole.hostname = own.hostname.clone().or(whole.hostname);
+        whole.domainname.clone_from(&own.domain);
         whole.extra_hosts.extend(own.extra_hosts.iter().cloned());
         whole.restart_pace = own.pace.unwrap_or_default();
         *container = whole;

@@ -12,7 +12,7 @@ use orc_host::stream::STOP_TIMEOUT;
 use serde_json::{Map, Value, json};
 
 use crate::extras::variables::Variables;
-use crate::extras::{asks, expand_early};
+use crate::extras::{asks, escape, expand_early};
 use crate::lower::warnings::Warnings;
 
 /// What is left to say of a container.
@@ -82,20 +82,35 @@ fn words(words: &mut Option<Vec<String>>) -> Option<Value> {
     Some(words.iter().map(|word| literal(word)).collect())
 }
 
+/// Escapes each `$` that Kubernetes would take for the start of `$$` or `$(NAME)`.
 pub(super) fn literal(text: &str) -> String {
-    text.replace("$(", "$$(")
+    let mut escaped = String::with_capacity(text.len());
+    for (at, character) in text.char_indices() {
+        escaped.push(character);
+        if character == '$' && text[at + 1..].starts_with(['$', '(']) {
+            escaped.push('$');
+        }
+    }
+    escaped
 }
 
 /// Fills in what templates ask of the service; what they ask of the task is left for its node.
-pub(super) fn fill_all(left: &mut Remainder, facts: &Variables) -> Result<()> {
+pub(super) fn fill_all(left: &mut Remainder, facts: &Variables, is_compose: bool) -> Result<()> {
+    let fill = |text: &str| {
+        if is_compose {
+            expand_early(&escape(text, facts), facts)
+        } else {
+            expand_early(text, facts)
+        }
+    };
     for text in left.env.iter_mut().chain(&mut left.hostname) {
         if asks(text) {
-            *text = expand_early(text, facts)?;
+            *text = fill(text)?;
         }
     }
     if !left.mounts.is_empty() {
         let mounts = serde_json::to_value(&left.mounts)?;
-        let mounts = crate::extras::filled(&mounts, &|text| expand_early(text, facts))?;
+        let mounts = crate::extras::filled(&mounts, &fill)?;
         left.mounts = serde_json::from_value(mounts)?;
     }
     Ok(())
@@ -137,7 +152,8 @@ fn security(left: &mut Remainder) -> Option<Value> {
     }
     put(&mut all, "privileged", yes(&mut left.privileged));
     put(&mut all, "readOnlyRootFilesystem", yes(&mut left.read_only));
-    if std::mem::take(&mut left.no_new_privileges) {
+    // A pod cannot have both.
+    if !all.contains_key("privileged") && std::mem::take(&mut left.no_new_privileges) {
         all.insert("allowPrivilegeEscalation".into(), false.into());
     }
     if std::mem::take(&mut left.seccomp_unconfined) {

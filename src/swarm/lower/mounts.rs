@@ -35,12 +35,14 @@ impl Mounts {
         left: &mut Remainder,
         known: &References,
         volumes: Vec<Value>,
+        is_compose: bool,
     ) -> Result<Self> {
         let mut all = Self {
             volumes,
             ..Self::default()
         };
         left.mounts.retain(|mount| match said(mount) {
+            Some(_) if is_compose && differs_in_pod(mount) => true,
             Some((volume, mount)) => {
                 all.add("mount", volume, mount);
                 false
@@ -153,4 +155,13 @@ pub(super) fn memory(bytes: Option<u64>) -> Value {
         directory["sizeLimit"] = bytes.to_string().into();
     }
     json!({ "emptyDir": directory })
+}
+
+/// An `emptyDir` has other mount options than a tmpfs and survives a restart. Only a privileged container of a pod
+/// may have shared propagation.
+fn differs_in_pod(mount: &Mount) -> bool {
+    match mount {
+        Mount::Bind { propagation, .. } => propagation.as_deref() == Some("rshared"),
+        other => matches!(other, Mount::Tmpfs { .. }),
+    }
 }

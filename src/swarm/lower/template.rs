@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
-use orc_host::container::{ContainerSpec, NamespaceMode, RestartPolicy};
+use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode, RestartPolicy};
 use orc_host::stream::STOP_TIMEOUT;
 use orc_host::swarm::{STACK, ServiceMode, ServiceSpec, TaskSpec};
 use serde_json::{Map, Value, json};
 
 use crate::depends_on;
 use crate::extras::Extras;
+use crate::extras::compose::ComposeTask;
 use crate::extras::variables::of_service;
 use crate::identity::Identity;
 use crate::keys::{AFTER, AT_MOST_ONE, ENDS, EXTRAS, FORCED, ITERATION, OF_TASKS};
@@ -67,10 +68,11 @@ pub(super) fn template(
 /// Expands the `{{.Service.…}}` placeholders. Those of the task are expanded on its node.
 fn expand_templates(spec: &ServiceSpec, me: &Identity) -> Result<ServiceSpec> {
     let facts = of_service(&me.id, &me.name, &spec.labels);
+    let is_compose = spec.is_compose();
     let mut spec = spec.clone();
-    container::fill_all(&mut spec.task.container, &facts)?;
+    container::fill_all(&mut spec.task.container, &facts, is_compose)?;
     for sidecar in &mut spec.task.beside {
-        container::fill_all(&mut sidecar.task.container, &facts)?;
+        container::fill_all(&mut sidecar.task.container, &facts, is_compose)?;
     }
     Ok(spec)
 }
@@ -94,6 +96,16 @@ pub(super) fn pod(
     }
     let mut volumes = Vec::new();
     let mut left = task.container.clone();
+    let is_compose = spec.is_compose();
+    if is_compose {
+        // `ComposeTask` has these.
+        left.networks
+            .iter_mut()
+            .for_each(|endpoint| endpoint.links.clear());
+        if left.network_mode == NetworkMode::None {
+            left.network_mode = NetworkMode::default();
+        }
+    }
     leave_places(&mut left, known, notes)?;
     left.stop_timeout = together()
         .map(|one| one.stop_timeout.unwrap_or(STOP_TIMEOUT))
@@ -106,10 +118,16 @@ pub(super) fn pod(
         left.pid = NamespaceMode::default();
     }
     let mut pod = container::pod(&mut left, notes);
+    if is_compose {
+        pod.insert("dnsPolicy".into(), "Default".into());
+        // The extras keep their order.
+        pod.remove("hostAliases");
+        left.extra_hosts.clone_from(&task.container.extra_hosts);
+    }
     if shares_processes {
         pod.insert("shareProcessNamespace".into(), true.into());
     }
-    let mut main = PodContainer::of(&me.container, task, left, known, &mut volumes)?;
+    let mut main = PodContainer::of(&me.container, task, left, known, &mut volumes, is_compose)?;
     restarts(spec, &mut main.said, &mut pod);
     let mut sidecars = Vec::new();
     for one in &task.beside {
@@ -122,6 +140,7 @@ pub(super) fn pod(
             left,
             known,
             &mut volumes,
+            is_compose,
         )?);
     }
     put(&mut pod, "volumes", listed(volumes));
@@ -159,10 +178,18 @@ impl PodContainer {
         mut left: Remainder,
         known: &References,
         volumes: &mut Vec<Value>,
+        is_compose: bool,
     ) -> Result<Self> {
-        let mounts = Mounts::of(task, &mut left, known, std::mem::take(volumes))?;
+        let mounts = Mounts::of(task, &mut left, known, std::mem::take(volumes), is_compose)?;
         *volumes = mounts.volumes;
         let mut said = container::container(name, &mut left);
+        if is_compose {
+            // The engine runs the check. The probe is for nodes of earlier releases.
+            left.healthcheck.clone_from(&task.container.healthcheck);
+            said.remove("startupProbe");
+            let probe = said.remove("livenessProbe");
+            put(&mut said, "readinessProbe", probe);
+        }
         let resources = container::resources(&mut left, &task.reservation);
         put(&mut said, "resources", resources);
         put(&mut said, "volumeMounts", listed(mounts.mounts));
@@ -188,10 +215,11 @@ impl PodContainer {
     /// Those of the main container, and of the pod itself.
     fn extras_of_pod(mut self, spec: &ServiceSpec, me: &Identity) -> Result<Extras> {
         let left = &mut self.left;
-        let hostname = match (left.hostname.take(), left.domainname.take()) {
-            (Some(host), Some(domain)) => Some(format!("{host}.{domain}")),
-            (host, None) => host,
-            (None, Some(_)) => return Err(Error::invalid("a domain name requires a hostname")),
+        let (hostname, domain) = match (left.hostname.take(), left.domainname.take()) {
+            (Some(host), Some(domain)) if !spec.is_compose() => {
+                (Some(format!("{host}.{domain}")), None)
+            }
+            separate => separate,
         };
         let extra_hosts = std::mem::take(&mut left.extra_hosts);
         left.labels.extend(labels(me));
@@ -202,6 +230,8 @@ impl PodContainer {
         }
         Ok(Extras {
             hostname,
+            domain,
+            compose: ComposeTask::of(spec),
             extra_hosts,
             ..extras
         })

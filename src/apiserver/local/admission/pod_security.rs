@@ -12,8 +12,7 @@ const WARN: &str = "pod-security.kubernetes.io/warn";
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
 /// The annotation with Docker's container options, which nodes apply like the pod's own fields.
 const EXTRAS: &str = "orc.dev/extras";
-const HARMLESS_EXTRAS: &str =
-    "annotations anonymous_volumes command entrypoint env init labels platform stop_signal";
+const HARMLESS_EXTRAS: &str = "annotations anonymous_volumes command entrypoint env healthcheck init labels platform stop_signal";
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
 const SYSCTLS: &str = "kernel.shm_rmid_forced net.ipv4.ip_local_port_range net.ipv4.ip_local_reserved_ports \
     net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range net.ipv4.tcp_fin_timeout net.ipv4.tcp_keepalive_intvl \

@@ -136,6 +136,9 @@ async fn accounts(
 /// Makes and starts a container of a unit, and runs its hook.
 pub(crate) async fn start(job: &Job, unit: &str, number: u32, wait: Duration) -> Option<Outcome> {
     let (wish, unit) = job.unit(unit)?;
+    if let Some(last) = job.known.reusable(unit) {
+        return Some(restart(job, wish, last, number, wait).await);
+    }
     let (sandbox, image) = (job.known.sandbox.as_ref()?, job.image(unit.name())?);
     let turn = job.shared.turns.acquire().await;
     let furnished = job.known.memory.furnished.as_deref();
@@ -164,6 +167,33 @@ pub(crate) async fn start(job: &Job, unit: &str, number: u32, wait: Duration) ->
         job.shared.note(&wish.pod, true, "Failed", text);
     }
     Some(Outcome::Started { attempt, result })
+}
+
+/// Starts an exited container again. As with a restart policy on one host, no hook runs.
+async fn restart(
+    job: &Job,
+    wish: &DesiredPod,
+    last: &Attempt,
+    number: u32,
+    wait: Duration,
+) -> Outcome {
+    let host = &*job.shared.parts.host;
+    let started = async {
+        check_volumes(job, &host.inspect_container(&last.id).await?.spec).await?;
+        host.start_container(&last.id).await
+    };
+    let result = match started.await {
+        Err(error) if error.kind() == Kind::Unchanged => Ok(()),
+        other => other.map_err(Failure::because("RunContainerError")),
+    };
+    // If this fails, the worker inspects the container again.
+    let seen = see(host, &job.uid, &last.id, Some(wish)).await;
+    let mut attempt = seen.ok().flatten().unwrap_or_else(|| last.clone());
+    (attempt.mark.number, attempt.mark.wait) = (number, wait);
+    Outcome::Started {
+        attempt: Some(attempt),
+        result,
+    }
 }
 
 /// The container whose processes this one sees: the target of a look, or any other of a pod that shares them

@@ -5,7 +5,7 @@ use std::time::Duration;
 use orc_base::Time;
 use orc_host::sandbox::Sandbox;
 
-use crate::agent::attempt::Attempt;
+use crate::agent::attempt::{Attempt, Health};
 use crate::agent::known::{Busy, Known, Lane};
 use crate::agent::life::operation::{Decision, Operation};
 use crate::agent::life::outcome::{self, deadline};
@@ -180,7 +180,10 @@ fn is_due(known: &Known, wish: &DesiredPod, unit: &Unit) -> bool {
 pub(crate) fn has_started(known: &Known, unit: &Unit, attempt: &Attempt) -> bool {
     let place = Lane::Unit(unit.name().to_owned());
     let probes = known.memory.probes.get(&attempt.id);
-    attempt.runs() && !known.is_busy(&place) && probes.is_some_and(|probes| probes.started)
+    attempt.runs()
+        && attempt.health == Health::Passing
+        && !known.is_busy(&place)
+        && probes.is_some_and(|probes| probes.started)
 }
 
 /// Starts a container when it is its time. Whether those after it may begin.
@@ -237,7 +240,12 @@ fn watch_over(
     let failed = probes.and_then(|probes| probes.failed);
     let replaced = attempt.mark.image != unit.image() && unit.role != Role::Ephemeral;
     let resize = resize::pending(wish, unit, attempt);
-    if failed.is_some() || replaced || resize.as_ref().is_some_and(|resize| resize.restarts) {
+    let is_unhealthy = matches!(attempt.health, Health::Failing { restarts: true, .. });
+    if failed.is_some()
+        || is_unhealthy
+        || replaced
+        || resize.as_ref().is_some_and(|resize| resize.restarts)
+    {
         let probe = failed.and_then(|purpose| purpose.of(&unit.container));
         let own = probe.and_then(|probe| probe.termination_grace_period_seconds);
         let grace = own.map_or(wish.grace(), seconds_of);
@@ -249,6 +257,7 @@ fn watch_over(
         };
         let cause = match failed {
             Some(purpose) => format!("{} probe failed", purpose.name().to_lowercase()),
+            None if is_unhealthy => "health check failed".to_owned(),
             None if replaced => "image changed".to_owned(),
             None => "resources changed".to_owned(),
         };

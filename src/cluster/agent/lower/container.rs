@@ -97,6 +97,11 @@ pub(crate) fn container(
         },
         ..ContainerSpec::default()
     };
+    if unit.is_compose {
+        // The engine's defaults apply instead of the kubelet's.
+        (spec.healthcheck, spec.last_words) = (None, None);
+        (spec.oom_score_adj, spec.resources.cpu_shares) = (None, None);
+    }
     security::confine(wish, unit, &placed.image.config, &mut spec)?;
     let env = variables
         .iter()

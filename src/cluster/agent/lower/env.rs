@@ -76,7 +76,7 @@ pub(crate) fn variables(wish: &DesiredPod, unit: &Unit, given: &Given) -> Result
             variables.insert(variable.name.clone(), value);
         }
     }
-    for (name, value) in &given.links {
+    for (name, value) in given.links.iter().filter(|_| !unit.is_compose) {
         variables
             .entry(name.clone())
             .or_insert_with(|| value.clone());

@@ -79,7 +79,11 @@ pub(crate) fn sandbox(wish: &DesiredPod, node: &str, settings: &Settings) -> Res
         ..SandboxSpec::default()
     };
     let facts = variables::of_task(pod, node);
-    wish.extras()?.add_to_sandbox(&mut sandbox, &facts)?;
+    let extras = wish.extras()?;
+    if let Some(compose) = &extras.compose {
+        compose.configure(pod, &mut sandbox);
+    }
+    extras.add_to_sandbox(&mut sandbox, &facts)?;
     Ok(sandbox)
 }
 

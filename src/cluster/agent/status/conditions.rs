@@ -6,9 +6,10 @@
 use k8s_openapi::api::core::v1::PodCondition;
 use orc_base::Time;
 use orc_kube::seconds;
+use orc_swarm::keys::UNHEALTHY;
 use serde_json::{Value, json};
 
-use crate::agent::attempt::Attempt;
+use crate::agent::attempt::{Attempt, Health};
 use crate::agent::known::Known;
 use crate::agent::life::go::has_started;
 use crate::agent::life::resize;
@@ -128,6 +129,11 @@ fn containers_ready(known: &Known, wish: &DesiredPod, ended: bool, phase: &str) 
             _ => "PodFailed",
         };
         return says(false, reason, String::new());
+    }
+    for attempt in wish.units.iter().filter_map(|unit| known.running(unit)) {
+        if let Health::Failing { output, .. } = &attempt.health {
+            return says(false, UNHEALTHY, format!("unhealthy: {output}"));
+        }
     }
     let serve = |unit: &&Unit| matches!(unit.role, Role::Main | Role::Sidecar);
     let unready = wish.units.iter().filter(serve);

@@ -4,7 +4,7 @@ use orc_base::Time;
 use orc_kube::seconds;
 use serde_json::{Value, json};
 
-use crate::agent::attempt::{Attempt, Life};
+use crate::agent::attempt::{Attempt, Health, Life};
 use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::outcome;
 use crate::agent::life::resize;
@@ -84,7 +84,9 @@ pub(crate) fn is_ready(known: &Known, unit: &Unit) -> bool {
     match &last.life {
         Life::Runs { .. } => {
             let probes = known.memory.probes.get(&last.id);
-            !is_starting(known, unit) && probes.is_some_and(|probes| probes.ready)
+            last.health == Health::Passing
+                && !is_starting(known, unit)
+                && probes.is_some_and(|probes| probes.ready)
         }
         Life::Ended(exit) => unit.role == Role::Init && exit.code == 0,
         Life::Made => false,
@@ -106,7 +108,10 @@ fn is_starting(known: &Known, unit: &Unit) -> bool {
 /// The attempt before the last one.
 fn before<'k>(known: &'k Known, unit: &Unit) -> Option<&'k Attempt> {
     let attempts = known.attempts_at(unit.name());
-    let (_, before) = attempts.split_last()?;
+    let (last, before) = attempts.split_last()?;
+    if let Some(run) = known.memory.previous_runs.get(&last.id) {
+        return Some(run);
+    }
     before.last().copied().filter(|one| one.exit().is_some())
 }
 

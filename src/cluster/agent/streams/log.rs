@@ -38,6 +38,18 @@ pub(crate) async fn open(
         since: younger.max(options.since),
         ..Wanted::default()
     };
+    let mut logs = Vec::new();
+    if options.earlier_runs {
+        let wanted = Wanted {
+            follow: false,
+            ..wanted.clone()
+        };
+        let attempts = find::attempts(&*host, target).await?;
+        for earlier in attempts.iter().take_while(|one| one.id != attempt.id) {
+            // The agent may have removed it since.
+            logs.extend(host.logs(&earlier.id, &wanted).await.ok());
+        }
+    }
     let first = host.logs(&attempt.id, &wanted).await?;
     let lines = match events {
         None => first,
@@ -53,7 +65,8 @@ pub(crate) async fn open(
             Box::pin(stream::unfold(follower, Follower::next))
         }
     };
-    Ok(text(lines, options))
+    logs.push(lines);
+    Ok(text(stream::iter(logs).flatten().boxed(), options))
 }
 
 fn before(now: Time, seconds: u64) -> Time {

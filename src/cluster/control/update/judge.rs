@@ -6,6 +6,7 @@ use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use orc_base::Time;
 use orc_host::swarm::{UpdatePolicy, allowed_failures};
+use orc_swarm::keys::UNHEALTHY;
 
 use crate::cache::Cache;
 use crate::control::replica_set::wanted;
@@ -106,15 +107,20 @@ fn pods_of<'w>(cache: &'w Cache, uid: &str) -> impl Iterator<Item = &'w Arc<Pod>
     pods.filter_map(|target| cache.pods.get(&target.namespace, &target.name))
 }
 
-/// Judges an update.
-pub(super) fn judge(course: &Course<'_>, policy: &UpdatePolicy, now: Time) -> Verdict {
+/// Judges an update. Unless `needs_health`, an unhealthy task only delays it.
+pub(super) fn judge(
+    course: &Course<'_>,
+    policy: &UpdatePolicy,
+    needs_health: bool,
+    now: Time,
+) -> Verdict {
     if let Some(reason) = course.canary_failure {
         return Verdict::CanaryFailed(reason.to_owned());
     }
     let failed: Vec<&&Arc<Pod>> = course
         .new
         .iter()
-        .filter(|pod| has_failed(pod, policy))
+        .filter(|pod| has_failed(pod, policy) || needs_health && is_unhealthy(pod))
         .collect();
     let allowed = allowed_failures(policy.max_failure_ratio, course.wanted.max(1));
     if let Some(first) = failed.first().filter(|_| failed.len() > allowed) {
@@ -167,4 +173,14 @@ fn was_watched(pod: &Pod, end: &ContainerStateTerminated, policy: &UpdatePolicy)
     let never = ready.is_none_or(|one| one.status != "True")
         && since.is_none_or(|since| from_kube(since) <= start);
     never || end.since(start) <= policy.monitor
+}
+
+/// Whether the health check of a Compose task fails, which does not stop its container.
+fn is_unhealthy(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .flatten();
+    conditions.any(|one| one.reason.as_deref() == Some(UNHEALTHY))
 }

@@ -100,7 +100,9 @@ impl Controller for Updates {
             back,
             now,
         };
-        match judge::judge(&Course::of(cache, me), &policy, now) {
+        // As on one host, a service without an update policy may take any time to become healthy.
+        let needs_health = own.is_some() || policy.on_failure == FailureAction::Rollback;
+        match judge::judge(&Course::of(cache, me), &policy, needs_health, now) {
             Verdict::Goes { again } => {
                 if let Some(again) = again {
                     decision.look_again(again);

@@ -15,10 +15,8 @@ use orc_swarm::lower::lower;
 use orc_swarm::references::References;
 
 /// Fields with values that a task cannot have.
-const REJECTED: [&str; 10] = [
-    "api_socket",
+const REJECTED: [&str; 8] = [
     "auto_remove",
-    "cgroup",
     "cgroup_parent",
     "last_words",
     "network_mode",
@@ -28,8 +26,7 @@ const REJECTED: [&str; 10] = [
     "volumes_from",
 ];
 /// Fields that the pod holds in another form, or that have no effect on a task. Only the annotation keeps them exactly.
-const NOT_LIFTED: [&str; 8] = [
-    "domainname",
+const NOT_LIFTED: [&str; 7] = [
     "exposed_ports",
     "healthcheck",
     "networks",
