@@ -99,7 +99,7 @@ pub(crate) fn running_predecessor(cache: &Cache, pod: &Pod) -> Option<String> {
 pub(super) fn moved_from(cache: &Cache, ended: &[&Arc<Pod>], slot: u64) -> Option<String> {
     let earlier = ended
         .iter()
-        .filter(|pod| pod.is_leaving() && slots::of(pod) == slot);
+        .filter(|pod| (pod.is_leaving() || pods::is_relocating(pod)) && slots::of(pod) == slot);
     let name = pods::node(earlier.max_by_key(|pod| pod.created())?)?;
     let taints = cache.nodes.get("", name)?.spec.as_ref()?.taints.as_ref()?;
     let taint = taints.iter().find(|taint| taint.effect == "NoExecute")?;

@@ -20,6 +20,7 @@ pub mod node;
 pub mod owners;
 pub mod pod_gc;
 pub mod policy_peers;
+pub mod relocation;
 pub mod replica_set;
 pub mod role_aggregation;
 pub mod routed;

@@ -19,7 +19,7 @@ use crate::control::conditions::{
 };
 use crate::control::disruption::covers;
 use crate::control::failover::{NOT_READY, UNREACHABLE, movable};
-use crate::control::{Controller, pods};
+use crate::control::{Controller, pods, relocation};
 use crate::object::{Facts, from_kube, to_kube};
 use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::{Kind, Ref};
@@ -165,7 +165,11 @@ impl Nodes {
         let all_silent = cache.nodes.all().all(|node| !is_ready(node));
         let mut due = Vec::new();
         for pod in cache.pods_on(&me.name) {
-            if pod.is_leaving() || pods::has_ended(pod) {
+            let is_drained = driving.iter().all(|taint| taint.key == DRAINED);
+            if pod.is_leaving()
+                || pods::has_ended(pod)
+                || is_drained && relocation::handles(cache, pod)
+            {
                 continue;
             }
             let ends = driving.iter().filter_map(|taint| {

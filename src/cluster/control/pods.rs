@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::object::{Facts, from_kube};
 use crate::reference::Ref;
-use orc_swarm::keys::ENDS;
+use orc_swarm::keys::{ENDS, RELOCATING};
 
 /// `status.phase`; empty before the node has said anything.
 pub(crate) fn phase(pod: &Pod) -> &str {
@@ -37,6 +37,11 @@ pub(crate) fn rests(pod: &Pod) -> bool {
 /// Whether it rests and did what it should: as good as one that works.
 pub(crate) fn rests_well(pod: &Pod) -> bool {
     rests(pod) && phase(pod) == "Succeeded"
+}
+
+/// Whether it only serves until its replacement on another node is available.
+pub(crate) fn is_relocating(pod: &Pod) -> bool {
+    pod.annotations().contains_key(RELOCATING)
 }
 
 /// The node it is bound to.

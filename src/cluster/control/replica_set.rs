@@ -91,7 +91,12 @@ impl Controller for ReplicaSets {
             report(me, set, &active, (leaving, refusal), now, &mut decision);
         }
         if !set.is_leaving() {
-            scale(cache, me, set, &active, &ended, &mut decision);
+            let (mut replaced, staying): (Vec<_>, Vec<_>) = active
+                .iter()
+                .copied()
+                .partition(|pod| pods::is_relocating(pod));
+            replaced.extend(&ended);
+            scale(cache, me, set, &staying, &replaced, &mut decision);
         }
         if refusal.is_none() {
             report(me, set, &active, (leaving, None), now, &mut decision);

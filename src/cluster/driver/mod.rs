@@ -40,6 +40,7 @@ use crate::control::node::Nodes;
 use crate::control::owners::Owners;
 use crate::control::pod_gc::PodGc;
 use crate::control::policy_peers::PolicyPeers;
+use crate::control::relocation::Relocations;
 use crate::control::replica_set::ReplicaSets;
 use crate::control::role_aggregation::RoleAggregation;
 use crate::control::routed::Routed;
@@ -500,6 +501,7 @@ fn rules(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(Definitions),
         Box::new(RoleAggregation),
         Box::new(Updates),
+        Box::new(Relocations),
         Box::new(settings.pod_gc.clone()),
         Box::new(settings.namespaces.clone()),
         Box::new(Stacks),
