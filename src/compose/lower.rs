@@ -57,9 +57,7 @@ pub(crate) fn container(
 fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result<ContainerSpec> {
     let mut own = program(project, service)?;
     own.mounts.extend(grants::binds(project, service)?);
-    if service.use_api_socket && !service.environment.contains_key("DOCKER_HOST") {
-        own.env.push(API_SOCKET.into());
-    }
+    grant_api_socket(service, &mut own);
     let network_mode = network_mode(service, at)?;
     let publishes = matches!(network_mode, NetworkMode::Networks);
     let (ports, exposed_ports) = match publishes {
@@ -86,7 +84,7 @@ fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result
         network_mode,
         restart: restart(service)?,
         restart_pace: restart_pace(service),
-        api_socket: service.use_api_socket,
+
         ipc: namespace(service.ipc.as_deref(), at)?,
         pid: namespace(service.pid.as_deref(), at)?,
         uts: namespace(service.uts.as_deref(), at)?,
@@ -104,6 +102,14 @@ fn lower(project: &Project, service: &Service, at: &Circumstances<'_>) -> Result
     };
     written.record(&mut spec)?;
     Ok(spec)
+}
+
+/// Implements `use_api_socket`.
+pub(crate) fn grant_api_socket(service: &Service, container: &mut ContainerSpec) {
+    container.api_socket = service.use_api_socket;
+    if service.use_api_socket && !service.environment.contains_key("DOCKER_HOST") {
+        container.env.push(API_SOCKET.into());
+    }
 }
 
 /// What the containers of a service are wherever they run: without names, networks, ports, secrets and

@@ -9,12 +9,14 @@
 
 pub mod contents;
 pub mod deploy;
+mod differences;
 pub mod job;
 pub mod lower;
 pub mod model;
 pub mod pins;
 pub mod plan;
 mod ports;
+pub mod position;
 mod service;
 pub mod settle;
 pub mod sidecars;

@@ -82,7 +82,7 @@ fn endpoint(service: &Service, container: &str, options: ServiceNetwork) -> Resu
 
 /// What the service calls others on a network: services of the project that are on it too, and
 /// containers that somebody else made and that may be.
-fn links(project: &Project, service: &Service, network: &str) -> Vec<Link> {
+pub(crate) fn links(project: &Project, service: &Service, network: &str) -> Vec<Link> {
     let ours = service.links.iter().map(|text| split(text)).filter(|link| {
         project
             .service(&link.peer)

@@ -17,7 +17,7 @@ use crate::plan::refuse::mounts_volume;
 use crate::stack::contents::Contents;
 use crate::stack::model::{Semantics, Stack, StackSource};
 use crate::stack::service::{Sources, service};
-use crate::stack::sidecars;
+use crate::stack::{differences, position, sidecars};
 
 /// What was made or found outside of the files.
 #[derive(Debug, Clone, Copy)]
@@ -42,6 +42,7 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
     let sources = sources(project, given.contents, &mut stack)?;
     networks(project, &mut stack);
     let mut beside = Vec::new();
+    let is_compose = given.semantics == Semantics::Compose;
     // What a provider stands for was there before.
     for one in project
         .services
@@ -49,17 +50,26 @@ pub fn lower(project: &Project, given: Given<'_>) -> Result<Stack> {
         .filter(|one| one.provider.is_none())
     {
         let image = given.images.get(&one.name).map(String::as_str);
+        if is_compose {
+            refusals.extend(differences::check(project, one, &mut stack).err());
+        }
         let lowered = service(project, one, &sources, image, &mut stack);
         match lowered.and_then(|spec| Ok((spec, sidecars::awaited(project, one)?))) {
             Ok((spec, awaited)) => match sidecars::main(project, one) {
                 main if main.name == one.name => stack.services.push(spec),
                 main => beside.push((own_name(project, &main.name), spec, awaited.inside)),
             },
+            Err(error) if is_compose => refusals.push(position::within(project, &one.name, &error)),
             Err(error) => refusals.push(error.within(format!("service {}", one.name))),
         }
     }
     Error::all(refusals)?;
     sidecars::check_order(project)?;
+    if is_compose {
+        for text in stack.warnings.iter_mut().chain(&mut stack.apart) {
+            *text = position::locate(project, text);
+        }
+    }
     for (main, spec, awaited) in beside {
         let main = stack.services.iter_mut().find(|one| one.name == main);
         let main = main.ok_or_else(|| {
@@ -84,8 +94,11 @@ fn underlay_networks(project: &Project) -> impl Iterator<Item = Error> {
     created.filter_map(|(key, network)| {
         let driver = network.driver.as_deref()?;
         matches!(driver, "macvlan" | "ipvlan").then(|| {
-            Error::unsupported(format!(
-                "networks.{key}.driver: {driver} is not supported on a cluster: use overlay"
+            Error::unsupported(position::locate(
+                project,
+                &format!(
+                    "networks.{key}.driver: {driver} is not supported on a cluster: use overlay"
+                ),
             ))
         })
     })
@@ -226,6 +239,9 @@ fn networks(project: &Project, stack: &mut Stack) {
     for (key, network) in &project.networks {
         if !joined.contains(key) || network.external {
             continue;
+        }
+        if stack.semantics == Semantics::Compose {
+            differences::of_network(project, key, stack);
         }
         if network.ipam.is_some() {
             let text = format!(

@@ -45,9 +45,15 @@ pub(super) fn service(
     stack: &mut Stack,
 ) -> Result<ServiceSpec> {
     let named = service.image_name(&project.name);
-    let ports = ports::published(service, &mut |key, text| {
+    let mut ports = ports::published(service, &mut |key, text| {
         stack.warn(&service.name, key, text);
     })?;
+    // Loading has warned that they are ignored.
+    if stack.semantics == Semantics::Compose
+        && matches!(service.network_mode.as_deref(), Some("host" | "none"))
+    {
+        ports.clear();
+    }
     let mut task = task(project, service, sources, stack)?;
     if let Some(image) = image {
         task.container.image = image.to_owned();
@@ -134,6 +140,13 @@ fn task(
     // The calling user is on no node, unless the file names them.
     if matches!(container.userns, UserNamespace::KeepId(keep) if keep.host_uid.is_none()) {
         container.userns = UserNamespace::Auto;
+        if stack.semantics == Semantics::Compose {
+            stack.warn(
+                &service.name,
+                "userns_mode",
+                "keep-id acts as auto: the nodes do not know the calling user",
+            );
+        }
     }
     shares(project, service, &mut container)?;
     left_out(service, stack);
@@ -142,7 +155,9 @@ fn task(
     container.labels = container_labels(project, service)?;
     container.networks = networks(project, service, stack);
     predefined_networks(&mut container)?;
-    if container.hostname.is_none() && container.domainname.take().is_some() {
+    if stack.semantics == Semantics::Compose {
+        lower::grant_api_socket(service, &mut container);
+    } else if container.hostname.is_none() && container.domainname.take().is_some() {
         stack.warn(
             &service.name,
             "domainname",
@@ -232,7 +247,7 @@ fn left_out(service: &Service, stack: &mut Stack) {
         ),
         (
             "use_api_socket",
-            service.use_api_socket,
+            service.use_api_socket && stack.semantics == Semantics::Swarm,
             "the engine API socket is not available to cluster tasks",
         ),
         (
@@ -285,7 +300,8 @@ fn container_labels(project: &Project, service: &Service) -> Result<BTreeMap<Str
 /// Its places on networks, with the names it has beside its own.
 fn networks(project: &Project, service: &Service, stack: &mut Stack) -> Vec<EndpointSpec> {
     let aliased = service.links.iter().any(|link| link.contains(':'));
-    if aliased || !service.external_links.is_empty() {
+    let is_compose = stack.semantics == Semantics::Compose;
+    if !is_compose && (aliased || !service.external_links.is_empty()) {
         let text = "link aliases and external links are ignored: services resolve by their names and network aliases";
         stack.warn(&service.name, "links", text);
     }
@@ -300,7 +316,19 @@ fn networks(project: &Project, service: &Service, stack: &mut Stack) -> Vec<Endp
             aliases.insert(service.name.clone());
         }
         aliases.extend(options.iter().flat_map(|options| options.aliases.clone()));
+        let mut links = Vec::new();
+        if is_compose {
+            links = lower::endpoints::links(project, service, key);
+            // As an alias, the hostname has an address that survives updates.
+            aliases.extend(
+                service
+                    .hostname
+                    .clone()
+                    .filter(|name| !name.is_empty() && !name.contains("{{")),
+            );
+        }
         EndpointSpec {
+            links,
             network: lower::network_name(project, key),
             aliases: aliases.into_iter().collect(),
             ..EndpointSpec::default()

@@ -7,6 +7,7 @@ use orc_base::{Error, Result};
 
 use crate::model::Project;
 use crate::model::service::{Condition, Dependency, Service};
+use crate::stack::position::refusal;
 
 /// The service that has the tasks in which one runs: itself, unless it shares the network of another.
 pub(super) fn main<'p>(project: &'p Project, service: &'p Service) -> &'p Service {
@@ -128,10 +129,11 @@ pub(super) fn check_order(project: &Project) -> Result<()> {
             .collect();
         if free.is_empty() {
             let names: Vec<&str> = open.into_keys().collect();
-            return Err(Error::unsupported(format!(
-                "depends_on: dependency cycle between the tasks of {}: services with `network_mode: service:…` start together",
+            let text = format!(
+                "dependency cycle between the tasks of {}: services with `network_mode: service:…` start together",
                 names.join(" and ")
-            )));
+            );
+            return Err(refusal(project, names[0], "depends_on", &text));
         }
         free.iter().for_each(|name| drop(open.remove(name)));
     }

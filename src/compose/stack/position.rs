@@ -1,0 +1,57 @@
+//! Adds the file and line to messages about a project on a cluster.
+
+use orc_base::Error;
+
+use crate::model::Project;
+use crate::yaml::node::{Node, Span};
+
+/// Refuses a key of a service. The key may be a path, such as `volumes.2`.
+pub fn refusal(project: &Project, service: &str, key: &str, text: &str) -> Error {
+    Error::unsupported(locate(
+        project,
+        &format!("services.{service}.{key}: {text}"),
+    ))
+}
+
+/// Adds the position of a service to an error, or that of the key with which its message begins.
+pub fn within(project: &Project, service: &str, error: &Error) -> Error {
+    let (path, text) = (format!("services.{service}"), error.to_string());
+    if text.contains(&format!(": {path}.")) {
+        return error.clone();
+    }
+    let key = text.split([':', '.']).next().unwrap_or_default();
+    let is_key = project.tree.at(&["services", service, key]).is_some();
+    let separator = if is_key { "." } else { ": " };
+    Error::new(
+        error.kind(),
+        locate(project, &format!("{path}{separator}{text}")),
+    )
+}
+
+/// Prefixes `PATH: TEXT` with the position of the path. Any other message is unchanged.
+pub(super) fn locate(project: &Project, message: &str) -> String {
+    let path = message.split_once(": ").map_or("", |(path, _)| path);
+    match span(&project.tree, path) {
+        Some(span) => format!("{span}: {message}"),
+        None => message.to_owned(),
+    }
+}
+
+/// The position of the longest part of a dotted path that is in a file. Keys may contain dots.
+fn span<'n>(node: &'n Node, path: &str) -> Option<&'n Span> {
+    let dots = path
+        .rmatch_indices('.')
+        .map(|(at, _)| (&path[..at], &path[at + 1..]));
+    std::iter::once((path, ""))
+        .chain(dots)
+        .find_map(|(key, rest)| {
+            let (own, child) = if let Some(items) = node.list() {
+                let item = items.get(key.parse::<usize>().ok()?)?;
+                (&item.span, item)
+            } else {
+                let entry = node.map()?.entry(key)?;
+                (&entry.key, &entry.node)
+            };
+            span(child, rest).or(own.file.is_some().then_some(own))
+        })
+}
