@@ -13,6 +13,7 @@ pub mod control;
 pub mod driver;
 mod events;
 mod informer;
+pub mod images;
 pub mod ingress;
 pub mod metrics;
 pub mod network;

@@ -23,3 +23,5 @@ pub mod state;
 mod tests;
 pub mod watch;
 pub mod yaml;
+
+pub use crate::lower::mounts::creates_source;

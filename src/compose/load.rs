@@ -216,6 +216,7 @@ fn read(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
             }
         }
     }
+    project.relative_binds = std::mem::take(&mut reader.relative_binds);
     project.tree = written;
     project.name = name;
     project.working_dir = place.directory;

@@ -7,7 +7,7 @@ mod devices;
 pub(crate) mod endpoints;
 pub(crate) mod grants;
 pub mod hooks;
-mod mounts;
+pub(crate) mod mounts;
 pub(crate) mod ports;
 mod resources;
 pub(crate) mod routes;

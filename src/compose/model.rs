@@ -30,6 +30,8 @@ pub struct Project {
     pub working_dir: PathBuf,
     /// The files it was loaded from; empty for a project known by its labels only.
     pub files: Vec<PathBuf>,
+    /// The bind sources that were written as relative paths: the files that travel with the project.
+    pub relative_binds: BTreeSet<PathBuf>,
     /// The services that are on.
     pub services: BTreeMap<String, Service>,
     /// The services that no active profile turns on.

@@ -89,6 +89,8 @@ pub(crate) struct Paths<'a> {
     pub(crate) base: Option<&'a std::path::Path>,
     /// What `~` is.
     pub(crate) home: Option<&'a str>,
+    /// Collects the bind sources that were written as relative paths.
+    pub(crate) relative_binds: std::cell::RefCell<Vec<std::path::PathBuf>>,
 }
 
 impl Paths<'_> {

@@ -9,6 +9,7 @@ pub(crate) mod connection;
 mod ingress;
 pub mod inspect;
 mod membership;
+mod project_files;
 mod request;
 mod services;
 mod settings;

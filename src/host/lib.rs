@@ -28,6 +28,7 @@ pub mod label;
 pub mod network;
 pub mod origin;
 pub mod policy;
+pub mod project_files;
 pub mod proxy;
 pub mod prune;
 pub mod registry;

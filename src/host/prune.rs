@@ -91,6 +91,7 @@ async fn volumes<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) 
     let goes = |one: &Volume| {
         (named || one.anonymous)
             && one.owns_data()
+            && !crate::project_files::is_project_volume(&one.name)
             && !used.contains(one.name.as_str())
             && filter.matches(Some(one.created), &one.labels)
     };

@@ -115,6 +115,17 @@ pub trait Membership: Send + Sync {
         no_store()
     }
 
+    /// The project files of a node. An empty name means this host, which needs no cluster.
+    async fn project_files(&self, node: &str) -> Result<Arc<dyn crate::project_files::ProjectFiles>> {
+        let _ = node;
+        no_store()
+    }
+
+    /// Copies the local images of services to a second node now, and removes unused copies.
+    async fn sync_images(&self) -> Result<()> {
+        no_store()
+    }
+
     /// Gives this node another address, and returns it. Only the addresses of `spec` count.
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
         let _ = spec;
@@ -599,6 +610,12 @@ pub struct Service {
 }
 
 impl Service {
+    /// The containers of its spec, and of the one that a rollback restores.
+    pub fn versions(&self) -> impl Iterator<Item = &TaskSpec> {
+        let specs = std::iter::once(&self.spec).chain(&self.previous);
+        specs.flat_map(ServiceSpec::containers)
+    }
+
     /// The service in whose tasks this one is a further container; nothing for one with tasks of its own.
     pub fn part_of(&self) -> Option<&str> {
         self.spec.task.part_of()

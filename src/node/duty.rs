@@ -88,6 +88,7 @@ async fn govern(outreach: &Outreach) -> Result<()> {
         never = ingress::run(manager.objects.clone(), &daemon, &rates, &*clock) => never,
         ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,
         ended = probe_extensions(manager, identity, &roots) => ended,
+        never = orc_cluster::images::run(&*manager.objects, outreach.daemons()) => never,
         never = restore_quotas(manager) => never,
         never = forget(manager, &*clock) => never,
     }

@@ -13,6 +13,7 @@ use orc_cluster::swarm::{self, Swarm};
 use orc_cluster::volume::{NodeDaemon, Volumes};
 use orc_docker::Client;
 use orc_host::Host;
+use orc_host::project_files::ProjectFiles;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::ClusterVolumes;
 use orc_host::swarm::{
@@ -470,6 +471,19 @@ impl Membership for Member {
             outreach.visit_all(true).await?;
         }
         Ok(address)
+    }
+
+    async fn project_files(&self, node: &str) -> Result<Arc<dyn ProjectFiles>> {
+        if node.is_empty() {
+            return Ok(self.engine.clone());
+        }
+        let (calls, node) = (self.outreach().await?.calls, node.to_owned());
+        Client::through(OtherDaemon { calls, node }).project_files("").await
+    }
+
+    async fn sync_images(&self) -> Result<()> {
+        let outreach = self.outreach().await?;
+        orc_cluster::images::sync(&*outreach.manager.objects, &outreach.daemons()).await
     }
 
     async fn host_of(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {

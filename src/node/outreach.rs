@@ -32,6 +32,14 @@ pub(crate) struct Outreach {
 }
 
 impl Outreach {
+    pub(crate) fn daemons(&self) -> orc_cluster::volume::Connect {
+        let calls = self.calls.clone();
+        Arc::new(move |node| {
+            let (calls, node) = (calls.clone(), node.to_owned());
+            Arc::new(Client::through(OtherDaemon { calls, node }))
+        })
+    }
+
     pub(crate) async fn run(&self) -> Result<()> {
         loop {
             self.visit_all(false).await?;

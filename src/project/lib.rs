@@ -16,6 +16,7 @@ pub mod connection;
 pub mod containers;
 mod dry_run;
 pub mod execute;
+pub mod files;
 pub mod follow;
 pub mod foreground;
 mod hook_output;

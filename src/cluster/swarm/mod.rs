@@ -10,7 +10,7 @@ mod find;
 mod locate;
 mod logs;
 pub(crate) mod merge;
-mod read;
+pub(crate) mod read;
 mod registry;
 pub(crate) mod revise;
 mod room;

@@ -40,6 +40,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) stack_syntax: bool,
     /// The content of included secrets and configs, by section, key and variable name.
     pub(crate) included_values: BTreeMap<(&'static str, String, String), String>,
+    pub(crate) relative_binds: BTreeSet<PathBuf>,
     pub(crate) warnings: BTreeSet<String>,
     /// What the files come to, and what is wrong in them.
     pub(crate) ledger: LoadContext,
@@ -59,6 +60,7 @@ impl<'a> Reader<'a> {
             resolve_paths: true,
             stack_syntax: false,
             included_values: BTreeMap::new(),
+relative_binds: BTreeSet::new(),
             warnings: BTreeSet::new(),
             ledger: LoadContext::default(),
             read: 0,
@@ -158,6 +160,7 @@ impl<'a> Reader<'a> {
             paths: Paths {
                 base: self.resolve_paths.then_some(base),
                 home: self.home,
+relative_binds: Default::default(),
             },
             lenient: !self.interpolate,
             stack_syntax: self.stack_syntax,
@@ -165,6 +168,7 @@ impl<'a> Reader<'a> {
             warnings: &mut self.warnings,
         };
         let mut document = rules.apply(document, &ROOT, &Trail::ROOT)?;
+self.relative_binds.extend(rules.paths.relative_binds.take());
         self.copies.note_passed(&document);
         if let Some(map) = document.map_mut()
             && let Some(version) = map.remove("version")

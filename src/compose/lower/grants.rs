@@ -169,9 +169,10 @@ impl<'a> Granted<'a> {
         if self.plain_file().is_some() {
             return Ok(None);
         }
-        let source = match &self.source.file {
-            Some(path) => Source::Path(path.clone()),
-            None => Source::Content(Content(self.bytes(project)?)),
+        let source = match (&self.source.sent, &self.source.file) {
+            (Some(content), _) => Source::Content(content.clone()),
+            (None, Some(path)) => Source::Path(path.clone()),
+            (None, None) => Source::Content(Content(self.bytes(project)?)),
         };
         Ok(Some(GivenFile {
             target: self.target(),

@@ -56,15 +56,21 @@ pub(crate) fn relabel(service: &Service) -> std::collections::BTreeMap<String, b
     service.volumes.iter().filter_map(asked).collect()
 }
 
+/// Whether a missing bind source is created, as a directory.
+pub fn creates_source(volume: &ServiceVolume) -> bool {
+    let may_create = volume.bind.as_ref().and_then(|bind| bind.create_host_path);
+    let source = Path::new(volume.source.as_deref().unwrap_or_default());
+    may_create.unwrap_or(true) && !looks_like_file(source)
+}
+
 fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
     let source = volume.source.as_deref().filter(|source| !source.is_empty());
     match volume.kind.as_str() {
         "bind" => {
             let options = volume.bind.clone().unwrap_or_default();
             let source = PathBuf::from(source.unwrap_or_default());
-            let may_create = options.create_host_path.unwrap_or(true);
             Ok(Mount::Bind {
-                create_source: may_create && !looks_like_file(Path::new(&source)),
+                create_source: creates_source(volume),
                 source,
                 target: volume.target.clone(),
                 read_only: volume.read_only,

@@ -89,6 +89,9 @@ pub struct Volume {
 pub struct FileSource {
     /// A file of the machine.
     pub file: Option<PathBuf>,
+    /// What is in `file`, for a daemon that does not have it.
+    #[serde(skip)]
+    pub sent: Option<orc_host::container::Content>,
     /// A variable of the project.
     pub environment: Option<String>,
     /// The content itself.

@@ -22,6 +22,9 @@ pub(crate) fn divergence(
     if !hash.is_some_and(|hash| config_hash::matches(service, observed, hash)) {
         return Some("configuration changed");
     }
+    if label(container, labels::FILES) != service.labels.get(labels::FILES).map(String::as_str) {
+        return Some("project file changed");
+    }
     let wanted = given::inputs(project, service);
     // Whoever made it without the label knew of no inputs.
     let inputs = label(container, labels::INPUTS).unwrap_or(&wanted);

@@ -7,7 +7,7 @@
 //! file only refers to (files of secrets and configs, variables they come from, `build` contexts) is
 //! not kept: going back uses it as it is then.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use orc_base::{Error, Result, Time};
@@ -47,6 +47,9 @@ pub struct Revision {
     pub files: Vec<PathBuf>,
     /// The canonical file, which loads as the same project again.
     pub text: String,
+    /// The bind sources of `text` that were written as relative paths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relative_binds: Option<BTreeSet<PathBuf>>,
     /// What each service ran.
     pub services: BTreeMap<String, Ran>,
 }
@@ -91,6 +94,7 @@ impl Revision {
             by: by.to_owned(),
             working_dir: project.working_dir.clone(),
             files: project.files.clone(),
+relative_binds: Some(project.relative_binds.clone()),
             text: render(project, Format::Yaml, &[], true)?,
             services: services
                 .filter_map(|(name, service)| Some((name.clone(), ran(service)?)))
@@ -121,6 +125,12 @@ impl Revision {
             .map_err(|error| error.within(format!("load revision {}", self.number)))?
             .project;
         project.files.clone_from(&self.files);
+        // Releases before 0.3.0 did not record them.
+        project.relative_binds = self.relative_binds.clone().unwrap_or_else(|| {
+            let mounts = project.services.values().flat_map(|service| &service.volumes);
+            let sources = mounts.filter_map(|mount| mount.source.as_ref().map(PathBuf::from));
+            sources.filter(|path| path.starts_with(&self.working_dir)).collect()
+        });
         for (name, service) in &mut project.services {
             // It ran, so nothing is built.
             service.build = None;

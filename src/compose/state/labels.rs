@@ -13,6 +13,8 @@ pub const ONE_OFF: &str = "com.docker.compose.oneoff";
 pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
 /// Digest of what else a container was made from; orc's own, since docker compose has no such label.
 pub const INPUTS: &str = "orc.compose.inputs";
+/// Digest of the project files that were sent to the daemon for a container.
+pub const FILES: &str = "orc.compose.files";
 /// The project directory.
 pub const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
 /// The files it was loaded from, joined by commas.

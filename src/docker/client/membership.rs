@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use orc_base::{Error, Kind, Result};
+use orc_host::project_files::ProjectFiles;
 use orc_host::stream::Stream;
 use orc_host::swarm::{
     self, Cluster, InitSpec, Invitation, JoinSpec, LocalState, Membership, Node, NodeSpec, Rotate,
@@ -18,6 +19,7 @@ use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::client::address::Address;
+use crate::client::project_files::NodeFiles;
 use crate::client::request::Ask;
 use crate::client::storage::outdated;
 use crate::convert::{cluster, time};
@@ -164,6 +166,16 @@ impl Membership for Client {
 
     async fn volumes(&self) -> Result<Arc<dyn swarm::volumes::ClusterVolumes>> {
         Ok(Arc::new(self.clone()))
+    }
+
+    async fn project_files(&self, node: &str) -> Result<Arc<dyn ProjectFiles>> {
+        let (client, node) = (self.clone(), node.to_owned());
+        Ok(Arc::new(NodeFiles { client, node }))
+    }
+
+    async fn sync_images(&self) -> Result<()> {
+        let ask = Ask::post(Address::new("/orc/v1/cluster/images/sync"));
+        ask.done(&self.connections).await.map_err(crate::client::storage::outdated)
     }
 
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {

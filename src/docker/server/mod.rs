@@ -24,6 +24,7 @@ pub(crate) mod networks;
 pub(crate) mod nodes;
 pub(crate) mod output;
 pub(crate) mod plugins;
+pub(crate) mod project_files;
 pub(crate) mod query;
 pub(crate) mod registries;
 pub(crate) mod reply;

@@ -2,7 +2,7 @@
 //!
 //! The first row that fits is taken, so fixed addresses stand before those with a name in them.
 
-use crate::server::buildkit;
+use crate::server::{buildkit, project_files};
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
@@ -22,7 +22,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 152] = table! {
+pub(crate) static ROUTES: [Route; 157] = table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -132,6 +132,11 @@ pub(crate) static ROUTES: [Route; 152] = table! {
     GET "/orc/v1/volumes/{}/archive" volume_data::export;
     PUT "/orc/v1/volumes/{}/archive" volume_data::import;
     POST "/orc/v1/volumes/{}/changes" volume_data::changes;
+    POST "/orc/v1/project-files/inspect" project_files::inspect;
+    PUT "/orc/v1/project-files/volumes/{}" project_files::seed;
+    POST "/orc/v1/project-files/volumes/{}" project_files::attach;
+    DELETE "/orc/v1/project-files/volumes/{}" project_files::release;
+    POST "/orc/v1/cluster/images/sync" project_files::sync_images;
     POST "/orc/v1/replicas" volume_data::create_replica;
     GET "/orc/v1/replicas/{}" volume_data::manifest;
     PUT "/orc/v1/replicas/{}" volume_data::update_replica;

@@ -4,6 +4,7 @@ pub(crate) mod backing;
 pub(crate) mod copy;
 pub(crate) mod lease;
 pub(crate) mod plugin;
+mod project_files;
 pub(crate) mod projection;
 pub(crate) mod replica;
 pub(crate) mod volume_data;

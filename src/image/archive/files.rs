@@ -14,7 +14,7 @@ use orc_linux::root::Root;
 use orc_linux::userns::{self, IdMaps};
 
 use crate::archive::pipe;
-use crate::pack::tree;
+use crate::pack::{project, tree};
 pub use crate::pack::tree::Named;
 use crate::progress::Silent;
 use crate::unpack::limits::Limits;
@@ -61,6 +61,11 @@ pub async fn send_each(
         tree::several(&things, owner, &mut out).map(drop)
     })
     .await
+}
+
+/// Writes a project's file or directory as a tar archive, below the directory `root`.
+pub async fn send_project(source: project::Source, root: PathBuf, out: impl AsyncWrite + Unpin) -> Result<()> {
+    pipe::drain(out, move |mut out| source.pack(&root, None, &mut out)).await
 }
 
 /// Writes all that is below `root` as a tar archive.

@@ -146,10 +146,19 @@ impl<'o> Entries<'o> {
 
     /// Adds an empty file that only its name means something of.
     pub(super) fn mark(&mut self, name: Vec<u8>) -> Result<()> {
+        self.synthetic(name, EntryKind::File(0), 0)
+    }
+
+    /// Adds a directory that is not on the disk.
+    pub(super) fn empty_directory(&mut self, name: Vec<u8>) -> Result<()> {
+        self.synthetic(name, EntryKind::Directory, 0o755)
+    }
+
+    fn synthetic(&mut self, name: Vec<u8>, kind: EntryKind, mode: u32) -> Result<()> {
         self.put(&Header {
             name,
-            kind: EntryKind::File(0),
-            mode: 0,
+            kind,
+            mode,
             uid: 0,
             gid: 0,
             mtime: 0,

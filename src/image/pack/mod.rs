@@ -17,6 +17,7 @@ pub mod layer;
 pub mod leftovers;
 pub mod look;
 pub mod manifest;
+pub mod project;
 mod tar_writer;
 pub mod tree;
 pub mod walk;

@@ -38,6 +38,21 @@ pub fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Opt
     })))
 }
 
+/// Whether a node meets a constraint.
+pub fn allows(text: &str, node: &orc_host::swarm::Node) -> Result<bool> {
+    let names = [(node.id.clone(), node.name.clone())].into();
+    let (Term::Label(term) | Term::Name(term)) = constraint(text, &names)?;
+    let value = match term["key"].as_str().unwrap_or_default() {
+        HOSTNAME | "metadata.name" => Some(node.name.as_str()),
+        OS => Some("linux"),
+        ARCH => Some(architecture(&node.architecture)),
+        MANAGER => node.spec.is_manager.then_some(""),
+        key => node.spec.labels.get(key).map(String::as_str),
+    };
+    let is_equal = value == Some(term["values"][0].as_str().unwrap_or_default());
+    Ok(is_equal == matches!(term["operator"].as_str(), Some("In" | "Exists")))
+}
+
 pub(super) enum Term {
     Label(Value),
     Name(Value),

@@ -21,6 +21,7 @@ use crate::agent::execute::projection::furnish;
 use crate::agent::execute::run::Job;
 use crate::agent::execute::see::see;
 use crate::agent::images::credentials::credentials;
+use crate::agent::images::mounted;
 use crate::agent::images::source::Source;
 use crate::agent::lower::container::{Lowered, Placed};
 use crate::agent::lower::given::Sort;
@@ -82,6 +83,7 @@ pub(crate) async fn image(job: &Job, unit: &str) -> Option<Result<Arc<Image>, Fa
     let policy = unit.container.image_pull_policy.as_deref();
     let policy = policy.unwrap_or("IfNotPresent");
     let found = async {
+        mounted::fetch(&shared.images, &mounted::mounts(&wish.extras().unwrap_or_default())).await?;
         if let Some(image) = shared.images.is_here(name, policy).await? {
             let text = format!("Container image {name:?} already present on machine");
             shared.note(pod, false, "Pulled", text);
@@ -231,6 +233,9 @@ async fn make(
     let made = async {
         check_volumes(job, &lowered.spec).await?;
         directories(job, &lowered).await?;
+        // Again, because no container keeps a seed from being pruned.
+        mounted::fetch(&shared.images, &lowered.spec.mounts).await?;
+        mounted::seed(&*shared.parts.host, &name, &lowered.spec.mounts).await?;
         create(job, &name, &lowered.spec).await
     };
     let made: Result<String> = made.await;

@@ -3,5 +3,6 @@
 //! `source` decides where to ask, `credentials` as whom, `pull` asks.
 
 pub(crate) mod credentials;
+pub(crate) mod mounted;
 pub(crate) mod pull;
 pub(crate) mod source;

@@ -7,6 +7,7 @@ use futures_util::TryStreamExt as _;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::image::{Credentials, Image, Progress};
+use orc_host::project_files::{copy_tag, is_cluster_image};
 use orc_host::stream::Stream;
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Scope};
@@ -152,7 +153,12 @@ async fn others(parts: &Parts) -> Others {
     let Ok(list) = parts.objects.list(&Scope::all(&NODE), &options).await else {
         return Others::new();
     };
-    let others = list.items.iter().filter(|node| node.name() != parts.node);
+    // A request to a node that is down would have to time out first.
+    let is_down = |node: &orc_kube::Object| {
+        let mut conditions = node.list(&["status", "conditions"]).iter();
+        conditions.any(|one| one["type"] == "Ready" && one["status"] == "Unknown")
+    };
+    let others = list.items.iter().filter(|node| node.name() != parts.node && !is_down(node));
     let mut others: Others = others
         .map(|node| {
             let images = node.list(&["status", "images"]).iter();
@@ -186,6 +192,10 @@ async fn fetch(
             arrive(loaded)
                 .await
                 .context(|| format!("load the image from node {node}"))?;
+            if is_cluster_image(name) {
+                let id = parts.host.inspect_image(name).await?.id;
+                parts.host.tag_image(&id, &copy_tag(&id)).await?;
+            }
         }
         Source::Registry => pull(parts, name, accounts).await?,
     }

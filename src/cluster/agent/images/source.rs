@@ -5,6 +5,7 @@
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
+use orc_host::project_files::is_cluster_image;
 use orc_spec::reference::normalize;
 
 /// Somebody who may have an image.
@@ -39,7 +40,7 @@ pub(crate) fn sources(
         Some(image) => !image.digests.is_empty(),
         None => theirs.is_empty() || theirs.iter().any(|(_, of_registry)| *of_registry),
     };
-    if policy == "Always" && of_registry && !wanted.starts_with("sha256:") {
+    if policy == "Always" && of_registry && !is_cluster_image(wanted) {
         return Ok(vec![Source::Registry]);
     }
     if here.is_some() {
@@ -53,7 +54,7 @@ pub(crate) fn sources(
     let nodes = theirs
         .into_iter()
         .map(|(node, _)| Source::Node(node.clone()));
-    let registry = (!wanted.starts_with("sha256:")).then_some(Source::Registry);
+    let registry = (!is_cluster_image(wanted)).then_some(Source::Registry);
     let sources: Vec<Source> = nodes.chain(registry).collect();
     match sources.is_empty() {
         true => Err(Error::not_found(format!(

@@ -147,6 +147,9 @@ pub(crate) fn finish(node: &mut Node, paths: &Paths<'_>, trail: &Trail<'_>) -> R
         }
         "bind" if !source.is_empty() => {
             let resolved = paths.resolve_relative(source);
+            if resolved != source && !source.starts_with('~') {
+                paths.relative_binds.borrow_mut().push((&resolved).into());
+            }
             if let Some(source) = map.get_mut("source") {
                 source.value = resolved.into();
             }

@@ -1,0 +1,60 @@
+//! The images that a task mounts, or fills its volumes from.
+
+use orc_base::{Context, Kind, Result};
+use orc_host::Host;
+use orc_host::container::{ContainerSpec, Mount, NetworkMode, RemoveOptions};
+use orc_host::project_files::{CONTENT, SEED, mounted_image};
+use orc_swarm::extras::Extras;
+
+use crate::agent::images::pull::Images;
+
+const POLICY: &str = "IfNotPresent";
+
+/// The mounts of all containers that the pod itself does not describe.
+pub(crate) fn mounts(extras: &Extras) -> Vec<Mount> {
+    let containers = std::iter::once(extras).chain(&extras.beside);
+    let lists = containers.filter_map(|extras| extras.container.get("mounts").cloned());
+    lists.flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default()).collect()
+}
+
+/// Fetches the images of `mounts`.
+pub(crate) async fn fetch(images: &Images, mounts: &[Mount]) -> Result<()> {
+    for image in mounts.iter().filter_map(mounted_image) {
+        if images.is_here(image, POLICY).await?.is_none() {
+            let fetched = images.bring(image, POLICY, Vec::new()).await;
+            fetched.context(|| format!("fetch the mounted image {image}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Fills the empty volumes that have a seed. The engine does that when it creates a container of the seed.
+pub(crate) async fn seed(host: &dyn Host, container: &str, mounts: &[Mount]) -> Result<()> {
+    let name = format!("{container}-seed");
+    for mut mount in mounts.iter().cloned() {
+        let Mount::Volume { labels, target, no_copy, subpath, .. } = &mut mount else {
+            continue;
+        };
+        let Some(image) = labels.get(SEED).cloned() else {
+            continue;
+        };
+        (*target, *no_copy, *subpath) = (format!("/{CONTENT}"), false, None);
+        let spec = ContainerSpec {
+            image,
+            command: Some(vec!["never-started".into()]),
+            network_mode: NetworkMode::None,
+            mounts: vec![mount],
+            ..ContainerSpec::default()
+        };
+        match host.create_container(Some(&name), &spec).await {
+            // An interrupted start left it, possibly for another volume.
+            Err(error) if error.kind() == Kind::Conflict => {
+                host.remove_container(&name, RemoveOptions::default()).await?;
+                host.create_container(Some(&name), &spec).await?
+            }
+            created => created?,
+        };
+        host.remove_container(&name, RemoveOptions::default()).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,156 @@
+//! Keeps each image that no registry has on two ready nodes while a service needs it, and then removes the copies.
+//!
+//! Only images with [`copy_tag`] are removed, so the node that built or loaded an image keeps it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::TryStreamExt as _;
+use orc_base::{Context, Error, Kind, Result};
+use orc_host::project_files::{FILES_IMAGE, copy_tag, images_of, is_cluster_image};
+use orc_kube::Objects;
+use orc_kube::kinds::NODE;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::control::conditions::is_node_ready;
+use crate::informer;
+use crate::object::Facts;
+use crate::swarm::read::groups;
+use crate::volume::Connect;
+
+const COPIES: usize = 2;
+/// How many nodes are tried for one copy.
+const CANDIDATES: usize = 3;
+const INTERVAL: Duration = Duration::from_secs(5);
+/// In a large cluster, the pause is this many times as long as reading the objects took.
+const PAUSE_FACTOR: u32 = 100;
+const MAX_PAUSE: Duration = Duration::from_secs(120);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The leader's loop and a client's request would otherwise copy the same image.
+static PASS: Mutex<()> = Mutex::const_new(());
+
+/// The names of each image of each ready node.
+type Stores = BTreeMap<String, Vec<Vec<String>>>;
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step<'a> {
+    /// To the first of the nodes `to` that accepts it.
+    Copy {
+        image: &'a str,
+        from: &'a str,
+        to: Vec<&'a str>,
+    },
+    Remove {
+        node: &'a str,
+        tags: Vec<&'a str>,
+    },
+}
+
+/// The leader's loop.
+pub async fn run(objects: &dyn Objects, connect: Connect) -> Result<()> {
+    loop {
+        let started = Instant::now();
+        let has_work = observe(objects).await.is_ok_and(|(needed, stores)| !plan(&needed, &stores).is_empty());
+        // Meanwhile, the nodes of new tasks fetch their images themselves.
+        sleep((started.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_PAUSE)).await;
+        if has_work && let Err(error) = sync(objects, &connect).await {
+            tracing::warn!(%error, "replicate local images");
+        }
+    }
+}
+
+/// Makes the missing copies, and removes those that are no longer needed.
+pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
+    let _pass = PASS.lock().await;
+    let (needed, stores) = observe(objects).await?;
+    let mut errors = Vec::new();
+    for step in plan(&needed, &stores) {
+        match step {
+            Step::Copy { image, from, to } => {
+                let mut copied = Ok(());
+                for node in to {
+                    copied = copy(connect, image, from, node).await.context(|| format!("copy image {image} from node {from} to node {node}"));
+                    if copied.is_ok() {
+                        break;
+                    }
+                }
+                errors.extend(copied.err());
+            }
+            Step::Remove { node, tags } => {
+                for tag in tags {
+                    // It fails while a container uses the image; the next pass tries again.
+                    if within(REQUEST_TIMEOUT, connect(node).remove_image(tag, false)).await.is_err() {
+                        break;
+                    }
+                }
+            }
+        }
+    }
+    Error::all(errors)
+}
+
+async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores)> {
+    // Nodes first: an image that is seen here was fetched for a service that is seen below.
+    let cache = informer::read(objects, &[&NODE]).await?;
+    let ready = cache.nodes.all().filter(|node| is_node_ready(node));
+    let stores = ready.map(|node| {
+        let images = node.status.iter().flat_map(|status| status.images.iter().flatten());
+        (node.name().to_owned(), images.filter_map(|image| image.names.clone()).collect())
+    });
+    let stores: Stores = stores.collect();
+    let groups = groups(objects).await?;
+    let tasks = groups.iter().flat_map(|group| group.service.versions());
+    let images = tasks.flat_map(|task| images_of(&task.container));
+    let needed = images.filter(|image| is_cluster_image(image));
+    Ok((needed.map(str::to_owned).collect(), stores))
+}
+
+fn plan<'a>(needed: &'a BTreeSet<String>, stores: &'a Stores) -> Vec<Step<'a>> {
+    let mut steps = Vec::new();
+    // Removals come first, because `needed` is out of date after a long copy.
+    for (node, images) in stores {
+        for names in images.iter().filter(|names| !names.iter().any(|name| needed.contains(name))) {
+            let mark = names.iter().find(|name| name.starts_with("sha256:")).map(|id| copy_tag(id));
+            if let Some(mark) = names.iter().find(|name| Some(*name) == mark.as_ref()) {
+                let files = names.iter().filter(|name| name.starts_with(FILES_IMAGE));
+                let tags = files.chain([mark]).map(String::as_str).collect();
+                steps.push(Step::Remove { node, tags });
+            }
+        }
+    }
+    for image in needed {
+        let has = |node: &&str| stores[*node].iter().any(|names| names.contains(image));
+        let (holders, mut to): (Vec<_>, Vec<_>) = stores.keys().map(String::as_str).partition(has);
+        if (1..COPIES).contains(&holders.len()) && !to.is_empty() {
+            to.sort_by_key(|node| stores[*node].len());
+            to.truncate(CANDIDATES);
+            steps.push(Step::Copy { image, from: holders[0], to });
+        }
+    }
+    steps
+}
+
+async fn copy(connect: &Connect, image: &str, from: &str, to: &str) -> Result<()> {
+    let target = connect(to);
+    // The report may be out of date, and an image of the node's user must not be marked as a copy.
+    match within(REQUEST_TIMEOUT, target.inspect_image(image)).await {
+        Err(error) if error.kind() == Kind::NotFound => {}
+        found => return found.map(drop),
+    }
+    let tar = within(REQUEST_TIMEOUT, connect(from).save_images(&[image.to_owned()])).await?;
+    within(COPY_TIMEOUT, async {
+        let mut progress = target.load_images(tar).await?;
+        while progress.try_next().await?.is_some() {}
+        let id = target.inspect_image(image).await?.id;
+        target.tag_image(&id, &copy_tag(&id)).await
+    })
+    .await
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = |_| Error::timeout(format!("not done within {}s", limit.as_secs()));
+    timeout(limit, request).await.map_err(late)?
+}

@@ -1,0 +1,46 @@
+//! [`ProjectFiles`] over a daemon's socket.
+
+use std::path::PathBuf;
+
+use async_trait::async_trait;
+use orc_base::Result;
+use orc_host::project_files::{Attach, PathState, ProjectFiles};
+use orc_host::stream::{Bytes, Stream};
+
+use crate::client::Client;
+use crate::client::address::Address;
+use crate::client::request::Ask;
+use crate::client::storage::outdated;
+
+/// The files of a node, or of the daemon itself if `node` is empty.
+pub(super) struct NodeFiles {
+    pub(super) client: Client,
+    pub(super) node: String,
+}
+
+impl NodeFiles {
+    fn volume(&self, name: &str) -> Address {
+        Address::of("/orc/v1/project-files/volumes/{}", name).with("node", &self.node)
+    }
+}
+
+#[async_trait]
+impl ProjectFiles for NodeFiles {
+    async fn inspect_path(&self, path: PathBuf, fingerprint: bool) -> Result<PathState> {
+        let address = Address::new("/orc/v1/project-files/inspect").with("node", &self.node);
+        let ask = Ask::post(address.flag("fingerprint", fingerprint)).json(&path)?;
+        ask.read(&self.client.connections).await.map_err(outdated)
+    }
+
+    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
+        Ask::put(self.volume(name)).tar(tar).done(&self.client.connections).await
+    }
+
+    async fn attach_volume(&self, name: &str, request: &Attach) -> Result<()> {
+        Ask::post(self.volume(name)).json(request)?.done(&self.client.connections).await
+    }
+
+    async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
+        Ask::delete(self.volume(name)).read(&self.client.connections).await
+    }
+}

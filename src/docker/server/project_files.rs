@@ -1,0 +1,46 @@
+//! The routes of [`ProjectFiles`]. With the parameter `node`, a manager passes them on to that node.
+
+use std::sync::Arc;
+
+use hyper::StatusCode;
+use orc_base::Result;
+use orc_host::project_files::ProjectFiles;
+
+use crate::server::call::Call;
+use crate::server::reply::{self, Reply};
+
+async fn files(call: &mut Call) -> Result<Arc<dyn ProjectFiles>> {
+    call.membership.project_files(call.query.get("node").unwrap_or_default()).await
+}
+
+/// `POST /orc/v1/project-files/inspect`
+pub(crate) async fn inspect(mut call: Call) -> Result<Reply> {
+    let (path, fingerprint) = (call.json().await?, call.query.flag("fingerprint"));
+    reply::ok(&files(&mut call).await?.inspect_path(path, fingerprint).await?)
+}
+
+/// `PUT /orc/v1/project-files/volumes/{name}`
+pub(crate) async fn seed(mut call: Call) -> Result<Reply> {
+    let (files, name) = (files(&mut call).await?, call.name.clone());
+    files.seed_volume(&name, call.into_stream()).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/project-files/volumes/{name}`
+pub(crate) async fn attach(mut call: Call) -> Result<Reply> {
+    let (files, request) = (files(&mut call).await?, call.json().await?);
+    files.attach_volume(&call.name, &request).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `DELETE /orc/v1/project-files/volumes/{name}`
+pub(crate) async fn release(mut call: Call) -> Result<Reply> {
+    let files = files(&mut call).await?;
+    reply::ok(&files.release_volume(&call.name).await?)
+}
+
+/// `POST /orc/v1/cluster/images/sync`
+pub(crate) async fn sync_images(call: Call) -> Result<Reply> {
+    call.membership.sync_images().await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

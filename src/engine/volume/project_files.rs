@@ -1,0 +1,165 @@
+//! [`ProjectFiles`] of the engine.
+
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use async_trait::async_trait;
+use orc_base::{Context, Kind, Result, fs};
+use orc_host::Volumes as _;
+use orc_host::container::Mount;
+use orc_host::project_files::{
+    Attach, DIRECTORY, FILE_VOLUME, PathKind, PathState, ProjectFiles, SEED,
+};
+use orc_host::stream::{Bytes, Stream};
+use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
+use orc_image::pack::project::{Source, kind};
+use rustix::fs::{CWD, RenameFlags};
+
+use crate::core::{Core, blocking};
+use crate::engine::Engine;
+use crate::volume::copy;
+
+#[async_trait]
+impl ProjectFiles for Engine {
+    async fn inspect_path(&self, path: PathBuf, with_fingerprint: bool) -> Result<PathState> {
+        let writer = writer(&self.core, &path);
+        blocking(move || {
+            let kind = match kind(&path) {
+                // A rootless daemon could not have mounted it either.
+                Err(error) if error.kind() == Kind::Denied => PathKind::Missing,
+                kind => kind?,
+            };
+            let identity = path.metadata().map(|found| {
+                let born = found.created().unwrap_or(UNIX_EPOCH);
+                let born = born.duration_since(UNIX_EPOCH).unwrap_or_default();
+                (found.ino(), born.as_nanos() as u64)
+            });
+            let is_read = with_fingerprint && kind != PathKind::Special;
+            Ok(PathState {
+                kind,
+                identity: identity.unwrap_or_default(),
+                writer,
+                fingerprint: is_read.then(|| fingerprint(&path)).flatten(),
+            })
+        })
+        .await
+    }
+
+    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
+        self.import_volume(name, tar, false).await
+    }
+
+    async fn attach_volume(&self, name: &str, request: &Attach) -> Result<()> {
+        let volume = match (self.core.volumes.get(name), &request.path) {
+            (Err(_), Some(path)) => self.create_volume(&bind(name, path)?).await?,
+            (volume, _) => volume?,
+        };
+        // Like a missing bind source.
+        fs::create_dir_all(Path::new(&volume.mountpoint), 0o755)?;
+        let mut directories = request.directories.clone();
+        directories.retain(|path| !Path::new(&volume.mountpoint).join(path).exists());
+        let content = VolumeContent {
+            directories,
+            ..VolumeContent::default()
+        };
+        self.write_volume(name, &content).await
+    }
+
+    async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
+        let mounts = |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);
+        let mut containers = self.core.containers.all().into_iter();
+        let is_used = containers.any(|cell| cell.record().mounts.iter().any(mounts));
+        let (Ok(volume), false) = (self.core.volumes.get(name), is_used) else {
+            return Ok(None);
+        };
+        let core = self.core.clone();
+        let (is_redundant, outdated) = blocking(move || {
+            match volume.labels.get(DIRECTORY).map(Path::new) {
+                _ if !volume.owns_data() => Ok((true, None)),
+                Some(path) if path.is_dir() && writer(&core, path).is_none() => {
+                    let outdated = copy_back(&volume, path);
+                    let what = || format!("copy volume {} to {}", volume.name, path.display());
+                    Ok((true, Some(outdated.context(what)?)))
+                }
+                _ => Ok((is_disposable(&volume)?, None)),
+            }
+        })
+        .await?;
+        if is_redundant {
+            self.remove_volume(name, false).await?;
+        }
+        Ok(outdated)
+    }
+}
+
+fn fingerprint(path: &Path) -> Option<String> {
+    let source = Source {
+        path: path.canonicalize().ok()?,
+        ..Source::default()
+    };
+    source.fingerprint().ok()
+}
+
+fn writer(core: &Core, path: &Path) -> Option<String> {
+    let writes = |mount: &Mount| {
+        matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path))
+    };
+    core.containers.all().into_iter().find_map(|cell| {
+        let record = cell.record();
+        let is_active = !cell.phase().is_at_rest() && record.sandbox.is_none();
+        (is_active && record.mounts.iter().any(writes)).then(|| record.name.to_string())
+    })
+}
+
+/// A volume whose data is at `path`.
+fn bind(name: &str, path: &Path) -> Result<VolumeSpec> {
+    let mut spec = VolumeSpec {
+        name: name.to_owned(),
+        driver: LOCAL.to_owned(),
+        ..VolumeSpec::default()
+    };
+    let mut device = path.to_owned();
+    if path.is_file() {
+        device = path.canonicalize()?;
+        device.pop();
+    } else {
+        spec.labels.insert(DIRECTORY.into(), path.display().to_string());
+    }
+    let device = device.display().to_string();
+    let options = [("type", "none"), ("o", "bind"), ("device", &device)];
+    spec.options = options.map(|(key, value)| (key.into(), value.into())).into();
+    Ok(spec)
+}
+
+/// Whether a volume is a node's scratch copy of a file, or a version that nobody has modified.
+fn is_disposable(volume: &Volume) -> Result<bool> {
+    if !volume.name.contains(FILE_VOLUME) {
+        return Ok(false);
+    }
+    let data = Path::new(&volume.mountpoint);
+    let is_same = |path: &Path| fingerprint(path).is_some_and(|text| volume.name.ends_with(&text));
+    Ok(volume.labels.contains_key(SEED)
+        || matches!(&fs::list(data)?[..], [file] if file.is_file() && is_same(file))
+        || is_same(data))
+}
+
+/// Exchanges a directory with a copy of the volume. The volume outlives this, so a crash loses nothing.
+fn copy_back(volume: &Volume, path: &Path) -> Result<PathBuf> {
+    let path = path.canonicalize()?;
+    let mut aside = path.clone().into_os_string();
+    aside.push(format!(".old-{}", orc_base::Id::random().short()));
+    let aside = PathBuf::from(aside);
+    std::fs::create_dir(&aside)?;
+    let target = File::open(&aside)?;
+    let exchange = || -> Result<()> {
+        copy::contents(File::open(&volume.mountpoint)?.as_fd(), target.as_fd())?;
+        rustix::fs::syncfs(&target)?;
+        Ok(rustix::fs::renameat_with(CWD, &aside, CWD, &path, RenameFlags::EXCHANGE)?)
+    };
+    exchange().inspect_err(|_| drop(fs::remove_dir_all(&aside)))?;
+    rustix::fs::syncfs(&target)?;
+    Ok(aside)
+}

@@ -1,0 +1,147 @@
+//! Secrets and configs with `file:`, for a daemon or node that does not have the file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Result};
+use orc_compose::model::Project;
+use orc_compose::model::service::{Grant, Service, ServiceVolume};
+use orc_host::container::{Content, MAX_GIVEN_FILE};
+
+use crate::files::mounts::{self, Replacements, Store};
+use crate::files::server::Server;
+
+fn is_small_file(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| found.is_file() && found.len() <= MAX_GIVEN_FILE as u64)
+}
+
+/// Whether the host binds the file, so that it keeps its own owner and mode.
+fn is_plain(grant: &Grant) -> bool {
+    grant.uid.is_none() && grant.gid.is_none() && grant.mode.is_none()
+}
+
+fn grants(service: &mut Service, is_secret: bool) -> &mut Vec<Grant> {
+    if is_secret { &mut service.secrets } else { &mut service.configs }
+}
+
+/// The existing files by whether they are secrets, and their keys.
+fn files(project: &Project) -> Vec<(bool, String, PathBuf)> {
+    let secrets = project.secrets.iter().map(|entry| (true, entry));
+    let all = secrets.chain(project.configs.iter().map(|entry| (false, entry)));
+    all.filter_map(|(is_secret, (key, source))| {
+        let path = source.file.clone().filter(|path| !source.external && path.exists())?;
+        Some((is_secret, key.clone(), path))
+    })
+    .collect()
+}
+
+/// Whether the project has any.
+pub(super) fn exist(project: &Project) -> bool {
+    !files(project).is_empty()
+}
+
+/// The keys of the secrets at or below `path`, by their paths relative to it. They stay out of images.
+pub(super) fn secrets_in(project: &Project, path: &Path) -> BTreeMap<PathBuf, String> {
+    let inside = |(is_secret, key, file): (bool, String, PathBuf)| {
+        let (file, path) = (file.canonicalize().ok()?, path.canonicalize().ok()?);
+        let rest = file.strip_prefix(path).ok()?.to_owned();
+        (is_secret && is_small_file(&file)).then_some((rest, key))
+    };
+    files(project).into_iter().filter_map(inside).collect()
+}
+
+/// Turns directories and large files into bind mounts. Returns the paths of the secrets among them.
+pub(super) fn bind_large(project: &mut Project) -> Result<BTreeSet<PathBuf>> {
+    let mut secrets = BTreeSet::new();
+    for (is_secret, key, path) in files(project) {
+        if is_small_file(&path) {
+            continue;
+        }
+        for service in project.services.values_mut() {
+            let taken = grants(service, is_secret).extract_if(.., |grant| grant.source == key);
+            for grant in Vec::from_iter(taken) {
+                if !is_plain(&grant) {
+                    return Err(Error::invalid(format!(
+                        "service {}: {} is not a file of at most 1 MiB: remove `uid`, `gid` and `mode`",
+                        service.name,
+                        path.display()
+                    )));
+                }
+                let base = if is_secret { "/run/secrets" } else { "/" };
+                service.volumes.push(ServiceVolume {
+                    kind: "bind".into(),
+                    source: Some(path.display().to_string()),
+                    target: mounts::join(base, Path::new(grant.target.as_ref().unwrap_or(&key))),
+                    read_only: true,
+                    ..ServiceVolume::default()
+                });
+            }
+        }
+        project.relative_binds.insert(path.clone());
+        if is_secret {
+            project.secrets.remove(&key);
+            secrets.insert(path);
+        } else {
+            project.configs.remove(&key);
+        }
+    }
+    Ok(secrets)
+}
+
+/// Gives a service, as secrets, those that its bind mounts show on one host but no image has.
+pub(super) fn restore_secrets(project: &Project, service: &Service, found: &Replacements) -> Service {
+    let mut new = service.clone();
+    for (path, bind) in mounts::binds(project, service) {
+        for (rest, source) in secrets_in(project, path) {
+            let file = path.join(&rest);
+            let is_left_out = match found.find(&file).or(found.find(path)).map(|(found, _)| &found.store) {
+                None | Some(Store::Image(_)) => true,
+                Some(Store::Volume { labels, .. }) => !labels.is_empty(),
+                Some(Store::Path) => false,
+            };
+            let target = mounts::join(&bind.target, &rest);
+            let hides = |other: &ServiceVolume| Path::new(&target).starts_with(&other.target) && other.target.len() > bind.target.len();
+            if is_left_out && !service.volumes.iter().any(hides) {
+                new.volumes.retain(|mount| mount.target != target);
+                new.secrets.push(Grant {
+                    source,
+                    target: Some(target),
+                    ..Grant::default()
+                });
+            }
+        }
+    }
+    new
+}
+
+/// Gives the copies of small files the owner and mode of the originals, and on one host their content.
+pub(super) async fn send_small(project: &mut Project, server: &Server, as_root: bool) -> Result<()> {
+    for (is_secret, key, path) in files(project) {
+        let is_granted = |service: &mut Service| grants(service, is_secret).iter().any(|grant| grant.source == key);
+        let on_host = !server.options.cluster;
+        if !project.services.values_mut().any(is_granted)
+            || on_host && server.inspect("", &path, false).await?.kind.has_content()
+        {
+            continue;
+        }
+        let what = || format!("read {}", path.display());
+        let (found, content) = (path.metadata().context(what)?, std::fs::read(&path).context(what)?);
+        let id = |id: u32| Some(if as_root { 0 } else { id }.to_string());
+        let attributes = (id(found.uid()), id(found.gid()), Some(format!("{:o}", found.mode() & 0o777)));
+        for service in project.services.values_mut() {
+            for grant in grants(service, is_secret).iter_mut().filter(|grant| grant.source == key && is_plain(grant)) {
+                (grant.uid, grant.gid, grant.mode) = attributes.clone();
+            }
+            if on_host && is_granted(service) {
+                mounts::add_version(service, &content);
+                mounts::add_version(service, &serde_json::to_vec(&attributes)?);
+            }
+        }
+        let sources = if is_secret { &mut project.secrets } else { &mut project.configs };
+        if let Some(source) = sources.get_mut(&key).filter(|_| on_host) {
+            source.sent = Some(Content(content));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,24 @@
+//! Brings a project's files to the daemon or the nodes that run it.
+//!
+//! [`prepare`] changes nothing on the server. It rewrites the project's relative bind mounts: what is only
+//! read becomes an image that is named after its content, and what is written becomes a volume.
+//!
+//! ```ignore
+//! let transfer = files::prepare(connection, &mut project, Options::default()).await?;
+//! transfer.upload(connection).await?;
+//! transfer.place(connection).await?; // after the other target's writers have stopped
+//! ```
+
+mod cleanup;
+mod grants;
+mod mounts;
+mod names;
+mod placement;
+mod plan;
+mod server;
+mod transfer;
+
+pub use cleanup::{bring_back, collect};
+pub use plan::prepare;
+pub use server::Options;
+pub use transfer::Transfer;

@@ -1,0 +1,153 @@
+//! A project's relative bind mounts, and their replacement by images and volumes. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use orc_compose::model::Project;
+use orc_compose::model::service::{ImageOptions, Service, ServiceVolume, VolumeOptions};
+use orc_compose::state::labels;
+use orc_host::project_files::CONTENT;
+use orc_spec::digest::Digest;
+
+/// What is mounted in place of a path.
+#[derive(Debug, Clone)]
+pub(super) enum Store {
+    /// The path itself, on the server.
+    Path,
+    Image(String),
+    Volume {
+        name: String,
+        labels: BTreeMap<String, String>,
+    },
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Replacement {
+    pub(super) store: Store,
+    /// For a file, its name in the image or volume.
+    pub(super) file: PathBuf,
+    /// Changes when the services have to be replaced although the store is the same.
+    pub(super) version: String,
+}
+
+/// Replacements by path.
+#[derive(Debug, Default)]
+pub(super) struct Replacements {
+    /// These also stand for the paths below them, and appear in mounts of the paths above them.
+    pub(super) shared: BTreeMap<PathBuf, Replacement>,
+    pub(super) read_only: BTreeMap<PathBuf, Replacement>,
+}
+
+/// A service's mounts of project files.
+pub(super) fn binds<'p>(project: &'p Project, service: &'p Service) -> impl Iterator<Item = (&'p Path, &'p ServiceVolume)> {
+    let binds = service.volumes.iter().filter(|mount| mount.kind == "bind");
+    let sources = binds.filter_map(|mount| Some((Path::new(mount.source.as_ref()?), mount)));
+    sources.filter(|(path, _)| project.relative_binds.contains(*path))
+}
+
+pub(super) fn overlaps(one: &Path, other: &Path) -> bool {
+    one.starts_with(other) || other.starts_with(one)
+}
+
+/// The enabled services that see anything of `root`.
+pub(super) fn users<'p>(project: &'p Project, root: &Path) -> Vec<&'p Service> {
+    let sees = |service: &&Service| binds(project, service).any(|(path, _)| overlaps(path, root));
+    project.services.values().filter(sees).collect()
+}
+
+/// The paths that get a volume each. An `existing` volume keeps its path when mounts above or below it change.
+pub(super) fn written_roots(project: &Project, mut existing: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+    let written = |services: &BTreeMap<String, Service>| -> BTreeSet<PathBuf> {
+        let all = services.values().flat_map(|service| binds(project, service));
+        all.filter(|(_, mount)| !mount.read_only).map(|(path, _)| path.to_owned()).collect()
+    };
+    let (enabled, disabled) = (written(&project.services), written(&project.disabled));
+    existing.retain(|root| enabled.union(&disabled).any(|path| overlaps(path, root)));
+    // Parents sort first.
+    for path in enabled {
+        if !existing.iter().any(|root| path.starts_with(root)) {
+            existing.insert(path);
+        }
+    }
+    existing
+}
+
+/// `base/rest`, without a trailing slash.
+pub(super) fn join(base: impl AsRef<Path>, rest: &Path) -> String {
+    let path: PathBuf = base.as_ref().components().chain(rest.components()).collect();
+    path.display().to_string()
+}
+
+impl Replacements {
+    /// The innermost replacement that contains `path`, and the rest of the path.
+    pub(super) fn find<'a>(&'a self, path: &'a Path) -> Option<(&'a Replacement, &'a Path)> {
+        let own = self.read_only.get_key_value(path);
+        let mut all = own.into_iter().chain(self.shared.iter().rev());
+        all.find_map(|(root, found)| Some((found, path.strip_prefix(root).ok()?)))
+    }
+
+    pub(super) fn apply(&self, project: &Project, service: &Service) -> Service {
+        let mut new = service.clone();
+        let mut versions = Vec::new();
+        for (path, bind) in binds(project, service) {
+            let own = self.find(path).map(|(found, rest)| (found, rest, path, bind.target.clone()));
+            let is_plain = own.as_ref().is_none_or(|(found, ..)| matches!(found.store, Store::Path));
+            let nested = self.shared.iter().filter_map(|(root, found)| {
+                let target = join(&bind.target, root.strip_prefix(path).ok()?);
+                let hides = |other: &ServiceVolume| {
+                    Path::new(&target).starts_with(&other.target) && other.target.len() > bind.target.len()
+                };
+                let is_visible = root != path && !service.volumes.iter().any(hides);
+                is_visible.then_some((found, Path::new(""), root.as_path(), target))
+            });
+            for (found, rest, source, target) in own.into_iter().chain(nested) {
+                if is_plain && matches!(found.store, Store::Path) {
+                    continue;
+                }
+                let mount = ServiceVolume {
+                    target,
+                    read_only: bind.read_only,
+                    ..found.mount(project, source, rest)
+                };
+                versions.extend([mount.source.clone().unwrap_or_default(), found.version.clone()]);
+                new.volumes.retain(|other| other.target != mount.target);
+                new.volumes.push(mount);
+            }
+        }
+        if !versions.is_empty() {
+            add_version(&mut new, versions.join(" ").as_bytes());
+        }
+        new
+    }
+}
+
+impl Replacement {
+    fn mount(&self, project: &Project, source: &Path, rest: &Path) -> ServiceVolume {
+        let mut mount = ServiceVolume::default();
+        let (kind, source) = match &self.store {
+            Store::Path => ("bind", source.display().to_string()),
+            Store::Image(name) => {
+                let subpath = Some(join(CONTENT, &self.file));
+                mount.image = Some(ImageOptions { subpath });
+                ("image", name.clone())
+            }
+            Store::Volume { name, labels } => {
+                mount.volume = Some(VolumeOptions {
+                    labels: labels.clone(),
+                    nocopy: true,
+                    subpath: Some(join(&self.file, rest)).filter(|path| !path.is_empty()),
+                });
+                // An undeclared volume gets the project's prefix but not its label, so `down -v` keeps it.
+                ("volume", name[project.name.len() + 1..].to_owned())
+            }
+        };
+        (mount.kind, mount.source) = (kind.to_owned(), Some(source));
+        mount
+    }
+}
+
+/// Makes a service's containers depend on `content`.
+pub(super) fn add_version(service: &mut Service, content: &[u8]) {
+    let label = service.labels.entry(labels::FILES.to_owned()).or_default();
+    *label = Digest::of(&[label.as_bytes(), content].concat()).short().to_owned();
+}

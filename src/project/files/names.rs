@@ -1,0 +1,89 @@
+//! The names of the images and volumes of project files. Pure.
+//!
+//! A volume is named after the relative path, so every checkout of the project finds the same data.
+
+use std::path::{Component, Path, PathBuf};
+
+use orc_compose::model::Project;
+use orc_host::project_files::{BIND_VOLUME, FILE_VOLUME, FILES_IMAGE};
+
+/// A path as the Compose file spells it: `./data`, `../shared` or `.`.
+pub(super) fn shown(project: &Project, path: &Path) -> String {
+    let bases = project.working_dir.ancestors().enumerate();
+    let mut rests = bases.filter_map(|(up, base)| Some((up, path.strip_prefix(base).ok()?)));
+    let (up, rest) = rests.next().unwrap_or((0, path));
+    let start = if up == 0 { "./".into() } else { "../".repeat(up) };
+    format!("{start}{}", rest.display()).trim_end_matches('/').to_owned()
+}
+
+/// What precedes the fingerprint in the names of a project's images.
+pub(super) fn image_prefix(project: &Project) -> String {
+    // A repository cannot have every sequence of `_` and `-` that a project's name can.
+    let name = project.name.replace('_', ".u").replace('-', ".d");
+    format!("{FILES_IMAGE}{name}:")
+}
+
+pub(super) fn volume(project: &Project, path: &Path) -> String {
+    format!("{}{BIND_VOLUME}{}", project.name, escaped(project, path))
+}
+
+pub(super) fn version(project: &Project, path: &Path, fingerprint: &str) -> String {
+    format!("{}{FILE_VOLUME}{}.{fingerprint}", project.name, escaped(project, path))
+}
+
+pub(super) fn is_of(project: &Project, volume: &str) -> bool {
+    let rest = volume.strip_prefix(&project.name).unwrap_or_default();
+    rest.starts_with(BIND_VOLUME) || rest.starts_with(FILE_VOLUME)
+}
+
+fn escaped(project: &Project, path: &Path) -> String {
+    let escape = |byte: u8| match byte {
+        b'/' => "__".to_owned(),
+        b'.' | b'-' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).into(),
+        _ => format!("_{byte:02X}"),
+    };
+    shown(project, path).trim_start_matches("./").bytes().map(escape).collect()
+}
+
+/// The inverse of [`volume`].
+pub(super) fn path_of(project: &Project, volume: &str) -> Option<PathBuf> {
+    let text = volume.strip_prefix(&project.name)?.strip_prefix(BIND_VOLUME)?.replace("__", "/");
+    let mut parts = text.split('_');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    let mut path = project.working_dir.clone();
+    for part in Path::new(str::from_utf8(&bytes).ok()?).components() {
+        match part {
+            Component::ParentDir => drop(path.pop()),
+            Component::Normal(name) => path.push(name),
+            _ => {}
+        }
+    }
+    Some(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The names are stored: with others, a project would not find its data.
+    #[test]
+    fn a_volume_is_named_after_the_relative_path() {
+        let mut project = Project::default();
+        (project.name, project.working_dir) = ("shop".into(), "/home/ann/shop".into());
+        for (path, name) in [
+            ("/home/ann/shop/data", "shop_.bind.data"),
+            ("/home/ann/shop", "shop_.bind.."),
+            ("/home/shared/db", "shop_.bind...__..__shared__db"),
+            ("/home/ann/shop/a_/_b ü", "shop_.bind.a_5F___5Fb_20_C3_BC"),
+        ] {
+            assert_eq!(volume(&project, Path::new(path)), name);
+            assert_eq!(path_of(&project, name), Some(path.into()));
+        }
+        assert_eq!(path_of(&project, "shop_data"), None);
+    }
+}

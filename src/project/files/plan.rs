@@ -1,0 +1,350 @@
+//! Decides what stands in for each project file. It only reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use orc_base::{Error, Kind, Result};
+use orc_compose::model::Project;
+use orc_host::container::Mount;
+use orc_host::project_files::{PathKind, SEED, is_cluster_image, is_project_volume, mounted_image};
+use orc_host::swarm::NodeState;
+use orc_host::swarm::volumes::{PER_NODE, local_volume};
+use orc_image::pack::project::{Source, kind};
+use orc_ui::out;
+
+use crate::connection::Connection;
+use crate::files::mounts::{self, Replacement, Replacements, Store};
+use crate::files::server::{Options, Server};
+use crate::files::transfer::{Placement, Transfer, fingerprint};
+use crate::files::{grants, names, placement};
+
+/// Writable files with these extensions are data, which a local change never replaces.
+const DATABASES: [&str; 7] = ["db", "db3", "duckdb", "sqlite", "sqlite3", "rdb", "aof"];
+
+/// Rewrites the mounts of project files that the target does not have, and returns what to send for them.
+pub async fn prepare(session: &dyn Connection, project: &mut Project, options: Options) -> Result<Transfer> {
+    if project.relative_binds.is_empty() && !grants::exist(project) {
+        return Ok(Transfer::default());
+    }
+    let server = Server::observe(session, project, options).await?;
+    let volumes = server.volume_names();
+    let is_in_place = server.is_local && !options.cluster;
+    if is_in_place && !volumes.iter().any(|name| names::is_of(project, name)) || !is_supported(&server).await? {
+        return Ok(Transfer::default());
+    }
+    let private = if is_in_place { BTreeSet::new() } else { grants::bind_large(project)? };
+    let held = volumes.into_iter().filter(|name| server.holder(name).is_some());
+    let mut roots = mounts::written_roots(project, held.filter_map(|name| names::path_of(project, name)).collect());
+    roots.extend(private.iter().cloned());
+    roots.retain(|root| !mounts::users(project, root).is_empty());
+    let info = session.host().await?.info().await?;
+    let mut planner = Planner {
+        project,
+        server: &server,
+        as_root: info.security.iter().any(|name| name == "rootless"),
+        roots,
+        private,
+        chosen: BTreeMap::new(),
+        transfer: Transfer { cluster: options.cluster, ..Transfer::default() },
+    };
+    let found = planner.all().await?;
+    let Planner { transfer, as_root, .. } = planner;
+    let services = project.services.iter().map(|(name, service)| {
+        (name.clone(), found.apply(project, &grants::restore_secrets(project, service, &found)))
+    });
+    project.services = services.collect();
+    grants::send_small(project, &server, as_root).await?;
+    Ok(transfer)
+}
+
+/// With a daemon older than 0.3.0, bind sources stay paths on the node, unless services already depend on more.
+async fn is_supported(server: &Server) -> Result<bool> {
+    let error = match placement::existing(server, Path::new("/")).await {
+        Err(error) if error.kind() == Kind::Unsupported => error,
+        // Only a look for data needs an answer from every node.
+        _ => return Ok(true),
+    };
+    let is_sent = |mount: &Mount| local_volume(mount).is_some_and(is_project_volume) || mounted_image(mount).is_some_and(is_cluster_image);
+    if server.deployed_mounts().any(is_sent) {
+        return Err(error.within("project files need orc 0.3.0 on every node"));
+    }
+    out::warning("project files are not sent, because the server or a node runs a release before 0.3.0: bind sources are paths on that host until you upgrade it");
+    Ok(false)
+}
+
+struct Planner<'a> {
+    project: &'a Project,
+    server: &'a Server,
+    as_root: bool,
+    /// The paths that get a volume.
+    roots: BTreeSet<PathBuf>,
+    /// The secrets among them.
+    private: BTreeSet<PathBuf>,
+    /// The node of each root so far, by [`names::volume`].
+    chosen: BTreeMap<String, String>,
+    transfer: Transfer,
+}
+
+impl Planner<'_> {
+    async fn all(&mut self) -> Result<Replacements> {
+        let mut found = Replacements::default();
+        for root in self.roots.clone() {
+            if let Some(replacement) = self.written(&root).await? {
+                found.shared.insert(root, replacement);
+            }
+        }
+        for path in self.sources() {
+            if !self.roots.iter().any(|root| path.starts_with(root))
+                && let Some(replacement) = self.read_only(&path).await?
+            {
+                found.read_only.insert(path, replacement);
+            }
+        }
+        Ok(found)
+    }
+
+    fn sources(&self) -> BTreeSet<PathBuf> {
+        let binds = self.project.services.values().flat_map(|service| mounts::binds(self.project, service));
+        binds.map(|(path, _)| path.to_owned()).collect()
+    }
+
+    /// The client's copy of `path`, without what has a volume of its own.
+    fn source(&self, path: &Path) -> Source {
+        let nested = self.roots.iter().filter(|root| *root != path);
+        Source {
+            path: path.canonicalize().unwrap_or_else(|_| path.to_owned()),
+            hidden: nested.filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned())).collect(),
+            as_root: self.as_root,
+        }
+    }
+
+    fn replacement(&self, path: &Path, store: Store, is_file: bool) -> Replacement {
+        let source = self.source(path);
+        Replacement {
+            store,
+            file: source.path.file_name().filter(|_| is_file).unwrap_or_default().into(),
+            version: String::new(),
+        }
+    }
+
+    /// The name and fingerprint of the image of `path`; `None` for a secret.
+    async fn image(&mut self, path: &Path) -> Result<Option<(String, String)>> {
+        let mut source = self.source(path);
+        for secret in grants::secrets_in(self.project, path).into_keys() {
+            if secret == Path::new("") {
+                return Ok(None);
+            }
+            source.hidden.insert(secret);
+        }
+        let fingerprint = fingerprint(&source).await?;
+        let name = names::image_prefix(self.project) + &fingerprint;
+        self.transfer.images.insert(name.clone(), source);
+        Ok(Some((name, fingerprint)))
+    }
+
+    /// A rollback from another machine must not take missing files for empty directories.
+    fn check_checkout(&self, path: &Path) -> Result<()> {
+        if self.project.working_dir.is_dir() {
+            return Ok(());
+        }
+        Err(Error::not_found(format!(
+            "{} is neither here nor on the server: run this command where the project's files are",
+            path.display()
+        )))
+    }
+
+    async fn read_only(&mut self, path: &Path) -> Result<Option<Replacement>> {
+        let (server, here) = (self.server, kind(path)?);
+        let cluster = server.options.cluster;
+        let there = server.inspect("", path, cluster && !server.is_local).await?;
+        if here == PathKind::Missing && !there.kind.has_content() {
+            self.check_checkout(path)?;
+        }
+        let is_empty = !here.has_content() && self.source(path).hidden.is_empty() && !there.kind.has_content();
+        if [here, there.kind].contains(&PathKind::Special)
+            || !cluster && (server.is_local || there.kind.has_content())
+            || is_empty && here == PathKind::Missing
+        {
+            return Ok(Some(self.replacement(path, Store::Path, false)));
+        }
+        let whole = Source { hidden: BTreeSet::new(), ..self.source(path) };
+        let differs = !server.is_local && there.kind.has_content() && fingerprint(&whole).await.ok() != there.fingerprint;
+        let why = if differs {
+            "the server has its own, which differs".to_owned()
+        } else {
+            match self.image(path).await {
+                Ok(image) => return Ok(image.map(|(name, _)| self.replacement(path, Store::Image(name), here == PathKind::File))),
+                Err(error) if server.is_local && matches!(error.kind(), Kind::Denied | Kind::Exhausted) => error.to_string(),
+                Err(error) => return Err(error),
+            }
+        };
+        out::warning(&format!("{} is not sent, so its services run only on the node that has it: {why}", names::shown(self.project, path)));
+        let name = names::volume(self.project, path);
+        if server.holder(&name).is_none() {
+            self.transfer.volumes.push(self.bind(&name, "", path));
+        }
+        let mut replacement = self.replacement(path, volume(name), there.kind == PathKind::File);
+        replacement.version = there.fingerprint.unwrap_or_default();
+        Ok(Some(replacement))
+    }
+
+    async fn written(&mut self, root: &Path) -> Result<Option<Replacement>> {
+        let (server, project) = (self.server, self.project);
+        let (here, there) = (kind(root)?, server.inspect("", root, false).await?.kind);
+        let mut name = names::volume(project, root);
+        let is_file = here == PathKind::File || !here.has_content() && there == PathKind::File;
+        let is_absent = here == PathKind::Missing && there == PathKind::Missing;
+        let in_place = self.replacement(root, Store::Path, false);
+        if is_absent && server.holder(&name).is_none() {
+            self.check_checkout(root)?;
+        }
+        if [here, there].contains(&PathKind::Special) || is_absent && !self.may_create(root) {
+            return Ok(Some(in_place));
+        }
+        if self.is_per_node(root) {
+            return self.per_node(root).await;
+        }
+        let mut version = String::new();
+        if self.is_versioned(root) {
+            version = match fingerprint(&self.source(root)).await {
+                // Only the container's user can read it, so this user has not edited it.
+                Err(error) if server.is_local && error.kind() == Kind::Denied => String::new(),
+                version => version?,
+            };
+        }
+        let copy = if version.is_empty() { name.clone() } else { names::version(project, root, &version) };
+        if server.holder(&copy).is_some() {
+            name.clone_from(&copy);
+        }
+        let is_bind = server.own_volumes.iter().any(|own| own.name == name && !own.owns_data());
+        let is_there = server.is_local || there.has_content() || there == PathKind::Empty && !here.has_content();
+        if !server.options.cluster && is_there && (is_bind || server.holder(&name).is_none()) {
+            return Ok(Some(in_place));
+        }
+        let planned = self.locate(root, name, copy, is_there).await?;
+        let store = volume(planned.name.clone());
+        let node = planned.move_to.as_deref().map_or(planned.node.clone(), |node| server.key(node));
+        let is_shared = server.is_local && node.is_empty() && self.is_bound(&planned, root);
+        if version.is_empty() && here.has_content() && !is_shared {
+            out::warning(&format!(
+                "{} is writable, so its data stays in volume {} and local changes are not sent: mount it with `:ro` to send them",
+                names::shown(project, root),
+                planned.name
+            ));
+        } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
+            out::note(&format!("{} is writable, so its services stay on node {}", names::shown(project, root), server.name(&node)));
+        }
+        let is_down = server.nodes.iter().all(|one| one.name != planned.node || one.state != NodeState::Ready);
+        if planned.node.is_empty() || !is_down || server.holder(&planned.name).is_none() {
+            self.transfer.volumes.push(planned);
+        }
+        self.chosen.insert(names::volume(project, root), node);
+        Ok(Some(Replacement { version, ..self.replacement(root, store, is_file) }))
+    }
+
+    /// Whether a volume of this node is the path itself.
+    fn is_bound(&self, planned: &Placement, root: &Path) -> bool {
+        let mut own = self.server.own_volumes.iter();
+        planned.attach.path.is_some() || own.any(|own| own.name == planned.name && root.starts_with(&own.mountpoint))
+    }
+
+    /// The existing volume `name`, or else a node's own path, or else a new volume `copy` with the client's files.
+    async fn locate(&self, root: &Path, name: String, copy: String, is_there: bool) -> Result<Placement> {
+        let server = self.server;
+        let tying = self.roots.iter().filter(|root| !self.is_per_node(root)).cloned().collect();
+        let allowed = placement::allowed(server, self.project, root, &tying, &self.chosen)?;
+        // A file's bind cannot be moved, but the client has the same file.
+        let can_copy = |node: &String| server.is_local && node.is_empty() && root.is_file() && !allowed.is_empty() && !allowed.contains(node);
+        if let Some(node) = server.holder(&name).filter(|node| name == copy || !can_copy(node)) {
+            return Ok(self.existing(&name, &node, root));
+        }
+        let owner = placement::owner(server, root, &allowed).await?.or_else(|| is_there.then(String::new));
+        if let Some(node) = owner.filter(|node| !can_copy(node)) {
+            let stays = allowed.contains(&node) || root.is_file() || !server.binding_nodes(root).is_empty();
+            let move_to = allowed.first().filter(|_| !stays).map(|node| server.name(node).to_owned());
+            return Ok(Placement { move_to, ..self.bind(&name, &node, root) });
+        }
+        let node = allowed.first().ok_or_else(|| {
+            Error::conflict(format!("no ready node meets the placement constraints of all services that mount {}", names::shown(self.project, root)))
+        })?;
+        // Unreadable or oversized files are reported before anything changes.
+        let source = self.source(root);
+        fingerprint(&source).await?;
+        Ok(Placement { seed: Some(source), ..self.existing(&copy, node, root) })
+    }
+
+    fn existing(&self, name: &str, node: &str, root: &Path) -> Placement {
+        let mut planned = Placement { name: name.to_owned(), node: node.to_owned(), ..Placement::default() };
+        for path in self.sources().iter().filter(|path| *path != root && self.may_create(path)) {
+            if let Ok(rest) = path.strip_prefix(root) && kind(path).is_ok_and(|kind| !kind.has_content()) {
+                planned.attach.directories.push(rest.display().to_string());
+            }
+        }
+        planned
+    }
+
+    fn bind(&self, name: &str, node: &str, root: &Path) -> Placement {
+        let mut planned = self.existing(name, node, root);
+        planned.attach.path = Some(root.to_owned());
+        planned
+    }
+
+    /// Whether one host would create the missing source.
+    fn may_create(&self, path: &Path) -> bool {
+        let mut binds = self.project.services.values().flat_map(|service| mounts::binds(self.project, service));
+        binds.all(|(source, mount)| source != path || orc_compose::creates_source(mount))
+    }
+
+    /// Whether a local change replaces the server's copy.
+    fn is_versioned(&self, root: &Path) -> bool {
+        let is_database = root.extension().is_some_and(|end| DATABASES.iter().any(|known| end.eq_ignore_ascii_case(known)));
+        self.private.contains(root) || root.is_file() && !is_database
+    }
+
+    fn deployed_seed(&self, volume: &str) -> Option<String> {
+        let mut mounts = self.server.deployed_mounts().filter(|mount| local_volume(mount) == Some(volume));
+        mounts.find_map(mounted_image).map(str::to_owned)
+    }
+
+    fn is_per_node(&self, root: &Path) -> bool {
+        if !self.server.options.cluster || self.private.contains(root) {
+            return false;
+        }
+        let users = mounts::users(self.project, root);
+        let has_replicas = users.iter().any(|service| service.replicas() > 1);
+        let is_spread = self.server.binding_nodes(root).len() > 1 || self.deployed_seed(&names::volume(self.project, root)).is_some();
+        users.into_iter().any(placement::needs_several_nodes) || has_replicas && (is_spread || self.is_versioned(root))
+    }
+
+    /// Every node fills a volume of its own from an image, unless it has the directory already.
+    async fn per_node(&mut self, root: &Path) -> Result<Option<Replacement>> {
+        let mut name = names::volume(self.project, root);
+        let seed = if let Some(seed) = self.deployed_seed(&name) {
+            seed
+        } else {
+            let Some((seed, fingerprint)) = self.image(root).await? else {
+                return Ok(None);
+            };
+            if self.is_versioned(root) {
+                name = names::version(self.project, root, &format!("node.{fingerprint}"));
+            } else {
+                for (node, state) in placement::existing(self.server, root).await? {
+                    if state.kind.has_content() || self.server.is_local && node.is_empty() {
+                        self.transfer.volumes.push(self.bind(&name, &node, root));
+                    }
+                }
+                out::warning(&format!(
+                    "{} is writable and its services need several nodes, so each node keeps its own copy",
+                    names::shown(self.project, root)
+                ));
+            }
+            seed
+        };
+        let labels = [(SEED.into(), seed), (PER_NODE.into(), "true".into())].into();
+        Ok(Some(self.replacement(root, Store::Volume { name, labels }, root.is_file())))
+    }
+}
+
+fn volume(name: String) -> Store {
+    Store::Volume { name, labels: BTreeMap::new() }
+}

@@ -1,0 +1,125 @@
+//! What the daemon, or its cluster, has of a project's files. The daemon's own node has the empty name here.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+
+use orc_base::{Context, Kind, Result};
+use orc_compose::model::Project;
+use orc_host::container::Mount;
+use orc_host::project_files::PathState;
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
+use orc_host::swarm::{LocalState, Membership, Node, Service, Task, TaskState};
+use orc_host::volume::Volume;
+
+use crate::connection::Connection;
+use crate::stack::services;
+
+/// Where a project is to run.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// On the daemon's cluster, which need not exist yet.
+    pub cluster: bool,
+    /// Data on a node that is not ready is seeded again.
+    pub allow_empty: bool,
+}
+
+pub(super) struct Server {
+    pub(super) options: Options,
+    pub(super) membership: Arc<dyn Membership>,
+    /// The daemon sees the project's directory itself.
+    pub(super) is_local: bool,
+    pub(super) own_name: String,
+    pub(super) own_volumes: Vec<Volume>,
+    pub(super) nodes: Vec<Node>,
+    pub(super) copies: Vec<ClusterVolume>,
+    pub(super) services: Vec<Service>,
+    tasks: Vec<Task>,
+}
+
+impl Server {
+    pub(super) async fn observe(session: &dyn Connection, project: &Project, options: Options) -> Result<Self> {
+        let here = project.working_dir.metadata().ok().map(|found| (found.dev(), found.ino()));
+        let is_local = match session.storage().await?.directory_identity(&project.working_dir).await {
+            // Release 0.1.0 had no remote clients.
+            Err(error) if error.kind() == Kind::Unsupported => true,
+            there => here.is_some() && there? == here,
+        };
+        let membership = session.membership().await?;
+        let mut server = Self {
+            options,
+            membership: membership.clone(),
+            is_local,
+            own_name: String::new(),
+            own_volumes: session.host().await?.list_known_volumes().await?,
+            nodes: Vec::new(),
+            copies: Vec::new(),
+            services: Vec::new(),
+            tasks: Vec::new(),
+        };
+        if options.cluster && let LocalState::Active(own) = membership.state().await? {
+            server.own_name = own.name;
+            server.nodes = membership.nodes().await?;
+            server.services = services::list(&*membership, &project.name).await?;
+            server.tasks = membership.services().await?.list_tasks().await?;
+            server.copies = match membership.volumes().await?.cluster_volumes().await {
+                Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
+                copies => copies?,
+            };
+            server.copies.sort_by_key(|copy| copy.state);
+        }
+        Ok(server)
+    }
+
+    /// A node's name as this module uses it.
+    pub(super) fn key(&self, node: &str) -> String {
+        if node == self.own_name { "" } else { node }.to_owned()
+    }
+
+    /// The inverse of [`Self::key`].
+    pub(super) fn name<'a>(&'a self, key: &'a str) -> &'a str {
+        if key.is_empty() { &self.own_name } else { key }
+    }
+
+    pub(super) async fn inspect(&self, node: &str, path: &Path, fingerprint: bool) -> Result<PathState> {
+        let files = self.membership.project_files(node).await?;
+        let place = if node.is_empty() { "the server" } else { node };
+        files.inspect_path(path.to_owned(), fingerprint).await.context(|| format!("look for {} on {place}", path.display()))
+    }
+
+    pub(super) fn volume_names(&self) -> BTreeSet<&str> {
+        let own = self.own_volumes.iter().map(|volume| volume.name.as_str());
+        own.chain(self.copies.iter().map(|copy| copy.name.as_str())).collect()
+    }
+
+    /// The node with a volume's data.
+    pub(super) fn holder(&self, volume: &str) -> Option<String> {
+        let copies = Vec::from_iter(self.copies.iter().filter(|copy| copy.name == volume));
+        if copies.is_empty() {
+            // The node may not have reported it yet.
+            return self.own_volumes.iter().any(|own| own.name == volume).then(String::new);
+        }
+        let counts = |copy: &&ClusterVolume| {
+            copy.state != VolumeState::Obsolete && (!self.options.allow_empty || copy.node_status == "ready")
+        };
+        copies.into_iter().find(counts).map(|copy| self.key(&copy.node))
+    }
+
+    pub(super) fn deployed_mounts(&self) -> impl Iterator<Item = &Mount> {
+        let tasks = self.services.iter().flat_map(|service| service.spec.containers());
+        tasks.flat_map(|task| &task.container.mounts)
+    }
+
+    /// The nodes on which tasks write to `path` itself, as those of releases before 0.3.0 do.
+    pub(super) fn binding_nodes(&self, path: &Path) -> BTreeSet<String> {
+        let writes = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path));
+        let tasks = self.tasks.iter().filter(|task| {
+            task.desired == TaskState::Running
+                && self.services.iter().any(|service| service.id == task.service)
+                && task.spec.container.mounts.iter().any(writes)
+        });
+        let nodes = tasks.filter_map(|task| self.nodes.iter().find(|node| node.id == task.node));
+        nodes.map(|node| self.key(&node.name)).collect()
+    }
+}

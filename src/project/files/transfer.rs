@@ -1,0 +1,157 @@
+//! Executes what [`crate::files::prepare`] has decided.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use orc_base::{Context, Error, Kind, Result};
+use orc_engine::tar_stream::tar_stream;
+use orc_host::Host;
+use orc_host::image::{ImportSource, ImportTar};
+use orc_host::project_files::{Attach, CONTENT, copy_tag};
+use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::volumes::MoveEvent;
+use orc_host::swarm::{LocalState, Membership};
+use orc_image::archive::files::send_project;
+use orc_image::archive::pipe::blocking;
+use orc_image::pack::project::Source;
+use orc_ui::out;
+
+use crate::connection::Connection;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node may take to report a new volume.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the server needs before a rewritten project can run.
+#[derive(Debug, Clone, Default)]
+#[must_use]
+pub struct Transfer {
+    pub(super) cluster: bool,
+    pub(super) images: BTreeMap<String, Source>,
+    pub(super) volumes: Vec<Placement>,
+}
+
+/// One volume on one node.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Placement {
+    pub(super) name: String,
+    pub(super) node: String,
+    /// Its first content.
+    pub(super) seed: Option<Source>,
+    pub(super) attach: Attach,
+    /// Where it goes next, because its services cannot run on `node`.
+    pub(super) move_to: Option<String>,
+}
+
+impl Transfer {
+    /// Sends the read-only files that the server does not have yet.
+    pub async fn upload(&self, session: &dyn Connection) -> Result<()> {
+        for (name, source) in &self.images {
+            let sent = upload(&*session.host().await?, name, source).await;
+            sent.context(|| format!("send {}", source.path.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Creates the volumes of written paths. It may copy data, so the other target's writers must have stopped.
+    pub async fn place(&self, session: &dyn Connection) -> Result<()> {
+        for volume in &self.volumes {
+            let placed = volume.create(&*session.membership().await?, self.cluster).await;
+            placed.context(|| format!("prepare volume {}", volume.name))?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn fingerprint(source: &Source) -> Result<String> {
+    let copy = source.clone();
+    blocking(move || copy.fingerprint()).await.context(|| format!("read {}", source.path.display()))
+}
+
+fn archive(source: &Source, root: &str) -> Stream<Bytes> {
+    if source.path.exists() {
+        out::note(&format!("Sending {}", source.path.display()));
+    }
+    tar_stream(|out| send_project(source.clone(), PathBuf::from(root), out))
+}
+
+async fn upload(host: &dyn Host, name: &str, source: &Source) -> Result<()> {
+    match host.inspect_image(name).await {
+        Err(error) if error.kind() == Kind::NotFound => {}
+        // The cluster could remove a mere copy before a service needs it again.
+        Ok(image) if image.tags.contains(&copy_tag(&image.id)) => {
+            return host.remove_image(&copy_tag(&image.id), false).await.map(drop);
+        }
+        found => return found.map(drop),
+    }
+    let import = host.import_image(ImportSource {
+        tar: ImportTar::Sent(archive(source, CONTENT)),
+        reference: None,
+        platform: None,
+        changes: Vec::new(),
+        message: Some(format!("Project files from {}", source.path.display())),
+    });
+    let progress: Vec<_> = import.await?.try_collect().await?;
+    let id = progress.into_iter().rev().find_map(|line| line.image);
+    let id = id.ok_or_else(|| Error::unavailable("the daemon closed the connection"))?;
+    if !name.ends_with(&fingerprint(source).await?) {
+        host.remove_image(&id, false).await?;
+        return Err(Error::conflict("it changed during the deployment: try again"));
+    }
+    host.tag_image(&id, name).await
+}
+
+impl Placement {
+    async fn create(&self, membership: &dyn Membership, cluster: bool) -> Result<()> {
+        let files = membership.project_files(&self.node).await?;
+        if let Some(source) = &self.seed {
+            files.seed_volume(&self.name, archive(source, ".")).await?;
+        }
+        files.attach_volume(&self.name, &self.attach).await?;
+        if cluster {
+            let recorded = tokio::time::timeout(REPORT_TIMEOUT, self.recorded(membership)).await;
+            recorded.map_err(|_| Error::timeout(format!("its node did not report it within {}s", REPORT_TIMEOUT.as_secs())))??;
+        }
+        let Some((node, path)) = self.move_to.as_ref().zip(self.attach.path.clone()) else {
+            return Ok(());
+        };
+        let moved = match files.inspect_path(path, false).await?.writer {
+            Some(writer) => Err(Error::conflict(format!("container {writer} writes to it: stop it first"))),
+            None => move_volume(membership, &self.name, node).await,
+        };
+        if moved.is_err() {
+            // So that the next deployment tries again.
+            files.release_volume(&self.name).await?;
+        }
+        moved
+    }
+
+    /// Until the cluster knows the volume, the scheduler would start a task anywhere with an empty one.
+    async fn recorded(&self, membership: &dyn Membership) -> Result<()> {
+        let node = match membership.state().await? {
+            LocalState::Active(own) if self.node.is_empty() => own.name,
+            _ => self.node.clone(),
+        };
+        let volumes = membership.volumes().await?;
+        while !volumes.cluster_volumes().await?.iter().any(|copy| copy.name == self.name && copy.node == node) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn move_volume(membership: &dyn Membership, name: &str, node: &str) -> Result<()> {
+    out::note(&format!("Moving volume {name} to node {node}"));
+    let mut events = membership.volumes().await?.move_volume(name, node).await?;
+    while let Some(event) = events.try_next().await? {
+        match event {
+            MoveEvent::Progress(_) => {}
+            MoveEvent::Warning(text) => out::warning(&text),
+            MoveEvent::Failed(text) => return Err(Error::conflict(text)),
+            MoveEvent::Done => return Ok(()),
+        }
+    }
+    Err(Error::unavailable("the daemon closed the connection"))
+}
