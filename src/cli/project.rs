@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use clap::Args;
 use orc_base::{Error, Kind, Result};
-use orc_client::exit::{Failure, OK, or_interrupted};
 use orc_client::input;
 use orc_compose::converge;
 use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::Remotes;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
-use orc_compose::plan::Up;
 use orc_project::execute::Work;
+use orc_project::location::Location;
 use orc_project::options::{RunOptions, environment};
-use orc_project::providers::{has_providers, provide};
 use orc_project::remote::consent;
 use orc_project::remote::fetcher::Fetcher;
+use orc_project::target::select;
 use orc_ui::color::Ansi;
 use orc_ui::progress::Mode;
 use orc_ui::{error, out, status};
@@ -88,6 +87,17 @@ pub(crate) struct ProjectFlags {
     /// Print the planned actions without executing them
     #[arg(long, global = true, help_heading = "Project")]
     pub(crate) dry_run: bool,
+    /// Act on the cluster; `up` moves the project there, and initializes a swarm if needed [default: where the project runs]
+    #[arg(long, global = true, help_heading = "Project")]
+    pub(crate) cluster: bool,
+    /// Act on this host; `up` moves the project here
+    #[arg(
+        long,
+        global = true,
+        conflicts_with = "cluster",
+        help_heading = "Project"
+    )]
+    pub(crate) no_cluster: bool,
     /// The files are stack files; set by the `stack` commands
     #[arg(skip)]
     pub(crate) stack_syntax: bool,
@@ -161,6 +171,12 @@ impl ProjectFlags {
     /// Completes the flags by what `.env` says, refuses displays that contradict each other, and prepares
     /// for the one that is wanted and for files from elsewhere.
     pub(crate) fn prepare(&mut self, session: &Session) -> Result<()> {
+        // clap sees the conflict only if both are on the same side of the verb.
+        if self.cluster && self.no_cluster {
+            return Err(Error::invalid(
+                "`--cluster` conflicts with `--no-cluster`: remove one of them",
+            ));
+        }
         self.settle(Settings::of(&self.place(&[])?))?;
         if let Some(wanted) = self.settings.yes("COMPOSE_STATUS_STDOUT") {
             status::set_data(wanted);
@@ -226,37 +242,29 @@ impl ProjectFlags {
         }
     }
 
-    /// `project` on the daemon's host.
-    pub(crate) async fn work<'a>(
-        &self,
-        session: &Session,
-        project: &'a Project,
-    ) -> Result<Work<'a>> {
-        Ok(Work {
-            options: self.run_options(),
-            project,
-            host: session.host().await?,
-        })
+    /// The target that a flag asks for.
+    pub(crate) fn location(&self) -> Option<Location> {
+        self.cluster
+            .then_some(Location::Cluster)
+            .or(self.no_cluster.then_some(Location::Host))
     }
 
-    /// The project with all that its providers and models give. A dry run asks none.
-    pub(crate) async fn run_providers(
+    /// `project` on its target.
+    pub(crate) async fn work<'a>(
         &self,
-        session: &Session,
-        mut project: Project,
-        wanted: &Up,
-        verb: &str,
-    ) -> std::result::Result<Project, Failure> {
-        if self.dry_run || !has_providers(&project) {
-            return Ok(project);
-        }
-        let host = session.host().await?;
-        or_interrupted(async {
-            provide(&host, self.run_options(), &mut project, wanted, verb).await?;
-            Ok(OK)
-        })
-        .await?;
-        Ok(project)
+        session: &'a Session,
+        project: &'a Project,
+    ) -> Result<Work<'a>> {
+        select::open(session, self.run_options(), project, self.location()).await
+    }
+
+    /// `project` for commands that only use the daemon's images.
+    pub(crate) async fn image_work<'a>(
+        &self,
+        session: &'a Session,
+        project: &'a Project,
+    ) -> Result<Work<'a>> {
+        select::at(session, self.run_options(), project, Location::Host).await
     }
 
     /// The project; warnings about its files are printed.

@@ -1,9 +1,11 @@
 //! Carries out a plan: as much at once as its graph allows. The only branch is success or failure.
 
 mod canary;
+pub mod cluster;
+pub mod diagnosis;
 pub(crate) mod hook;
 mod late_labels;
-pub(crate) mod log_tail;
+pub(crate) mod rollout;
 pub(crate) mod stop;
 pub(crate) mod undo;
 pub(crate) mod update_monitor;
@@ -28,6 +30,7 @@ use crate::converge::update_monitor::{UpdateMonitor, Verdict};
 use crate::converge::wait::Changes;
 use crate::image_build::ImageBuild;
 use crate::model::provider::Provided;
+use crate::plan::cluster_action::ClusterAction;
 use crate::plan::{Action, Operation, Plan};
 use crate::provider::run::{self, Said};
 use crate::provider::{NoPrograms, Programs};
@@ -117,10 +120,23 @@ pub async fn carry_out(
     programs: &dyn Programs,
     observer: &dyn Observer,
 ) -> Outcome {
+    execute(plan, host, None, programs, observer).await
+}
+
+/// The same for a plan that may have steps for a cluster.
+pub async fn execute(
+    plan: &Plan,
+    host: &dyn Host,
+    cluster: Option<&cluster::Cluster>,
+    programs: &dyn Programs,
+    observer: &dyn Observer,
+) -> Outcome {
     let changes = Changes::new();
     let given = Mutex::default();
     let world = World {
         host,
+        cluster,
+        container_ids: &plan.container_ids,
         programs,
         given: &given,
         shared: &plan.shared,
@@ -248,6 +264,9 @@ enum Run {
 fn is_optional(plan: &Plan, operation: &Operation, error: &Error) -> bool {
     match operation.action {
         Action::Wait { required, .. } => !required,
+        Action::Cluster(ref action) => {
+            matches!(&**action, ClusterAction::Wait(wait) if !wait.required)
+        }
         Action::RemoveVolume { .. } | Action::RemoveImage { .. } => {
             plan.keeps_used && error.kind() == Kind::Conflict
         }
@@ -268,12 +287,15 @@ fn is_given_up(operation: &Operation) -> bool {
         operation.action,
         Action::RunProvider { .. } | Action::PrepareModel { .. }
     );
-    runs_program || is_wait(operation)
+    let awaits_service = matches!(&operation.action, Action::Cluster(action) if matches!(**action, ClusterAction::Wait(_)));
+    runs_program || awaits_service || is_wait(operation)
 }
 
 /// What steps act on, and who is told.
 struct World<'a> {
     host: &'a dyn Host,
+    cluster: Option<&'a cluster::Cluster>,
+    container_ids: &'a BTreeMap<String, String>,
     programs: &'a dyn Programs,
     given: &'a Mutex<Provided>,
     shared: &'a BTreeMap<String, SharedConfig>,
@@ -329,7 +351,23 @@ impl<'a> Step<'a> {
 
     async fn act(&self, changes: &Changes) -> Result<()> {
         let host = self.world.host;
+        let id = |name: &String| self.world.container_ids.get(name).unwrap_or(name).clone();
         match &self.operation.action {
+            Action::Cluster(action) => {
+                let cluster = self
+                    .world
+                    .cluster
+                    .ok_or_else(|| Error::internal("the plan needs a cluster"))?;
+                let done = cluster
+                    .execute(host, action, &|phase| self.tell("Waiting", phase))
+                    .await;
+                let subject = self
+                    .operation
+                    .service
+                    .clone()
+                    .unwrap_or_else(|| action.to_string());
+                done.map_err(|error| error.within(format!("{subject} ({})", self.operation.cause)))
+            }
             Action::PullImage {
                 image,
                 platform,
@@ -383,7 +421,7 @@ impl<'a> Step<'a> {
                     let service = service.clone();
                     self.tell("Running", Phase::Output { service, line });
                 };
-                hook::run(host, container, *when, process, &tell)
+                hook::run(host, &id(container), *when, process, &tell)
                     .await
                     .map_err(|error| {
                         let what = format!("{} {number} of {container}", when.as_str());
@@ -399,11 +437,11 @@ impl<'a> Step<'a> {
                 gone(settled(stopped)).map_err(naming("stop", name))
             }
             Action::RestartContainer { name, timeout } => host
-                .restart_container(name, &StopOptions::within(*timeout))
+                .restart_container(&id(name), &StopOptions::within(*timeout))
                 .await
                 .map_err(naming("restart", name)),
             Action::KillContainer { name, signal } => host
-                .kill_container(name, signal.as_deref())
+                .kill_container(&id(name), signal.as_deref())
                 .await
                 .map_err(naming("kill", name)),
             Action::RemoveContainer { name, volumes } => {
@@ -469,7 +507,7 @@ impl<'a> Step<'a> {
                 let note = |text: String| self.tell("Waiting", Phase::Waiting(text));
                 let wanted = wait::Wanted {
                     service,
-                    containers,
+                    containers: &Vec::from_iter(containers.iter().map(id)),
                     until: *until,
                     timeout: *timeout,
                 };

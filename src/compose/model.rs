@@ -124,10 +124,15 @@ impl Project {
 
     /// Whether a service is to end: it says so, or others wait for its end and nothing starts it again.
     pub fn is_to_end(&self, service: &Service) -> bool {
-        let is_waited_for = self.services.values().any(|other| {
-            let dependency = other.depends_on.get(&service.name);
-            dependency.is_some_and(|one| one.condition == Condition::ServiceCompletedSuccessfully)
-        });
+        let is_waited_for = self
+            .services
+            .values()
+            .chain(self.disabled.values())
+            .any(|other| {
+                let dependency = other.depends_on.get(&service.name);
+                dependency
+                    .is_some_and(|one| one.condition == Condition::ServiceCompletedSuccessfully)
+            });
         let again = matches!(
             service.restart.as_deref(),
             Some("always" | "unless-stopped")

@@ -7,16 +7,17 @@
 pub(crate) mod before;
 mod builds;
 mod carry;
+pub mod cluster_action;
 pub(crate) mod compare;
 mod describe;
 mod down;
 mod fate;
-mod graph;
+pub(crate) mod graph;
 pub(crate) mod hooks;
 mod images;
 mod initial;
 mod lifecycle;
-mod orphans;
+pub(crate) mod orphans;
 mod planner;
 mod preview;
 mod provide;
@@ -118,6 +119,20 @@ pub struct Up {
     pub renew_volumes: BTreeSet<String>,
     /// The project is what ran before: `rollback_config` says how containers are replaced.
     pub back: bool,
+    /// Start services without their data if its node is unavailable.
+    pub allow_empty_volumes: bool,
+}
+
+impl Up {
+    /// The selected services and, unless `no_deps` is set, their dependencies.
+    pub fn scope(&self, project: &Project) -> Result<BTreeSet<String>> {
+        let selected = project.select(&self.services)?;
+        Ok(if self.no_deps {
+            selected
+        } else {
+            project.with_dependencies(&selected)
+        })
+    }
 }
 
 impl Default for Up {
@@ -141,6 +156,7 @@ impl Default for Up {
             renew_anonymous_volumes: false,
             renew_volumes: BTreeSet::new(),
             back: false,
+            allow_empty_volumes: false,
         }
     }
 }
@@ -297,6 +313,8 @@ pub struct Plan {
     pub(crate) replaced_networks: Vec<NetworkSpec>,
     /// A volume or image that is still in use is kept with a warning, instead of failing the plan.
     pub(crate) keeps_used: bool,
+    /// By name, the IDs of containers that their engine knows under another name.
+    pub(crate) container_ids: BTreeMap<String, String>,
 }
 
 /// One step.
@@ -317,6 +335,8 @@ pub struct Operation {
 /// What a step does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
+    /// Acts on a cluster.
+    Cluster(Box<cluster_action::ClusterAction>),
     /// Fetches an image.
     PullImage {
         /// Its reference.
@@ -518,6 +538,15 @@ impl Until {
         }
     }
 
+    /// The progress label of a wait that has succeeded.
+    fn label(self) -> &'static str {
+        match self {
+            Self::Healthy => "Healthy",
+            Self::Completed => "Exited",
+            Self::Ready => "Ready",
+        }
+    }
+
     /// The word for people.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -587,15 +616,45 @@ pub fn changed_volumes(
     observed: &Observed,
     options: &Up,
 ) -> Result<BTreeSet<String>> {
-    let selected = project.select(&options.services)?;
-    let scope = match options.no_deps {
-        true => selected,
-        false => project.with_dependencies(&selected),
-    };
+    let scope = options.scope(project)?;
     Ok(resources::changed_volumes(project, observed, &scope))
 }
 
+/// Plans all pulls and builds that `up` needs. An image of `available` is not pulled for being missing.
+pub fn images(
+    project: &Project,
+    observed: &Observed,
+    options: &Up,
+    available: &BTreeSet<String>,
+) -> Result<Plan> {
+    images::all(project, observed, options, available)
+}
+
 impl Plan {
+    /// This plan, and then `next`.
+    #[must_use]
+    pub fn then(self, next: Self) -> Self {
+        preview::then(self, next)
+    }
+
+    /// The steps that `keep` accepts, each after the one before.
+    #[must_use]
+    pub fn filter(self, keep: impl Fn(&Action) -> bool) -> Self {
+        let mut kept = Self {
+            keeps_used: self.keeps_used,
+            ..Self::default()
+        };
+        let mut after = Vec::new();
+        for step in self
+            .operations
+            .into_iter()
+            .filter(|step| keep(&step.action))
+        {
+            after = vec![kept.add(step.service.as_deref(), step.action, step.cause, after)];
+        }
+        kept
+    }
+
     /// Whether there is nothing to do.
     pub fn is_empty(&self) -> bool {
         self.operations.is_empty()
@@ -614,6 +673,20 @@ impl Plan {
                 Action::StartContainer { name } | Action::RestartContainer { name, .. } => {
                     Some(name.as_str())
                 }
+                _ => None,
+            })
+    }
+
+    /// The names of the containers or services that the plan removes.
+    pub fn removed(&self) -> impl Iterator<Item = &str> {
+        self.operations
+            .iter()
+            .filter_map(|step| match &step.action {
+                Action::RemoveContainer { name, .. } => Some(name.as_str()),
+                Action::Cluster(action) => match &**action {
+                    cluster_action::ClusterAction::Remove(name) => Some(name.as_str()),
+                    _ => None,
+                },
                 _ => None,
             })
     }

@@ -1,7 +1,8 @@
 //! A project on a cluster.
 //!
 //! ```text
-//! Project ─▶ contents ─▶ lower (pure) ─▶ Stack ─▶ plan (pure) ─▶ steps ─▶ deploy ─▶ host::swarm::Services
+//! Project ─▶ lower ─▶ Stack ─┬▶ release ─▶ Plan ─▶ converge     `orc up`
+//!                            └▶ plan ─▶ deploy                  `stack deploy`
 //! ```
 //!
 //! A service of the project is a service of the cluster, `PROJECT_SERVICE`, made of the same
@@ -11,12 +12,16 @@ pub mod contents;
 pub mod deploy;
 mod differences;
 pub mod job;
+pub mod lifecycle;
 pub mod lower;
 pub mod model;
 pub mod pins;
 pub mod plan;
 mod ports;
 pub mod position;
+pub mod release;
 mod service;
 pub mod settle;
 pub mod sidecars;
+pub mod sources;
+pub mod steps;

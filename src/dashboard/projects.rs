@@ -5,6 +5,7 @@
 use futures_util::{StreamExt as _, stream};
 use orc_base::{Error, Result};
 use orc_compose::converge::MAX_AT_ONCE;
+use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_compose::state::history::History;
 use orc_compose::yaml::documents::{self, Document};
@@ -13,6 +14,7 @@ use orc_docker::storage::Storage as _;
 use orc_project::connection::Connection;
 use orc_project::options::RunOptions;
 use orc_project::rollback;
+use orc_project::target::select;
 use orc_ui::progress::Mode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -60,16 +62,22 @@ impl Queue {
             parallel: MAX_AT_ONCE,
         };
         let perform = |(project, operation, done): Job| async move {
-            let result = match operation {
-                Operation::Scale { service, replicas } => {
-                    rollback::scale(session, options, &project, &service, replicas).await
+            let mut named = Project::default();
+            named.name = project;
+            let result = async {
+                let work = select::open(session, options, &named, None).await?;
+                match operation {
+                    Operation::Scale { service, replicas } => {
+                        rollback::scale(&work, &service, replicas).await
+                    }
+                    Operation::Rollback { revision } => {
+                        rollback::roll_back(&work, Some(revision), Up::default())
+                            .await
+                            .map(drop)
+                    }
                 }
-                Operation::Rollback { revision } => {
-                    rollback::roll_back(session, options, &project, Some(revision), Up::default())
-                        .await
-                        .map(drop)
-                }
-            };
+            }
+            .await;
             let _ = done.send(result);
         };
         stream::poll_fn(|context| self.0.poll_recv(context))

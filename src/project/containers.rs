@@ -6,6 +6,7 @@ use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 
+use crate::execute::Work;
 use crate::names;
 
 /// What was found under a name.
@@ -101,18 +102,13 @@ pub(crate) fn number(container: &Container) -> u64 {
 
 /// The containers of `services`, or of all services, that match `filter`. Sorted by name.
 pub async fn list(
-    host: &dyn Host,
-    project: &str,
+    work: &Work<'_>,
     services: &[String],
-    mut filter: ContainerFilter,
+    filter: ContainerFilter,
 ) -> Result<Vec<Container>> {
-    let label = (labels::PROJECT.into(), Some(project.into()));
-    filter.labels.push(label);
-    let mut containers = host.list_containers(&filter).await?;
-    containers.retain(|container| {
-        let service = names::service(container);
-        services.is_empty() || services.iter().any(|wanted| wanted == service)
-    });
+    let mut containers = work.target.containers(work, services).await?;
+    containers
+        .retain(|container| names::is_among(container, services) && filter.matches(container));
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(containers)
 }
@@ -127,17 +123,12 @@ pub fn check_service(project: &Project, service: &str) -> Result<()> {
 
 /// The container of a service with a number. For 0 it is the first running replica, or else a running
 /// one-off container.
-pub async fn replica(
-    host: &dyn Host,
-    project: &Project,
-    service: &str,
-    index: u64,
-) -> Result<Container> {
+pub async fn replica(work: &Work<'_>, service: &str, index: u64) -> Result<Container> {
     let wanted = |container: &Container| match index {
         0 => container.state.is_running(),
         index => !names::is_one_off(container) && number(container) == index,
     };
-    replicas_first(host, project, service)
+    replicas_first(work, service)
         .await?
         .into_iter()
         .find(wanted)
@@ -153,13 +144,12 @@ pub async fn replica(
 
 /// The containers of a service, replicas first; `NotFound` if there are none. An `index` of 0 is any.
 pub async fn replicas(
-    host: &dyn Host,
-    project: &Project,
+    work: &Work<'_>,
     service: &str,
     index: u64,
     one_offs: bool,
 ) -> Result<Vec<Container>> {
-    let mut found = replicas_first(host, project, service).await?;
+    let mut found = replicas_first(work, service).await?;
     found.retain(|container| {
         let one_off = names::is_one_off(container);
         (one_offs || !one_off) && (index == 0 || (!one_off && number(container) == index))
@@ -171,22 +161,19 @@ pub async fn replicas(
         ))),
         true => Err(Error::not_found(format!(
             "service `{service}` of project {} has no containers: create them with `orc compose create`",
-            project.name
+            work.project.name
         ))),
     }
 }
 
 /// All containers of a service, which may be an orphan: replicas by number, then one-off containers.
-async fn replicas_first(
-    host: &dyn Host,
-    project: &Project,
-    service: &str,
-) -> Result<Vec<Container>> {
+async fn replicas_first(work: &Work<'_>, service: &str) -> Result<Vec<Container>> {
     let all = ContainerFilter::everything();
-    let mut found = list(host, &project.name, &[service.into()], all).await?;
+    let mut found = list(work, &[service.into()], all).await?;
     if found.is_empty() {
-        check_service(project, service)?;
+        check_service(work.project, service)?;
     }
+    found.retain(|container| !container.id.is_empty());
     found.sort_by_key(|container| (names::is_one_off(container), number(container)));
     Ok(found)
 }

@@ -5,33 +5,92 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use futures_util::TryStreamExt;
 use orc_base::{Kind, Result};
-use orc_compose::converge::{Observer, Outcome, carry_out};
+use orc_compose::converge::cluster::Cluster;
+use orc_compose::converge::{Observer, Outcome, execute};
 use orc_compose::model::Project;
 use orc_compose::model::provider::Provided;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{Goal, Plan, Up, changed_volumes, plan};
-use orc_compose::state::observe::{Observed, observe};
+use orc_compose::state::observe::Observed;
 use orc_host::Host;
-use orc_host::stream::Stream;
+use orc_host::container::Container;
+use orc_host::event::{Event, EventFilter};
+use orc_host::stream::{LogOptions, Stream};
+use orc_host::swarm::Services;
+use orc_host::volume::Volume;
+use orc_ui::prefix::Prefixes;
 use orc_ui::progress::{Progress, TICK};
 use orc_ui::prompt;
 use orc_ui::{out, terminal};
 
 use crate::connection::Connection;
 use crate::dry_run;
+use crate::location::{self, Copies, Location};
 use crate::options::RunOptions;
 use crate::programs::{self, OfThisMachine};
 
-/// A project, how its plans are executed, and the machine it is for.
+/// Where a project runs: all that Compose commands do differently on a host and on a cluster.
+#[async_trait(?Send)]
+pub trait Target {
+    /// Which of the two it is.
+    fn location(&self) -> Location;
+
+    /// The daemon's objects that plans depend on.
+    async fn observe(&self, work: &Work<'_>) -> Result<Observed>;
+
+    /// The steps that reach a goal.
+    async fn plan(&self, work: &Work<'_>, goal: &Goal, seen: &Observed) -> Result<Plan>;
+
+    /// All steps of `up`, including pulls and builds. `work` is a dry run.
+    async fn preview(&self, work: &Work<'_>, wanted: &Up, seen: &Observed) -> Result<Plan>;
+
+    /// What executes the cluster steps of its plans.
+    async fn cluster(&self, _work: &Work<'_>) -> Result<Option<Cluster>> {
+        Ok(None)
+    }
+
+    /// Completes a goal after its plan has succeeded.
+    async fn finish(&self, work: &Work<'_>, goal: &Goal) -> Result<()>;
+
+    /// Rolls back the canaries of an interrupted `up`.
+    async fn interrupted(&self, work: &Work<'_>) -> Result<()>;
+
+    /// The project's containers, at least those of `services`. [`Work::host`] reaches them by ID.
+    async fn containers(&self, work: &Work<'_>, services: &[String]) -> Result<Vec<Container>>;
+
+    /// The project's volumes.
+    async fn volumes(&self, work: &Work<'_>) -> Result<Vec<Volume>>;
+
+    /// The events of the project's containers.
+    async fn events(&self, work: &Work<'_>, filter: EventFilter) -> Result<Stream<Event>>;
+
+    /// Prints the logs of `services`, or of all. `index` selects one replica.
+    async fn logs(
+        &self,
+        work: &Work<'_>,
+        services: &[String],
+        index: Option<u64>,
+        options: &LogOptions,
+        prefixes: Prefixes,
+    ) -> Result<()>;
+}
+
+/// A project on its target, and how its plans are executed.
+#[derive(Clone)]
 pub struct Work<'a> {
     /// How plans are executed and displayed.
     pub options: RunOptions,
     /// The project.
     pub project: &'a Project,
-    /// The machine.
+    /// The user's connection to the daemon.
+    pub session: &'a dyn Connection,
+    /// The daemon's engine.
     pub host: Arc<dyn Host>,
+    /// Where the project runs.
+    pub target: &'a dyn Target,
 }
 
 /// Keeps other commands from changing a project until it is dropped.
@@ -41,13 +100,48 @@ pub struct ProjectLock {
 }
 
 impl Work<'_> {
-    /// Waits until no other command changes the project. A dry run does not wait.
-    pub async fn lock(&self, session: &dyn Connection) -> Result<ProjectLock> {
+    /// The same target with another version of the project.
+    pub fn with<'p>(&'p self, project: &'p Project) -> Work<'p> {
+        Work {
+            project,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) async fn services(&self) -> Result<Arc<dyn Services>> {
+        self.session.membership().await?.services().await
+    }
+
+    pub(crate) async fn runs_elsewhere(&self) -> Result<bool> {
+        let copies = location::find(self.session, &self.project.name).await?;
+        Ok(copies == Copies::Only(self.target.location().other()))
+    }
+
+    /// Fails if the project runs only on the other target.
+    pub async fn check_location(&self) -> Result<()> {
+        if self.runs_elsewhere().await? {
+            return Err(location::elsewhere(
+                &self.project.name,
+                self.target.location(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Waits until no other command changes the project, which must not have moved meanwhile.
+    pub async fn lock(&self) -> Result<ProjectLock> {
+        let lock = self.lock_anywhere().await?;
+        self.check_location().await?;
+        Ok(lock)
+    }
+
+    /// The same wherever the project runs. A dry run does not wait.
+    pub(crate) async fn lock_anywhere(&self) -> Result<ProjectLock> {
         let none = ProjectLock { _connection: None };
         let (false, Ok(name)) = (self.options.dry_run, self.project.name.parse()) else {
             return Ok(none);
         };
-        let mut lock = match session.storage().await?.lock_project(&name).await {
+        let mut lock = match self.session.storage().await?.lock_project(&name).await {
             // The daemon of an earlier release has no locks.
             Err(error) if error.kind() == Kind::Unsupported => return Ok(none),
             lock => lock?,
@@ -64,20 +158,19 @@ impl Work<'_> {
 
     /// Looks at the machine.
     pub async fn look(&self) -> Result<Observed> {
-        let mut seen = observe(&*self.host, &self.project.name).await?;
-        orc_compose::state::observe::look_up_networks(&*self.host, self.project, &mut seen).await;
+        let mut seen = self.target.observe(self).await?;
         programs::look(self.project, &mut seen).await;
         Ok(seen)
     }
 
     /// Looks at the machine and decides.
     pub async fn plan(&self, goal: &Goal) -> Result<Plan> {
-        self.decide(goal, &self.look().await?)
+        self.decide(goal, &self.look().await?).await
     }
 
     /// Decides what `goal` takes, and says what is to be said about it.
-    pub fn decide(&self, goal: &Goal, seen: &Observed) -> Result<Plan> {
-        let mut plan = plan(self.project, seen, goal)?;
+    pub async fn decide(&self, goal: &Goal, seen: &Observed) -> Result<Plan> {
+        let mut plan = self.target.plan(self, goal, seen).await?;
         plan.at_once = Some(self.options.parallel);
         plan.warnings
             .iter()
@@ -98,7 +191,7 @@ impl Work<'_> {
     /// Fetches and builds the images that somebody wants new each time, before anybody decides which
     /// containers differ. The answer is what is left to be done, and what is seen now.
     pub async fn refresh(&self, wanted: Up, seen: Observed, verb: &str) -> Result<(Up, Observed)> {
-        let plan = self.decide(&Goal::Refresh(wanted.clone()), &seen)?;
+        let plan = self.decide(&Goal::Refresh(wanted.clone()), &seen).await?;
         self.carry_out(&plan, verb).await?;
         let wanted = Up {
             refreshed: true,
@@ -139,9 +232,24 @@ impl Work<'_> {
 
     /// Plans and does; a dry run prints the plan instead.
     pub async fn reach(&self, goal: &Goal, verb: &str) -> Result<Plan> {
-        let plan = self.plan(goal).await?;
+        self.reach_from(goal, &self.look().await?, verb).await
+    }
+
+    /// The same from an earlier observation.
+    pub async fn reach_from(&self, goal: &Goal, seen: &Observed, verb: &str) -> Result<Plan> {
+        let plan = self.decide(goal, seen).await?;
         self.carry_out(&plan, verb).await?;
+        self.finish(goal).await?;
         Ok(plan)
+    }
+
+    /// See [`Target::finish`]. A dry run does nothing.
+    pub async fn finish(&self, goal: &Goal) -> Result<()> {
+        if self.options.dry_run {
+            Ok(())
+        } else {
+            self.target.finish(self, goal).await
+        }
     }
 
     /// Does what was planned, with progress; a dry run prints it instead.
@@ -163,27 +271,54 @@ impl Work<'_> {
         if plan.is_empty() {
             return nothing;
         }
+        let cluster = match self.target.cluster(self).await {
+            Ok(cluster) => cluster,
+            Err(error) => {
+                return Outcome {
+                    done: Err(error),
+                    ..nothing
+                };
+            }
+        };
         let display = Progress::new(self.options.progress, self.options.ansi, verb);
-        let done = self.watched(plan, &display).await;
+        let done = ticking(
+            &display,
+            execute(
+                plan,
+                &*self.host,
+                cluster.as_ref(),
+                &OfThisMachine,
+                &display,
+            ),
+        )
+        .await;
         display.finish();
         done
     }
 
-    async fn watched(&self, plan: &Plan, display: &Progress) -> Outcome {
-        let mut work = std::pin::pin!(carry_out(plan, &*self.host, &OfThisMachine, display));
-        let mut clock = tokio::time::interval(TICK);
-        loop {
-            tokio::select! {
-                done = &mut work => return done,
-                _ = clock.tick() => display.tick(),
-            }
-        }
-    }
-
     /// Executes the plan and reports only to `observer`.
     pub(crate) async fn carry_out_with(&self, plan: &Plan, observer: &dyn Observer) -> Result<()> {
-        carry_out(plan, &*self.host, &OfThisMachine, observer)
-            .await
-            .done
+        let cluster = self.target.cluster(self).await?;
+        execute(
+            plan,
+            &*self.host,
+            cluster.as_ref(),
+            &OfThisMachine,
+            observer,
+        )
+        .await
+        .done
+    }
+}
+
+/// Animates the display until `work` is done.
+pub(crate) async fn ticking<T>(display: &Progress, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    let mut clock = tokio::time::interval(TICK);
+    loop {
+        tokio::select! {
+            done = &mut work => return done,
+            _ = clock.tick() => display.tick(),
+        }
     }
 }

@@ -21,7 +21,6 @@ use orc_ui::progress::{Mode, Progress};
 use orc_ui::{escape, out};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::connection::Connection;
 use crate::execute::{ProjectLock, Work};
 use crate::follow::{Exited, Follower, Services};
 use crate::hook_output::HookOutput;
@@ -112,23 +111,16 @@ pub enum Exit {
 pub struct Foreground<'a> {
     up: Options,
     work: &'a Work<'a>,
-    session: &'a dyn Connection,
     signals: Signals,
     switch: Switch<'a>,
 }
 
 impl<'a> Foreground<'a> {
     /// Handles SIGINT and SIGTERM from now on.
-    pub fn new(
-        session: &'a dyn Connection,
-        work: &'a Work<'a>,
-        switch: Switch<'a>,
-        up: Options,
-    ) -> Result<Self> {
+    pub fn new(work: &'a Work<'a>, switch: Switch<'a>, up: Options) -> Result<Self> {
         Ok(Self {
             up,
             work,
-            session,
             signals: Signals::listen()?,
             switch,
         })
@@ -148,7 +140,7 @@ impl<'a> Foreground<'a> {
             refreshed = self.work.refresh(wanted, seen, "up") => refreshed?,
             () = self.signals.next() => return Ok(Exit::Interrupted),
         };
-        let begun = self.session.now();
+        let begun = self.work.session.now();
         let updates = self.work.updates(&wanted, &seen)?;
         let make = Wanted {
             // An update goes lot after lot: what it makes has to run before the next is touched.
@@ -157,7 +149,7 @@ impl<'a> Foreground<'a> {
             ..wanted.clone()
         };
         tokio::select! {
-            made = make_all(self.work, self.session, make, &seen) => made?,
+            made = make_all(self.work, make, &seen) => made?,
             () = self.signals.next() => return Ok(Exit::Interrupted),
         }
         // The second look sees what was made; only starting is left.
@@ -272,7 +264,7 @@ impl<'a> Foreground<'a> {
                     done?;
                     started = true;
                     ufw::warn_project(&*self.work.host, &self.work.project.name).await;
-                    revisions::record(self.session, self.work.project, "up").await;
+                    revisions::record(self.work, "up", false).await;
                     self.catch_up(follower, plan).await?
                 }
                 exited = follower.next() => exited?,
@@ -326,10 +318,7 @@ impl<'a> Foreground<'a> {
             timeout: self.up.timeout,
         });
         // Containers still print, and a live display would leave a stale frame above each line.
-        let mut work = Work {
-            host: self.work.host.clone(),
-            ..*self.work
-        };
+        let mut work = self.work.clone();
         if matches!(work.options.progress, Mode::Auto | Mode::Tty) {
             work.options.progress = Mode::Plain;
         }

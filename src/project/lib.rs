@@ -1,13 +1,11 @@
 //! Runs Compose projects: all the I/O around the pure plans of `orc-compose`.
 //!
-//! It executes plans on a host, deploys stacks to a cluster, keeps revisions, runs providers, fetches
+//! It executes plans on an [`execute::Target`], a host or a cluster, keeps revisions, runs providers, fetches
 //! remote files and watches local ones. It reports through `orc-ui`, and knows no flags.
 //!
 //! ```ignore
-//! let work = Work { options, project: &project, host: connection.host().await? };
-//! let _lock = work.lock(connection).await?;
-//! let (wanted, seen) = work.renewing(Up::default(), false).await?;
-//! up::in_background(&work, connection, wanted, seen).await?;
+//! let work = target::select::open(connection, options, &project, None).await?;
+//! target::commands::up(&work, None, Up::default(), false, None).await?;
 //! ```
 
 pub mod actions;
@@ -19,8 +17,10 @@ pub mod execute;
 pub mod files;
 pub mod follow;
 pub mod foreground;
+mod handover;
 mod hook_output;
 pub mod kubernetes;
+pub mod location;
 pub mod logs;
 mod menu;
 pub mod names;
@@ -35,6 +35,7 @@ pub mod remote;
 pub mod revisions;
 pub mod rollback;
 pub mod stack;
+pub mod target;
 pub mod transfer;
 pub mod transform;
 pub mod up;

@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use orc_base::{Kind, Result, Time};
-use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::stream::{LogLine, LogOptions, Stream};
 use orc_ui::out;
 use orc_ui::prefix::Prefixes;
 
+use crate::execute::Work;
 use crate::follow::{Follower, Services};
 use crate::{containers, names};
 
 /// Shows the logs of `services`, or of all. `index` selects one replica. All lines go to standard
 /// output.
 pub async fn show(
-    host: Arc<dyn Host>,
-    project: &str,
+    work: &Work<'_>,
     services: &[String],
     index: Option<u64>,
     options: &LogOptions,
     mut prefixes: Prefixes,
 ) -> Result<()> {
+    let (host, project) = (Arc::clone(&work.host), &work.project.name);
     let all = ContainerFilter::everything();
-    let mut containers = containers::list(&*host, project, services, all).await?;
+    let mut containers = containers::list(work, services, all).await?;
     containers.retain(|one| {
         !names::is_one_off(one) && index.is_none_or(|index| containers::number(one) == index)
     });

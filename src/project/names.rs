@@ -12,6 +12,11 @@ pub fn service(container: &Container) -> &str {
         .unwrap_or_default()
 }
 
+/// Whether the container belongs to one of `services`. An empty list stands for all.
+pub fn is_among(container: &Container, services: &[String]) -> bool {
+    services.is_empty() || services.iter().any(|name| name == service(container))
+}
+
 /// Whether `run` made it.
 pub fn is_one_off(container: &Container) -> bool {
     container

@@ -13,7 +13,6 @@ use orc_compose::state::labels;
 use orc_host::event::EventFilter;
 use orc_ui::out;
 
-use crate::connection::Connection;
 use crate::execute::Work;
 
 /// The random suffix of a one-off container's name: twelve hexadecimal digits.
@@ -24,7 +23,6 @@ pub fn slug() -> String {
 /// Starts the service's dependencies and then the container. Returns its exit code unless `detach` is set.
 pub async fn run(
     work: &Work<'_>,
-    session: &dyn Connection,
     service: &str,
     options: &RunOptions,
     detach: bool,
@@ -35,7 +33,7 @@ pub async fn run(
     let (mut one_off, mut lock) = (plan().await?, None);
     // An `up` may be waiting for what this container does, so lock only to change something.
     if !one_off.plan.is_empty() {
-        lock = Some(work.lock(session).await?);
+        lock = Some(work.lock().await?);
         one_off = plan().await?;
     }
     out::warnings(&one_off.plan.warnings);

@@ -11,6 +11,7 @@ use crate::{containers, names};
 
 /// Pauses or unpauses the containers of `services`, or of all. Those already in that state are skipped.
 pub async fn set_paused(work: &Work<'_>, services: &[String], paused: bool) -> Result<()> {
+    work.check_location().await?;
     let (host, options) = (&work.host, work.options);
     let (verb, words) = if paused {
         ("pause", ("Pausing", "Paused"))
@@ -18,7 +19,7 @@ pub async fn set_paused(work: &Work<'_>, services: &[String], paused: bool) -> R
         ("unpause", ("Unpausing", "Unpaused"))
     };
     let running = ContainerFilter::default();
-    let mut containers = containers::list(&**host, &work.project.name, services, running).await?;
+    let mut containers = containers::list(work, services, running).await?;
     containers.retain(|container| match container.state {
         _ if names::is_one_off(container) || !containers::is_active(work.project, container) => {
             false

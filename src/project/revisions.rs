@@ -1,33 +1,52 @@
 //! Reads and writes a project's revision history, which the daemon stores for all users.
 
 use orc_base::{Context, Result};
-use orc_compose::model::Project;
 use orc_compose::state::history::{History, Revision};
-use orc_compose::state::observe::observe;
+use orc_compose::state::observe::Observed;
 use orc_ui::out;
 use serde_json::Value;
 
-use crate::connection::Connection;
+use crate::execute::Work;
 
 /// The history of a project; empty if it has none.
-pub async fn read(session: &dyn Connection, project: &str) -> Result<History> {
-    let stored = session.storage().await?.history(&project.parse()?).await;
+pub async fn read(work: &Work<'_>) -> Result<History> {
+    let project = &work.project.name;
+    let stored = work
+        .session
+        .storage()
+        .await?
+        .history(&project.parse()?)
+        .await;
     let history: Result<Option<History>> =
         stored.and_then(|json| Ok(serde_json::from_value(json)?));
     let history = history.context(|| format!("read the history of project {project}"))?;
     Ok(history.unwrap_or_default())
 }
 
-/// Adds what is running as a revision, unless it equals the last one. The project is already up, so
-/// a failure is only a warning.
-pub async fn record(session: &dyn Connection, project: &Project, by: &str) {
+/// Adds what is running as a revision, unless it equals the last one. If the command `changed_nothing`,
+/// only the services are compared. The project is already up, so a failure is only a warning.
+pub async fn record(work: &Work<'_>, by: &str, changed_nothing: bool) {
     let add = async {
-        let mut history = read(session, &project.name).await?;
-        let observed = observe(&*session.host().await?, &project.name).await?;
-        match history.add(Revision::now(project, &observed, session.now(), by)?) {
-            Some(_) => write(session, &project.name, serde_json::to_value(history)?).await,
-            None => Ok(()),
+        let (mut history, mut containers, images) = tokio::try_join!(
+            read(work),
+            work.target.containers(work, &[]),
+            work.host.list_images()
+        )?;
+        containers.retain(|container| !container.image_id.is_empty());
+        let observed = Observed::new(containers, Vec::new(), Vec::new(), images);
+        let revision = Revision::now(work.project, &observed, work.session.now(), by)?;
+        let is_known = |last: &Revision| {
+            revision
+                .services
+                .iter()
+                .all(|(name, ran)| last.services.get(name) == Some(ran))
+        };
+        if changed_nothing && history.revisions.last().is_some_and(is_known)
+            || history.add(revision).is_none()
+        {
+            return Ok(());
         }
+        write(work, serde_json::to_value(history)?).await
     };
     if let Err(error) = add.await {
         out::warning(&format!(
@@ -36,18 +55,14 @@ pub async fn record(session: &dyn Connection, project: &Project, by: &str) {
     }
 }
 
-/// Whether the project has a readable history.
-pub(crate) async fn exist(session: &dyn Connection, project: &str) -> bool {
-    let history = read(session, project).await;
-    history.is_ok_and(|history| !history.revisions.is_empty())
-}
-
 /// Deletes all revisions of a project.
-pub async fn clear(session: &dyn Connection, project: &str) -> Result<()> {
-    write(session, project, Value::Null).await
+pub async fn clear(work: &Work<'_>) -> Result<()> {
+    write(work, Value::Null).await
 }
 
-async fn write(session: &dyn Connection, project: &str, history: Value) -> Result<()> {
-    let storage = session.storage().await?;
-    storage.set_history(&project.parse()?, history).await
+async fn write(work: &Work<'_>, history: Value) -> Result<()> {
+    let storage = work.session.storage().await?;
+    storage
+        .set_history(&work.project.name.parse()?, history)
+        .await
 }

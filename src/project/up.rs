@@ -1,58 +1,55 @@
-//! `up` on one host: converges, records a revision, and rolls back failed updates.
+//! `up`: converges, records a revision, and rolls back failed updates.
 
 use orc_base::Result;
-use orc_client::ufw;
-use orc_compose::plan::{Goal, Up as Wanted};
+use orc_client::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
+use orc_compose::plan::{Goal, Up};
 use orc_compose::state::observe::Observed;
 
-use crate::connection::Connection;
 use crate::execute::Work;
 use crate::revisions;
 use crate::rollback::take_back;
 
-/// Brings the project up and returns.
-pub async fn in_background(
-    work: &Work<'_>,
-    session: &dyn Connection,
-    wanted: Wanted,
-    seen: Observed,
-) -> Result<()> {
-    let (wanted, seen) = work.refresh(wanted, seen, "up").await?;
-    update(work, session, wanted, &seen).await?;
-    ufw::warn_project(&*work.host, &work.project.name).await;
-    Ok(())
+/// [`in_background`], with a rollback of canaries after Ctrl-C. A second Ctrl-C leaves that to the daemon.
+pub(crate) async fn interruptible(work: &Work<'_>, wanted: Up, seen: Observed) -> Outcome {
+    let outcome =
+        or_interrupted(async { Ok(in_background(work, wanted, seen).await.map(|()| OK)?) }).await;
+    if outcome
+        .as_ref()
+        .is_err_and(|failure| failure.code == INTERRUPTED)
+        && !work.options.dry_run
+    {
+        or_interrupted(async { Ok(work.target.interrupted(work).await.map(|()| OK)?) }).await?;
+    }
+    outcome
 }
 
-/// What `up` in the foreground does before it shows lines.
-pub(crate) async fn make_all(
-    work: &Work<'_>,
-    session: &dyn Connection,
-    wanted: Wanted,
-    seen: &Observed,
-) -> Result<()> {
+/// Brings the project up and returns. The caller holds its lock.
+pub async fn in_background(work: &Work<'_>, wanted: Up, seen: Observed) -> Result<()> {
+    let (wanted, seen) = work.refresh(wanted, seen, "up").await?;
+    let goal = Goal::Up(wanted);
+    update(work, &goal, &seen).await?;
+    work.finish(&goal).await
+}
+
+/// What `up` in the foreground does before it shows logs.
+pub(crate) async fn make_all(work: &Work<'_>, wanted: Up, seen: &Observed) -> Result<()> {
     if wanted.start {
-        return update(work, session, wanted, seen).await;
+        return update(work, &Goal::Up(wanted), seen).await;
     }
-    let plan = work.decide(&Goal::Up(wanted), seen)?;
+    let plan = work.decide(&Goal::Up(wanted), seen).await?;
     work.carry_out(&plan, "up").await
 }
 
-/// Reaches the goal and writes it into the project's history; an update that failed is taken back when
-/// the file says so.
-async fn update(
-    work: &Work<'_>,
-    session: &dyn Connection,
-    wanted: Wanted,
-    seen: &Observed,
-) -> Result<()> {
-    let plan = work.decide(&Goal::Up(wanted), seen)?;
+/// Reaches the goal and records it. A failed update is rolled back if the file asks for that.
+async fn update(work: &Work<'_>, goal: &Goal, seen: &Observed) -> Result<()> {
+    let plan = work.decide(goal, seen).await?;
     let outcome = work.outcome(&plan, "up").await;
     if let Err(failure) = outcome.done {
-        return Err(take_back(work, session, &outcome.back, failure).await);
+        return Err(take_back(work, &outcome.back, failure).await);
     }
-    let nothing_new = plan.is_empty() && revisions::exist(session, &work.project.name).await;
-    if !work.options.dry_run && !nothing_new {
-        revisions::record(session, work.project, "up").await;
+    // With an empty plan, the daemon may have finished the update of a client that was lost.
+    if !work.options.dry_run {
+        revisions::record(work, "up", plan.is_empty()).await;
     }
     Ok(())
 }

@@ -3,16 +3,17 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use orc_base::{Error, Result};
-use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, State, WaitFor};
 use orc_ui::out;
 
+use crate::execute::Work;
 use crate::{containers, names};
 
 /// Waits for all running containers of `services`, prints each exit and returns the last exit code.
 /// If none is running, the replicas that have exited already are reported.
-pub async fn until_exited(host: &dyn Host, project: &str, services: &[String]) -> Result<i32> {
-    let all = containers::list(host, project, services, ContainerFilter::everything()).await?;
+pub async fn until_exited(work: &Work<'_>, services: &[String]) -> Result<i32> {
+    let mut all = containers::list(work, services, ContainerFilter::everything()).await?;
+    all.retain(|one| !one.id.is_empty());
     let (mut awaited, mut others): (Vec<Container>, Vec<Container>) = all
         .into_iter()
         .partition(|one| one.state.is_running() || matches!(one.state, State::Restarting { .. }));
@@ -25,7 +26,7 @@ pub async fn until_exited(host: &dyn Host, project: &str, services: &[String]) -
         .map(|one| async move {
             (
                 &one.id,
-                host.wait_container(&one.id, WaitFor::NotRunning).await,
+                work.host.wait_container(&one.id, WaitFor::NotRunning).await,
             )
         })
         .collect();

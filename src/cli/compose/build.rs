@@ -96,7 +96,7 @@ impl Build {
             with_dependencies: self.with_dependencies,
             over: self.overrides()?,
         });
-        let work = flags.work(session, &project).await?;
+        let work = flags.image_work(session, &project).await?;
         let plan = work.reach(&goal, "build").await?;
         if !self.push || flags.dry_run {
             return Ok(OK);

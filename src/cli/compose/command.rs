@@ -177,7 +177,7 @@ impl Compose {
             Verb::Config(verb) => verb.run(session, &project).await,
             Verb::Lint(verb) => verb.run(&project),
             Verb::Graph(verb) => verb.run(&project),
-            Verb::Ls(verb) => verb.run(session).await,
+            Verb::Ls(verb) => verb.run(session, &project).await,
             Verb::Images(verb) => verb.run(session, &project).await,
             Verb::Volumes(verb) => verb.run(session, &project).await,
             Verb::Port(verb) => verb.run(session, &project).await,

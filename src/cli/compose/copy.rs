@@ -44,23 +44,21 @@ impl Cp {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let (from, to) = (copy::location(&self.source), copy::location(&self.target));
         copy::check(&from, &to)?;
-        let host = session.host().await?;
         let project = flags.load_existing(&[])?;
+        let work = flags.work(session, &project).await?;
         match (from, to) {
             (Location::Container { name, path }, to) => {
-                let found =
-                    containers::replicas(&*host, &project, &name, self.index, self.all).await?;
+                let found = containers::replicas(&work, &name, self.index, self.all).await?;
                 if flags.dry_run {
                     return Ok(self.print_dry_run(&found[..1]));
                 }
                 self.copy
                     .options()
-                    .copy(&*host, in_container(&found[0], path), to)
+                    .copy(&*work.host, in_container(&found[0], path), to)
                     .await?;
             }
             (from, Location::Container { name, path }) => {
-                let found =
-                    containers::replicas(&*host, &project, &name, self.index, self.all).await?;
+                let found = containers::replicas(&work, &name, self.index, self.all).await?;
                 if flags.dry_run {
                     return Ok(self.print_dry_run(&found));
                 }
@@ -73,7 +71,10 @@ impl Cp {
                 }
                 for container in &found {
                     let end = in_container(container, path.clone());
-                    self.copy.options().copy(&*host, from.clone(), end).await?;
+                    self.copy
+                        .options()
+                        .copy(&*work.host, from.clone(), end)
+                        .await?;
                 }
             }
             _ => return Err(Error::internal("no container to copy from or to").into()),
@@ -93,7 +94,12 @@ impl Cp {
 
 fn in_container(container: &Container, path: String) -> Location {
     Location::Container {
-        name: container.name.clone(),
+        name: if container.spec.sandbox.is_some() {
+            &container.id
+        } else {
+            &container.name
+        }
+        .clone(),
         path,
     }
 }
@@ -116,15 +122,17 @@ pub(crate) struct Commit {
 impl Commit {
     /// Prints the image's id.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let host = session.host().await?;
         let project = flags.load_existing(&[])?;
-        let container = containers::replica(&*host, &project, &self.service, self.index).await?;
+        let work = flags.work(session, &project).await?;
+        let container = containers::replica(&work, &self.service, self.index).await?;
         if flags.dry_run {
             let name = self.name.as_deref().unwrap_or("an untagged image");
             out::line(&format!("commit {} as {name}", container.name));
             return Ok(OK);
         }
-        self.commit.commit(&*host, &container.id, self.name).await
+        self.commit
+            .commit(&*work.host, &container.id, self.name)
+            .await
     }
 }
 
@@ -145,15 +153,15 @@ impl Export {
     /// A file is there whole or not at all.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         archive::check_output(self.output.as_deref())?;
-        let host = session.host().await?;
         let project = flags.load_existing(&[])?;
-        let container = containers::replica(&*host, &project, &self.service, self.index).await?;
+        let work = flags.work(session, &project).await?;
+        let container = containers::replica(&work, &self.service, self.index).await?;
         if flags.dry_run {
             out::line(&format!("export {}", container.name));
             return Ok(OK);
         }
         archive::save(
-            host.export_container(&container.id).await?,
+            work.host.export_container(&container.id).await?,
             self.output.as_deref(),
         )
         .await?;

@@ -1,9 +1,8 @@
 //! `exec` and `attach` in a container of a service.
 
 use clap::Args;
-use orc_base::{Error, Kind};
+use orc_base::Error;
 use orc_client::attach::{self, AttachOptions};
-use orc_client::cluster::task_container;
 use orc_client::exit::{OK, Outcome};
 use orc_client::input;
 use orc_client::settings;
@@ -56,22 +55,9 @@ impl Exec {
         let Some((service, command)) = self.service_and_command.split_first() else {
             return Err(Error::invalid("a service and a command are required").into());
         };
-        let host = session.host().await?;
         let project = flags.load_existing(&[])?;
-        let id = match containers::replica(&*host, &project, service, self.index).await {
-            Ok(container) => container.id,
-            Err(error) if error.kind() == Kind::NotFound => {
-                let task = task_container(
-                    &*session.membership().await?,
-                    Some(&project.name),
-                    service,
-                    self.index,
-                )
-                .await?;
-                task.ok_or(error)?
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let work = flags.work(session, &project).await?;
+        let id = containers::replica(&work, service, self.index).await?.id;
         let variables = self
             .env
             .iter()
@@ -91,7 +77,14 @@ impl Exec {
             privileged: self.privileged,
             ..ExecSpec::default()
         };
-        attach::exec(&*host, &id, spec, self.detach, settings::detach_keys(None)?).await
+        attach::exec(
+            &*work.host,
+            &id,
+            spec,
+            self.detach,
+            settings::detach_keys(None)?,
+        )
+        .await
     }
 }
 
@@ -117,9 +110,9 @@ pub(crate) struct Attach {
 impl Attach {
     /// Ends with the container's exit code, or 0 when it was left.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let host = session.host().await?;
         let project = flags.load_existing(&[])?;
-        let container = containers::replica(&*host, &project, &self.service, self.index).await?;
+        let work = flags.work(session, &project).await?;
+        let container = containers::replica(&work, &self.service, self.index).await?;
         let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let how = AttachOptions {
             stdin: !self.no_stdin,
@@ -127,7 +120,7 @@ impl Attach {
             keys,
             from: Begin::Now,
         };
-        let code = attach::attach(&*host, &container.id, how).await?;
+        let code = attach::attach(&*work.host, &container.id, how).await?;
         Ok(code.unwrap_or(OK))
     }
 }

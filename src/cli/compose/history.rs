@@ -36,11 +36,12 @@ pub(crate) struct History {
 impl History {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&[])?;
+        let work = flags.work(session, &project).await?;
         if self.clear {
-            revisions::clear(session, &project.name).await?;
+            revisions::clear(&work).await?;
             return Ok(OK);
         }
-        let history = revisions::read(session, &project.name).await?;
+        let history = revisions::read(&work).await?;
         match self.revision {
             Some(number) => self.one(history.find(Some(number))?),
             None => self.all(&history, session),

@@ -2,7 +2,8 @@
 
 use clap::Args;
 use orc_client::exit::{OK, Outcome};
-use orc_compose::plan::{self, Action, Goal};
+use orc_compose::plan::{self, Goal};
+use orc_project::target::commands;
 use orc_spec::flags::time;
 use orc_ui::{escape, out, prompt};
 
@@ -22,8 +23,8 @@ async fn converge(
     let work = flags.work(session, &project).await?;
     // `stop` and `kill` do not wait: they are how a command that hangs is ended.
     let _lock = match goal {
-        Goal::Stop(_) | Goal::Kill(_) => None,
-        _ => Some(work.lock(session).await?),
+        Goal::Stop(_) | Goal::Kill(_) => work.check_location().await.map(|()| None)?,
+        _ => Some(work.lock().await?),
     };
     work.reach(&goal, verb).await?;
     Ok(OK)
@@ -159,19 +160,13 @@ impl Rm {
             stop: self.stop,
             volumes: self.volumes,
         });
-        let _lock = work.lock(session).await?;
+        let _lock = work.lock().await?;
         let plan = work.plan(&goal).await?;
         if plan.is_empty() {
             out::note("No stopped containers");
             return Ok(OK);
         }
-        let removed = plan
-            .operations()
-            .iter()
-            .filter_map(|step| match &step.action {
-                Action::RemoveContainer { name, .. } => Some(escape::line(name)),
-                _ => None,
-            });
+        let removed = plan.removed().map(escape::line);
         let what = format!("Going to remove {}", Vec::from_iter(removed).join(", "));
         if self.force {
             out::line(&what);
@@ -179,6 +174,7 @@ impl Rm {
             return Ok(OK);
         }
         work.carry_out(&plan, "rm").await?;
+        work.finish(&goal).await?;
         Ok(OK)
     }
 }
@@ -208,13 +204,12 @@ impl Scale {
             all_resources: flags.all_resources,
             ..plan::Up::default()
         };
-        let project = flags
-            .run_providers(session, project, &wanted, "scale")
-            .await?;
-        let goal = Goal::Up(wanted);
-        let work = flags.work(session, &project).await?;
-        let _lock = work.lock(session).await?;
-        work.reach(&goal, "scale").await?;
-        Ok(OK)
+        commands::converge(
+            &flags.work(session, &project).await?,
+            wanted,
+            false,
+            "scale",
+        )
+        .await
     }
 }

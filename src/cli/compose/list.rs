@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use orc_base::{Error, Result};
+use orc_base::Result;
 use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::state::labels;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::{Service, Task, TaskState};
 use orc_project::stack::services;
+use orc_project::target::select;
 use orc_project::{containers, names};
 use orc_spec::flags::filter;
 use orc_ui::format::{Format, Row};
@@ -47,9 +48,6 @@ pub(crate) struct Ps {
     /// Filter by status: running, exited, paused, …
     #[arg(long, value_name = "STATE")]
     status: Vec<String>,
-    /// List the project's tasks on the cluster
-    #[arg(long, conflicts_with = "filter")]
-    cluster: bool,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -60,8 +58,9 @@ impl Ps {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_existing(&[])?;
         known(&project, &self.services)?;
-        if self.cluster {
-            return self.on_cluster(session, &project.name).await;
+        // Scripts rely on the task IDs and columns that this flag gives.
+        if flags.cluster && self.filter.is_empty() {
+            return self.list_tasks(session, &project.name).await;
         }
         let statuses = self.status.iter().map(|status| format!("status={status}"));
         let filters: Vec<String> = self.filter.iter().cloned().chain(statuses).collect();
@@ -69,9 +68,8 @@ impl Ps {
         filter.all = self.all;
         let one_offs = self.all || !filter.statuses.is_empty();
         let format = self.format.read_for(Listing::Containers)?;
-        let host = session.host().await?;
-        let mut containers =
-            containers::list(&*host, &project.name, &self.services, filter).await?;
+        let work = flags.work(session, &project).await?;
+        let mut containers = containers::list(&work, &self.services, filter).await?;
         containers.retain(|container| {
             let named = !self.services.is_empty();
             (one_offs || !names::is_one_off(container))
@@ -87,6 +85,7 @@ impl Ps {
         if self.quiet {
             containers
                 .iter()
+                .filter(|container| !container.id.is_empty())
                 .for_each(|container| out::line(&container.id));
             return Ok(OK);
         }
@@ -100,7 +99,7 @@ impl Ps {
     }
 
     /// Each task as `orc stack ps` shows it.
-    async fn on_cluster(&self, session: &Session, project: &str) -> Outcome {
+    async fn list_tasks(&self, session: &Session, project: &str) -> Outcome {
         let membership = session.membership().await?;
         let mut found = services::list(&*membership, project).await?;
         let short = |one: &Service| services::short_name(&one.spec.name, project).to_owned();
@@ -145,14 +144,10 @@ pub(crate) struct Ls {
 
 impl Ls {
     /// Knows projects by the labels of their containers.
-    pub(crate) async fn run(self, session: &Session) -> Outcome {
+    pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let wanted = filter::named(&self.filter, &["name"])?.names()?;
-        let filter = ContainerFilter {
-            all: self.all,
-            labels: vec![(labels::PROJECT.into(), None)],
-            ..ContainerFilter::default()
-        };
-        let containers = session.host().await?.list_containers(&filter).await?;
+        let mut containers = select::all_containers(session, flags.location()).await?;
+        containers.retain(|container| self.all || container.state.is_active());
         let mut projects: BTreeMap<&str, Vec<&Container>> = BTreeMap::new();
         for container in &containers {
             projects
@@ -197,13 +192,11 @@ impl Volumes {
         let project = flags.load_existing(&[])?;
         known(&project, &self.services)?;
         let format = Format::parse(self.format.as_deref(), false)?;
-        let host = session.host().await?;
-        let mut volumes = host.list_volumes().await?;
-        volumes.retain(|volume| volume.labels.get(labels::PROJECT) == Some(&project.name));
+        let work = flags.work(session, &project).await?;
+        let mut volumes = work.target.volumes(&work).await?;
         if !self.services.is_empty() {
             let running = ContainerFilter::default();
-            let containers =
-                containers::list(&*host, &project.name, &self.services, running).await?;
+            let containers = containers::list(&work, &self.services, running).await?;
             let mounts = containers.iter().flat_map(|container| &container.mounts);
             let mounted: Vec<_> = mounts.filter_map(|mount| mount.name.as_ref()).collect();
             volumes.retain(|volume| mounted.contains(&&volume.name));
@@ -245,23 +238,23 @@ impl Images {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_existing(&[])?;
         let format = Format::parse(self.format.as_deref(), false)?;
-        let host = session.host().await?;
+        let work = flags.work(session, &project).await?;
         let all = ContainerFilter::everything();
-        let containers = containers::list(&*host, &project.name, &self.services, all).await?;
-        let images = host.list_images().await?;
+        let containers = containers::list(&work, &self.services, all).await?;
+        let images = work.host.list_images().await?;
         let as_json = format == Format::Json;
         let now = session.now();
         let (mut rows, mut printed) = (Vec::new(), BTreeSet::new());
-        for container in &containers {
-            let image = images.iter().find(|image| image.id == container.image_id);
-            let image = image.ok_or_else(|| {
-                Error::not_found(format!(
-                    "image {} of container {} no longer exists",
+        for container in containers.iter().filter(|one| !one.image_id.is_empty()) {
+            let Some(image) = images.iter().find(|image| image.id == container.image_id) else {
+                out::warning(&format!(
+                    "image {} of container {} is not on this host",
                     container.image_id, container.name
-                ))
-            })?;
+                ));
+                continue;
+            };
             if self.quiet {
-                if printed.insert(&image.id) {
+                if printed.insert(&container.image_id) {
                     out::line(image.id.trim_start_matches("sha256:"));
                 }
                 continue;

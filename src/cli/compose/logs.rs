@@ -3,9 +3,7 @@
 use clap::Args;
 use orc_base::Error;
 use orc_client::exit::{OK, Outcome};
-use orc_project::stack::deployment::Brought;
-use orc_project::stack::follow::follow;
-use orc_project::{containers, logs};
+use orc_project::containers;
 use orc_ui::color::Ansi;
 use orc_ui::prefix::Prefixes;
 
@@ -27,9 +25,6 @@ pub(crate) struct Logs {
     /// Do not prefix log lines with the container name
     #[arg(long)]
     no_log_prefix: bool,
-    /// Show the logs of the project's tasks on the cluster
-    #[arg(long, conflicts_with = "index")]
-    cluster: bool,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -62,15 +57,7 @@ impl Logs {
         };
         let prefixes = Prefixes::new(ansi.stdout(), self.no_log_prefix, self.logs.timestamps);
         let options = self.logs.options(session.now())?;
-        if self.cluster {
-            let brought = Brought::find(session, &project.name).await?;
-            let is_shown = |name: &str| {
-                self.services.is_empty() || self.services.iter().any(|wanted| wanted == name)
-            };
-            follow(&brought, &project.name, &options, is_shown, prefixes).await?;
-            return Ok(OK);
-        }
-        let host = session.host().await?;
+        let work = flags.work(session, &project).await?;
         let mut services = self.services;
         if services.is_empty() && !project.files.is_empty() {
             let attached = project
@@ -82,7 +69,9 @@ impl Logs {
                 services.extend(project.services.keys().cloned());
             }
         }
-        logs::show(host, &project.name, &services, index, &options, prefixes).await?;
+        work.target
+            .logs(&work, &services, index, &options, prefixes)
+            .await?;
         Ok(OK)
     }
 }

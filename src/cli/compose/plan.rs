@@ -6,8 +6,6 @@ use clap::{Args, ValueEnum};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up as Wanted};
-use orc_compose::state::observe::{look_up_networks, observe};
-use orc_project::programs;
 use orc_ui::{escape, out};
 use serde_json::json;
 
@@ -75,11 +73,12 @@ impl Plan {
             renew_anonymous_volumes: self.renew_anon_volumes,
             ..self.make.wanted(&flags, &self.services)?
         };
-        let host = session.host().await?;
-        let mut observed = observe(&*host, &project.name).await?;
-        look_up_networks(&*host, &project, &mut observed).await;
-        programs::look(&project, &mut observed).await;
-        let plan = plan::preview(&project, &observed, &wanted)?;
+        let mut work = flags.work(session, &project).await?;
+        work.options.dry_run = true;
+        let plan = work
+            .target
+            .preview(&work, &wanted, &work.look().await?)
+            .await?;
         out::warnings(&plan.warnings);
         match (self.quiet, self.json || self.format == Format::Json) {
             (true, _) => {}

@@ -52,7 +52,7 @@ impl Pull {
         if services.is_empty() {
             return Ok(OK);
         }
-        let work = flags.work(session, &project).await?;
+        let work = flags.image_work(session, &project).await?;
         let goal = Goal::Pull(plan::Pull {
             services,
             include_deps: false,

@@ -41,7 +41,9 @@ pub(crate) struct Rollback {
 impl Rollback {
     /// See the flags.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let name = flags.load_or_name(&[])?.name;
+        let project = flags.load_or_name(&[])?;
+        let work = flags.work(session, &project).await?;
+
         let wanted = Wanted {
             wait: self.wait,
             wait_timeout: self.wait_timeout.map(Duration::from_secs),
@@ -50,8 +52,7 @@ impl Rollback {
             ..Wanted::default()
         };
         or_interrupted(async {
-            let number =
-                roll_back(session, flags.run_options(), &name, self.revision, wanted).await?;
+            let number = roll_back(&work, self.revision, wanted).await?;
             if !flags.dry_run {
                 out::note(&format!("Rolled back to revision {number}"));
             }

@@ -8,11 +8,8 @@ use orc_client::exit::Outcome;
 use orc_client::input;
 use orc_compose::model::Project;
 use orc_compose::one_off::{RunOptions, environment};
-use orc_compose::plan::Up;
-use orc_compose::stack::job::Job;
 use orc_host::container::Mount;
-use orc_project::one_off::{self, slug};
-use orc_project::stack::job;
+use orc_project::target::commands;
 use orc_spec::flags::{mount, port};
 use orc_ui::terminal;
 
@@ -84,9 +81,6 @@ pub(crate) struct Run {
     /// Remove the container when it exits
     #[arg(long)]
     rm: bool,
-    /// Run on any node of the cluster
-    #[arg(long, conflicts_with_all = ["publish", "name", "remove_orphans"])]
-    cluster: bool,
     /// User to run as
     #[arg(short, long)]
     user: Option<String>,
@@ -150,7 +144,7 @@ impl Run {
                     && terminal::stdin_is_terminal()
                     && terminal::stdout_is_terminal(),
             ),
-            interactive: self.interactive && !(self.detach && self.cluster),
+            interactive: self.interactive,
             remove: self.rm,
             no_deps: self.no_deps,
             remove_orphans: self.remove_orphans,
@@ -170,32 +164,7 @@ impl Run {
         let named = std::slice::from_ref(service);
         let project = flags.load_to_make(session, named, false).await?;
         let options = self.options(&project, command)?;
-        let needed = Up {
-            services: vec![service.clone()],
-            no_deps: options.no_deps,
-            ..Up::default()
-        };
-        let mut project = flags
-            .run_providers(session, project, &needed, "run")
-            .await?;
-        if self.cluster {
-            orc_project::stack::deployment::narrow(&mut project, named, &BTreeMap::new())?;
-            let job = Job {
-                service: service.clone(),
-                slug: slug(),
-                options,
-            };
-            return job::run(session, flags.run_options(), &project, job, self.detach).await;
-        }
         let work = flags.work(session, &project).await?;
-        one_off::run(
-            &work,
-            session,
-            service,
-            &options,
-            self.detach,
-            self.quiet_pull,
-        )
-        .await
+        commands::run(&work, service, options, self.detach, self.quiet_pull).await
     }
 }

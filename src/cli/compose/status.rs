@@ -4,7 +4,6 @@ use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Error;
 use orc_client::exit::{OK, Outcome, exit_code};
-use orc_client::stats::Selection;
 use orc_compose::plan::{Down, Goal};
 use orc_compose::state::labels;
 use orc_host::container::ContainerFilter;
@@ -30,11 +29,11 @@ pub(crate) struct Top {
 impl Top {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_existing(&[])?;
-        let host = session.host().await?;
+        let work = flags.work(session, &project).await?;
         let running = ContainerFilter::default();
         let mut tops = Vec::new();
-        for container in containers::list(&*host, &project.name, &self.services, running).await? {
-            let top = host.top(&container.id).await?;
+        for container in containers::list(&work, &self.services, running).await? {
+            let top = work.host.top(&container.id).await?;
             tops.push((container, top));
         }
         out::bytes(views::project::top(&tops).as_bytes());
@@ -61,19 +60,16 @@ impl Stats {
         {
             project.select(std::slice::from_ref(service))?;
         }
-        let of_service = self
-            .service
-            .map(|name| (labels::SERVICE.into(), Some(name)));
-        let of_project = (labels::PROJECT.into(), Some(project.name));
-        let wanted = Selection {
-            filter: ContainerFilter {
-                all: self.flags.all,
-                labels: std::iter::once(of_project).chain(of_service).collect(),
-                ..ContainerFilter::default()
-            },
-            names: Vec::new(),
+        let work = flags.work(session, &project).await?;
+        let services = self.service.as_slice();
+        let filter = ContainerFilter {
+            all: self.flags.all,
+            ..ContainerFilter::default()
         };
-        stats::show(&*session.host().await?, &self.flags, &wanted).await
+        stats::show(&*work.host, &self.flags, &[], async || {
+            containers::list(&work, services, filter.clone()).await
+        })
+        .await
     }
 }
 
@@ -100,9 +96,8 @@ impl PortOf {
             false => format!("{}/{}", self.port, self.protocol.to_lowercase()).parse()?,
         };
         let project = flags.load_existing(&[])?;
-        let container =
-            containers::replica(&*session.host().await?, &project, &self.service, self.index)
-                .await?;
+        let work = flags.work(session, &project).await?;
+        let container = containers::replica(&work, &self.service, self.index).await?;
         let found = container.published.iter().find(|port| port.port == wanted);
         let found = found.ok_or_else(|| {
             Error::not_found(format!(
@@ -150,7 +145,8 @@ impl Events {
             ],
             ..EventFilter::default()
         };
-        let mut events = session.host().await?.events(filter).await?;
+        let work = flags.work(session, &project).await?;
+        let mut events = work.target.events(&work, filter).await?;
         while let Some(event) = events.next().await {
             let event = event?;
             let service = event
@@ -209,13 +205,14 @@ pub(crate) struct Wait {
 impl Wait {
     /// Exits with the code of the last container.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let mut project = flags.load_existing(&[])?;
-        let host = session.host().await?;
-        let code = wait::until_exited(&*host, &project.name, &self.services).await?;
+        let project = flags.load_existing(&[])?;
+        let work = flags.work(session, &project).await?;
+        let code = wait::until_exited(&work, &self.services).await?;
         if self.down_project {
             // The whole project is removed, by its name: inactive profiles too.
+            let mut project = project.clone();
             project.files.clear();
-            let work = flags.work(session, &project).await?;
+            let work = work.with(&project);
             let goal = Goal::Down(Down {
                 remove_orphans: true,
                 ..Down::default()

@@ -5,27 +5,16 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
-use orc_client::exit::{Failure, INTERRUPTED, OK, Outcome, exit_code, or_interrupted};
+use orc_client::exit::Outcome;
 use orc_compose::model::Project;
-use orc_compose::plan::{BuildPolicy, Goal, PullPolicy, Recreate, Up as Wanted};
-use orc_compose::stack::deploy::Options as DeployOptions;
-use orc_compose::stack::settle::Until;
-use orc_host::stream::LogOptions;
-use orc_project::execute::Work;
+use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as Wanted};
 use orc_project::follow::Services;
-use orc_project::foreground::{self, Exit, Foreground};
-use orc_project::stack::deployment::{self, Brought, DeployRequest};
-use orc_project::stack::images::Resolve;
-use orc_project::up::in_background;
-use orc_project::watch::cluster::OnCluster;
-use orc_project::watch::host::OnHost;
-use orc_project::watch::runner::{Runner, Watch};
+use orc_project::foreground;
+use orc_project::target::{Attachment, commands};
+use orc_project::watch::runner::Watch;
 use orc_project::watch::stage::{Rebuilds, build_each_time};
-use orc_project::watch::switch::Switch;
 use orc_spec::flags::{service, time};
 use orc_ui::color::Ansi;
-use orc_ui::out;
-use orc_ui::prefix::Prefixes;
 use orc_ui::progress::Mode;
 
 use crate::cli::project::ProjectFlags;
@@ -160,16 +149,7 @@ impl Create {
             start: false,
             ..self.make.wanted(&flags, &self.services)?
         };
-        let project = flags
-            .run_providers(session, project, &wanted, "create")
-            .await?;
-        let work = flags.work(session, &project).await?;
-        let _lock = work.lock(session).await?;
-        let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
-        let (wanted, seen) = work.refresh(wanted, seen, "create").await?;
-        let plan = work.decide(&Goal::Up(wanted), &seen)?;
-        work.carry_out(&plan, "create").await?;
-        Ok(OK)
+        commands::converge(&flags.work(session, &project).await?, wanted, yes, "create").await
     }
 }
 
@@ -184,6 +164,7 @@ fn quiet_pull(make: &MakeFlags, flags: &mut ProjectFlags) {
 #[command(after_help = "Examples:\n  \
     orc up                       run in the foreground; Ctrl-C stops the project\n  \
     orc up -d --wait             run in the background; return once all services are healthy\n  \
+    orc up -d --cluster          move the project and its data to the cluster\n  \
     orc up -d --scale web=3 web  run three containers of one service")]
 pub(crate) struct Up {
     /// Run in the background
@@ -243,11 +224,8 @@ pub(crate) struct Up {
     /// Enable keyboard shortcuts: d to detach, w to toggle watch; on by default in a terminal
     #[arg(long, env = "COMPOSE_MENU", hide_env = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
     menu: Option<bool>,
-    /// Run on the cluster; initializes a swarm if this host is not in one
+    /// On a cluster: start services without their volumes' data if its node is down, drained, removed or excluded by a constraint
     #[arg(long)]
-    cluster: bool,
-    /// With --cluster: start services without their volumes' data if its node is down, drained, removed or excluded by a constraint
-    #[arg(long, requires = "cluster")]
     allow_empty_volumes: bool,
     #[command(flatten)]
     make: MakeFlags,
@@ -283,6 +261,7 @@ impl Up {
     fn wanted(&self, flags: &ProjectFlags) -> Result<Wanted> {
         let made = self.make.wanted(flags, &self.services)?;
         Ok(Wanted {
+            allow_empty_volumes: self.allow_empty_volumes,
             no_deps: self.no_deps,
             start: !self.no_start,
             wait: self.wait,
@@ -305,9 +284,6 @@ impl Up {
     /// In the foreground it ends with 130 after Ctrl-C.
     pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
         self.check()?;
-        if self.cluster {
-            return or_interrupted(self.on_cluster(session, flags)).await;
-        }
         let yes = self.make.yes;
         let mut project = flags.load_to_make(session, &self.services, yes).await?;
         if project.services.is_empty() && !flags.all_resources {
@@ -327,23 +303,6 @@ impl Up {
         }
         quiet_pull(&self.make, &mut flags);
         let wanted = self.wanted(&flags)?;
-        let project = flags.run_providers(session, project, &wanted, "up").await?;
-        let work = flags.work(session, &project).await?;
-        let lock = work.lock(session).await?;
-        let (wanted, seen) = work.renewing(wanted, self.make.yes).await?;
-        if self.detach || self.wait || self.no_start || flags.dry_run {
-            return or_interrupted(async {
-                in_background(&work, session, wanted, seen).await?;
-                Ok(OK)
-            })
-            .await;
-        }
-        let services = self.follows(&project)?;
-        let stage = OnHost::new(session, &work, wanted.clone(), self.rebuilds());
-        let mut switch = Switch::new(&work, &self.services, stage);
-        if let Some(watch) = watch {
-            switch.turn_on_with(watch);
-        }
         let options = foreground::Options {
             ansi: if self.no_color {
                 Ansi::Never
@@ -361,101 +320,20 @@ impl Up {
             exit_code_from: self.exit_code_from.clone(),
             timeout: time::timeout(self.timeout),
         };
-        let foreground = Foreground::new(session, &work, switch, options)?;
-        match foreground.run(wanted, seen, services, lock).await? {
-            Exit::Code(code) => Ok(exit_code(code)),
-            Exit::Interrupted => Err(Failure::silent(INTERRUPTED)),
-        }
-    }
-
-    /// What only one machine can do is refused, so that nobody waits for it.
-    fn check_cluster(&self) -> Result<()> {
-        let alone = [
-            ("--no-start", self.no_start),
-            ("--no-deps", self.no_deps),
-            ("--no-recreate", self.make.no_recreate),
-            ("--always-recreate-deps", self.always_recreate_deps),
-            ("--renew-anon-volumes", self.renew_anon_volumes),
-            ("--timeout", self.timeout.is_some()),
-            ("--abort-on-container-exit", self.abort_on_container_exit),
-            (
-                "--abort-on-container-failure",
-                self.abort_on_container_failure,
-            ),
-            ("--exit-code-from", self.exit_code_from.is_some()),
-        ];
-        match alone.iter().find(|(_, is_said)| *is_said) {
-            Some((flag, _)) => Err(Error::unsupported(format!(
-                "`{flag}` cannot be combined with `--cluster`: it applies only to a single host"
-            ))),
-            None => Ok(()),
-        }
-    }
-
-    /// The project runs on the cluster. Its lines are shown unless it is for the background; whoever leaves
-    /// stops nothing.
-    async fn on_cluster(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
-        self.check_cluster()?;
-        let yes = self.make.yes;
-        let mut project = flags.load_to_make(session, &self.services, yes).await?;
-        let watch = self.begin_watch(&mut project, &flags)?;
-        quiet_pull(&self.make, &mut flags);
-        let wanted = self.make.wanted(&flags, &self.services)?;
-        let mut project = flags.run_providers(session, project, &wanted, "up").await?;
-        deployment::narrow(&mut project, &wanted.services, &wanted.scale)?;
-        let until = match self.wait {
-            true => Until::Steady,
-            false => Until::Started,
+        let attachment = Attachment {
+            options,
+            services: self.follows(&project)?,
+            watch,
+            rebuilds: self.rebuilds(),
         };
-        let wish = DeployRequest {
-            resolve: match self.make.pull {
-                Some(Pull::Always) => Resolve::Always,
-                _ => Resolve::Never,
-            },
-            options: DeployOptions {
-                prune: wanted.remove_orphans,
-                anew: self.make.force_recreate,
-            },
-            allow_empty_volumes: self.allow_empty_volumes,
-            until: Some(until),
-            limit: wait_timeout(self.wait_timeout),
-            ..DeployRequest::new("up", wanted.build)
-        };
-        if flags.dry_run {
-            deployment::rehearse(session, &project, &wish).await?;
-            return Ok(OK);
-        }
-        let brought = deployment::bring(session, flags.run_options(), &project, &wish).await?;
-        if self.detach || self.wait {
-            return Ok(OK);
-        }
+        let detached = self.detach || self.wait || self.no_start || flags.dry_run;
         let work = flags.work(session, &project).await?;
-        let watches = async {
-            let Some(watch) = watch else { return Ok(()) };
-            let stage = OnCluster::new(session, &work, &wish, self.rebuilds());
-            Runner::new(&work, stage, watch).run().await.map(drop)
-        };
-        tokio::try_join!(self.show_tasks(&work, &brought), watches)?;
-        Ok(OK)
-    }
-
-    /// Shows the lines of what runs on the cluster.
-    async fn show_tasks(&self, work: &Work<'_>, brought: &Brought) -> Result<()> {
-        let services = self.follows(work.project)?;
-        let is_shown = |name: &str| services.shown.as_ref().is_none_or(|all| all.contains(name));
-        let colored = !self.no_color && work.options.ansi.stdout();
-        let prefixes = Prefixes::new(colored, self.no_log_prefix, self.timestamps);
-        out::note("Services keep running after you detach; remove them with `orc down --cluster`");
-        let options = LogOptions {
-            follow: true,
-            ..LogOptions::default()
-        };
-        orc_project::stack::follow::follow(
-            brought,
-            &work.project.name,
-            &options,
-            is_shown,
-            prefixes,
+        commands::up(
+            &work,
+            flags.location(),
+            wanted,
+            yes,
+            (!detached).then_some(attachment),
         )
         .await
     }

@@ -4,14 +4,10 @@
 //! ends the watching; the containers go on.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome, or_interrupted};
-use orc_compose::plan::{BuildPolicy, Goal, Up as Wanted};
-use orc_compose::stack::settle::Until;
-use orc_project::execute::Work;
-use orc_project::stack::deployment::{DeployRequest, bring, narrow};
-use orc_project::watch::cluster::OnCluster;
-use orc_project::watch::host::OnHost;
-use orc_project::watch::runner::{Runner, Watch as Watched, rules_of, say};
+use orc_client::exit::{OK, Outcome};
+use orc_compose::plan::Up as Wanted;
+use orc_project::target::commands;
+use orc_project::watch::runner::{Watch as Watched, rules_of, say};
 use orc_project::watch::stage::{Rebuilds, build_each_time};
 use orc_ui::{escape, out};
 
@@ -34,9 +30,6 @@ pub(crate) struct Watch {
     /// Suppress build progress output
     #[arg(long)]
     quiet: bool,
-    /// Run on the cluster; changes are applied to containers on all nodes
-    #[arg(long)]
-    cluster: bool,
     /// Limit to these services and their dependencies
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -58,47 +51,18 @@ impl Watch {
             services: self.services.clone(),
             ..Wanted::default()
         };
-        let mut project = flags.run_providers(session, project, &up, "up").await?;
-        if self.cluster {
-            narrow(&mut project, &up.services, &up.scale)?;
-        }
         let work = flags.work(session, &project).await?;
-        let ended = match self.cluster {
-            true => or_interrupted(self.on_cluster(session, &work, watch)).await,
-            false => or_interrupted(self.on_machine(session, &work, watch, up)).await,
-        };
+        let ended = commands::watch(
+            &work,
+            flags.location(),
+            up,
+            self.no_up,
+            watch,
+            self.rebuilds(),
+        )
+        .await;
         say("Watch disabled");
         ended
-    }
-
-    async fn on_machine(
-        &self,
-        session: &Session,
-        work: &Work<'_>,
-        watch: Watched,
-        up: Wanted,
-    ) -> Outcome {
-        if !self.no_up {
-            let _lock = work.lock(session).await?;
-            let seen = work.look().await?;
-            let (up, seen) = work.refresh(up.clone(), seen, "up").await?;
-            let plan = work.decide(&Goal::Up(up), &seen)?;
-            work.carry_out(&plan, "up").await?;
-        }
-        let stage = OnHost::new(session, work, up, self.rebuilds());
-        match Runner::new(work, stage, watch).run().await? {}
-    }
-
-    async fn on_cluster(&self, session: &Session, work: &Work<'_>, watch: Watched) -> Outcome {
-        let wish = DeployRequest {
-            until: Some(Until::Started),
-            ..DeployRequest::new("up", BuildPolicy::Missing)
-        };
-        if !self.no_up {
-            bring(session, work.options, work.project, &wish).await?;
-        }
-        let stage = OnCluster::new(session, work, &wish, self.rebuilds());
-        match Runner::new(work, stage, watch).run().await? {}
     }
 
     fn rebuilds(&self) -> Rebuilds {

@@ -64,18 +64,26 @@ impl Stats {
             },
             names: self.names,
         };
-        show(&*host, &self.flags, &wanted).await
+        show(&*host, &self.flags, &wanted.names, async || {
+            wanted.containers(&*host).await
+        })
+        .await
     }
 }
 
 /// Shows what containers use.
-pub(crate) async fn show(host: &dyn Host, flags: &StatsFlags, wanted: &Selection) -> Outcome {
+pub(crate) async fn show(
+    host: &dyn Host,
+    flags: &StatsFlags,
+    names: &[String],
+    list: impl AsyncFn() -> orc_base::Result<Vec<orc_host::container::Container>>,
+) -> Outcome {
     let format = Listing::Stats.format(Listing::Stats.text(flags.format.as_deref()).as_deref())?;
     let is_table = matches!(format, Format::Table | Format::TableOf(_));
     let live = !flags.no_stream && is_table && terminal::stdout_is_terminal();
     let mut before: Option<BTreeMap<String, Used>> = None;
     loop {
-        let containers = wanted.containers(host).await?;
+        let containers = list().await?;
         let now = sample(host, &containers).await?;
         let last = flags.no_stream && (before.is_some() || now.is_empty());
         if last || !flags.no_stream {
@@ -88,7 +96,7 @@ pub(crate) async fn show(host: &dyn Host, flags: &StatsFlags, wanted: &Selection
                         views::stats::row(container, now.get(id), earlier(id), flags.no_trunc);
                     let is_typed =
                         |name: &&String| **name == container.name || id.starts_with(*name);
-                    match wanted.names.iter().find(is_typed) {
+                    match names.iter().find(is_typed) {
                         Some(name) => row.with("Container", name.clone()),
                         None => row,
                     }
@@ -99,7 +107,7 @@ pub(crate) async fn show(host: &dyn Host, flags: &StatsFlags, wanted: &Selection
             }
             format.print(views::stats::COLUMNS, &rows)?;
         }
-        if last || (containers.is_empty() && !wanted.names.is_empty()) {
+        if last || (containers.is_empty() && !names.is_empty()) {
             return Ok(OK);
         }
         before = Some(now);

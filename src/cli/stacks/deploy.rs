@@ -6,11 +6,8 @@ use clap::{Args, ValueEnum};
 use orc_client::exit::{OK, Outcome, or_interrupted};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::output::render::{Format, render};
-use orc_compose::plan::BuildPolicy;
-use orc_compose::stack::deploy::Options;
 use orc_compose::stack::model::Semantics;
-use orc_compose::stack::settle::Until;
-use orc_project::stack::deployment::{DeployRequest, bring};
+use orc_project::stack::deployment::{DeployRequest, deploy_stack};
 use orc_project::stack::images;
 use orc_ui::out;
 use orc_ui::progress::Mode;
@@ -100,22 +97,20 @@ impl Deploy {
                 context.is_absolute() && !context.exists()
             });
         }
-        let wish = DeployRequest {
-            verb: "deploy",
+        let request = DeployRequest {
             semantics: Semantics::Swarm,
-            build: BuildPolicy::Always,
             resolve: self.resolve_image.into(),
             registry_auth: self.registry_auth.with_registry_auth,
             allow_empty_volumes: self.volumes.allow_empty_volumes,
-            options: Options {
-                prune: self.prune,
-                ..Options::default()
-            },
-            until: (!self.detach).then_some(Until::Steady),
-            limit: None,
-            job: None,
+            drop_pins: false,
         };
-        bring(session, flags.run_options(), &project, &wish).await?;
+        deploy_stack(
+            &flags.image_work(session, &project).await?,
+            &request,
+            self.prune,
+            !self.detach,
+        )
+        .await?;
         Ok(OK)
     }
 }

@@ -6,7 +6,7 @@ use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::ingress::CanaryState;
 
-use crate::converge::log_tail::with_last_words;
+use crate::converge::wait::explained;
 use crate::state::labels;
 use crate::state::observe::label;
 
@@ -47,7 +47,7 @@ pub(crate) async fn wait(
             }
         };
         let error = Error::conflict(format!("the canary of {service} failed: {reason}"));
-        return Err(with_last_words(host, &container, error).await);
+        return Err(explained(host, &container, error).await);
     }
 }
 

@@ -7,12 +7,12 @@ use futures_util::StreamExt;
 use orc_base::units::format_duration;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
-use orc_host::container::{Container, Health, HealthStatus, State};
+use orc_host::container::{Container, HealthStatus, State};
 use orc_host::event::{EventFilter, Subject};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
-use crate::converge::log_tail::{cut, with_last_words};
+use crate::converge::diagnosis::{Diagnosis, probe_summary};
 use crate::plan::Until;
 use crate::plan::compare::{ends_for_good, has_completed, is_so_far};
 
@@ -256,40 +256,14 @@ fn probes(container: &Container) -> String {
         0 => "probe during the start period".to_owned(),
         streak => format!("probe {streak} of {retries}"),
     };
-    match words(&probe.output) {
-        words if words.is_empty() => format!("{which}: exit code {}", probe.exit_code),
-        words => format!("{which}: {words}"),
-    }
-}
-
-/// The first line with something in it.
-fn words(output: &str) -> String {
-    let line = output.lines().find(|line| !line.trim().is_empty());
-    cut(line.unwrap_or_default().trim().as_bytes())
+    format!("{which}: {}", probe_summary(&probe.output, probe.exit_code))
 }
 
 /// Adds what the last probe said, and what the container wrote last.
-async fn explained(host: &dyn Host, container: &Container, error: Error) -> Error {
+pub(crate) async fn explained(host: &dyn Host, container: &Container, error: Error) -> Error {
     if error.kind() == Kind::Invalid {
         return error;
     }
-    let said = last_probe(
-        container
-            .health
-            .as_ref()
-            .filter(|_| container.state.is_running()),
-    );
-    let error = match said {
-        Some(said) => Error::new(error.kind(), format!("{error}: last probe: {said}")),
-        None => error,
-    };
-    with_last_words(host, container, error).await
-}
-
-fn last_probe(health: Option<&Health>) -> Option<String> {
-    let probe = health?.log.last().filter(|probe| probe.exit_code != 0)?;
-    Some(match words(&probe.output) {
-        words if words.is_empty() => format!("exit code {}", probe.exit_code),
-        words => words,
-    })
+    let details = Diagnosis::of(host, container).await.details();
+    Error::new(error.kind(), format!("{error}{details}"))
 }

@@ -7,7 +7,7 @@ use std::fmt;
 use orc_base::units::format_duration;
 
 use crate::plan::compare::final_name;
-use crate::plan::{Action, Operation, Plan, Until, When};
+use crate::plan::{Action, Operation, Plan, When};
 use crate::provider::metadata::Verb;
 
 /// How much of a command is shown.
@@ -17,6 +17,7 @@ impl Action {
     /// What the step is about, as progress shows it: `Container demo-web-1`.
     pub fn subject(&self) -> String {
         match self {
+            Self::Cluster(action) => action.subject(),
             Self::PullImage { image, .. }
             | Self::BuildImage { image, .. }
             | Self::RemoveImage { image } => format!("Image {image}"),
@@ -47,6 +48,7 @@ impl Action {
     /// One word for what the step does, for programs: `create`, `pull`, `wait`. It does not change.
     pub fn verb(&self) -> &'static str {
         match self {
+            Self::Cluster(action) => action.labels().0,
             Self::PullImage { .. } => "pull",
             Self::BuildImage { .. } => "build",
             Self::CreateNetwork(_) | Self::CreateVolume(_) | Self::CreateContainer { .. } => {
@@ -71,6 +73,7 @@ impl Action {
     /// docker compose's words for under way and for done.
     pub fn words(&self) -> (&'static str, &'static str) {
         match self {
+            Self::Cluster(action) => action.labels().1,
             Self::PullImage { .. } => ("Pulling", "Pulled"),
             Self::BuildImage { .. } => ("Building", "Built"),
             Self::CreateNetwork(_) | Self::CreateVolume(_) | Self::CreateContainer { .. } => {
@@ -101,11 +104,7 @@ impl Action {
             Self::SetRoutes { .. } => ("Configuring", "Configured"),
             Self::Prove { .. } => ("Waiting", "Ready"),
             Self::Pause { .. } => ("Waiting", "Waited"),
-            Self::Wait { until, .. } => match until {
-                Until::Healthy => ("Waiting", "Healthy"),
-                Until::Completed => ("Waiting", "Exited"),
-                Until::Ready => ("Waiting", "Ready"),
-            },
+            Self::Wait { until, .. } => ("Waiting", until.label()),
         }
     }
 }
@@ -113,6 +112,7 @@ impl Action {
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Cluster(action) => action.fmt(f),
             Self::PullImage {
                 image,
                 or_build: Some(_),

@@ -8,10 +8,20 @@ use crate::model::Project;
 
 /// The services of `scope`, each after those it depends on.
 pub(crate) fn order(project: &Project, scope: &BTreeSet<String>) -> Result<Vec<String>> {
+    sort(scope, |name| needs(project, name).collect())
+}
+
+/// The same for any dependencies.
+pub(crate) fn sort<'a>(
+    scope: &'a BTreeSet<String>,
+    needs: impl Fn(&str) -> Vec<&'a str>,
+) -> Result<Vec<String>> {
     let mut missing: BTreeMap<&str, usize> = BTreeMap::new();
     let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for name in scope {
-        let below = needs(project, name).filter(|other| scope.contains(*other));
+        let below = needs(name)
+            .into_iter()
+            .filter(|other| scope.contains(*other));
         let mut count = 0;
         for other in below {
             dependents.entry(other).or_default().push(name);

@@ -15,11 +15,7 @@ use crate::state::observe::Observed;
 
 /// Fetches images whose policy is `always` and that are there, for [`crate::plan::Goal::Refresh`].
 pub(super) fn refresh(project: &Project, observed: &Observed, options: &Up) -> Result<Plan> {
-    let selected = project.select(&options.services)?;
-    let scope = match options.no_deps {
-        true => selected,
-        false => project.with_dependencies(&selected),
-    };
+    let scope = options.scope(project)?;
     let mut plan = Plan::default();
     let mut seen = BTreeSet::new();
     let over = Overrides::default();
@@ -34,6 +30,34 @@ pub(super) fn refresh(project: &Project, observed: &Observed, options: &Up) -> R
         let (policy, cause) = policy(project, service, observed, options.pull)?;
         if there && policy == PullPolicy::Always && seen.insert(image) {
             pull_or_build(&mut plan, &mut builds, service, options, &cause)?;
+        }
+    }
+    Ok(plan)
+}
+
+/// See [`crate::plan::images()`].
+pub(super) fn all(
+    project: &Project,
+    observed: &Observed,
+    options: &Up,
+    available: &BTreeSet<String>,
+) -> Result<Plan> {
+    let (mut plan, over) = (Plan::default(), Overrides::default());
+    let mut builds = Builds::new(project, observed, &over);
+    let scope = options.scope(project)?;
+    let mut services = Vec::from_iter(scope.iter().filter_map(|name| project.service(name)));
+    // A service that only names an image uses the build of another.
+    services.sort_by_key(|service| service.build.is_none());
+    for service in services
+        .into_iter()
+        .filter(|service| service.provider.is_none())
+    {
+        let is_available = service.build.is_none()
+            && available.contains(&reference::normalize(&service.image_name(&project.name)))
+            && policy(project, service, observed, options.pull)?.0 != PullPolicy::Always;
+        provide_further(&mut plan, &mut builds, service, options)?;
+        if !is_available {
+            provide(&mut plan, &mut builds, service, options)?;
         }
     }
     Ok(plan)

@@ -56,6 +56,10 @@ pub(super) fn warn_of(orphans: &[&Container], project: &Project, plan: &mut Plan
         .filter(|container| !is_hook(container))
         .map(|container| container.name.as_str())
         .collect();
+    warn_of_names(&names, project, plan);
+}
+
+pub(crate) fn warn_of_names(names: &[&str], project: &Project, plan: &mut Plan) {
     if !names.is_empty() && !are_ignored(project) {
         plan.warn(format!(
             "Found orphan containers ([{}]) for this project. If you removed or renamed this service in your compose file, you can run this command with the --remove-orphans flag to clean it up. (project {})",

@@ -35,8 +35,9 @@ pub(super) fn preview(project: &Project, observed: &Observed, options: &Up) -> R
 
 /// One plan after another: nothing of `next` begins before all of `first` is done. An image that
 /// `first` provides is not provided again.
-fn then(first: Plan, next: Plan) -> Plan {
+pub(super) fn then(first: Plan, next: Plan) -> Plan {
     let mut whole = first;
+    whole.keeps_used |= next.keeps_used;
     let before: Vec<usize> = whole.operations.iter().map(|step| step.id).collect();
     let provided_by: BTreeMap<String, usize> = whole
         .operations

@@ -21,11 +21,7 @@ use crate::state::observe::Observed;
 
 /// Plans `up` or `create`.
 pub(super) fn plan(project: &Project, observed: &Observed, options: &Up) -> Result<Plan> {
-    let selected = project.select(&options.services)?;
-    let scope = match options.no_deps {
-        true => selected,
-        false => project.with_dependencies(&selected),
-    };
+    let scope = options.scope(project)?;
     let planner = Planner::new(project, observed, options, scope)?;
     planner.all()
 }

@@ -1,17 +1,15 @@
 //! Makes a cluster run a stack, and ends one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use orc_base::{Context, Error, Kind, Result};
-use orc_host::ingress::settings::{ROUTE, secret_names};
-use orc_host::swarm::{STACK, Service, ServiceSpec, Services, Source, SourceKind, TaskSpec};
+use orc_base::{Error, Kind, Result};
+use orc_host::swarm::{STACK, ServiceSpec, Services, TaskState};
 
 use crate::converge::{Observer, OperationEvent, Phase};
-use crate::stack::model::{Stack, StackSource};
+use crate::stack::model::Stack;
 use crate::stack::plan::{self, Change, Step};
-
-/// How many versions of a secret or config there may be at once.
-const MAX_VERSIONS: usize = 100;
+use crate::stack::sources;
+use crate::state::deployed::{Deployed, use_network_ids};
 
 /// How a stack is deployed.
 #[derive(Debug, Clone, Copy, Default)]
@@ -31,13 +29,33 @@ pub async fn deploy(
     observer: &dyn Observer,
 ) -> Result<Vec<ServiceSpec>> {
     let mut teller = Teller { observer, next: 0 };
-    let networks = networks(stack, services, &mut teller).await?;
-    let names = sources(stack, services, &mut teller).await?;
-    let wanted: Vec<ServiceSpec> = stack
-        .services
-        .iter()
-        .map(|spec| referring(spec, &names, &networks))
-        .collect();
+    remove_old_versions(&stack.name, services).await?;
+    let mut stack = stack.clone();
+    resolve(&mut stack, services, true).await?;
+    let words = ("Creating", "Created");
+    for spec in &stack.networks {
+        teller
+            .tell(
+                format!("Network {}", spec.name),
+                words,
+                services.create_network(spec),
+            )
+            .await?;
+    }
+    for source in &stack.sources {
+        let subject = Change::RemoveSource(source.kind, source.spec.name.clone()).subject();
+        teller
+            .tell(
+                subject,
+                words,
+                services.create_source(source.kind, &source.spec),
+            )
+            .await?;
+    }
+    let (mut wanted, networks) = (stack.services, services.list_networks().await?);
+    wanted
+        .iter_mut()
+        .for_each(|spec| use_network_ids(spec, &networks));
     let seen = services.list_services().await?;
     for step in plan::services(&wanted, &seen, options.anew) {
         carry_out(&step, services, &mut teller).await?;
@@ -51,20 +69,78 @@ pub async fn deploy(
     Ok(wanted)
 }
 
-/// Ends some services of a stack, by their names in the cluster; fine when one is not there, or goes with another.
-pub async fn end(names: &[String], services: &dyn Services, observer: &dyn Observer) -> Result<()> {
-    let mut teller = Teller { observer, next: 0 };
-    let seen = services.list_services().await?;
-    let goes_with_another = |name: &&String| {
-        let found = seen.iter().find(|one| one.spec.name == **name);
-        let main = found.and_then(Service::part_of);
-        main.is_some_and(|main| names.iter().any(|name| name == main))
+/// Makes the services refer to the networks, secrets and configs that exist, and leaves only the
+/// missing ones in the stack. See [`sources::resolve`] for `relabel`.
+pub async fn resolve(stack: &mut Stack, services: &dyn Services, relabel: bool) -> Result<()> {
+    let networks = services.list_networks().await?;
+    stack
+        .networks
+        .retain(|spec| networks.iter().all(|one| one.spec.name != spec.name));
+    stack
+        .services
+        .iter_mut()
+        .for_each(|spec| use_network_ids(spec, &networks));
+    sources::resolve(stack, services, relabel).await
+}
+
+/// Removes the versions of secrets and configs that a later one replaced, unless a service or its
+/// rollback needs them.
+pub async fn remove_old_versions(stack: &str, services: &dyn Services) -> Result<()> {
+    let mut all = sources::list(services).await?;
+    all.retain(|(_, one)| stack_of(&one.spec.labels) == Some(stack));
+    let is_replaced = |kind, name: &str| {
+        let mut later = all
+            .iter()
+            .filter(|(of, _)| *of == kind)
+            .map(|(_, one)| &one.spec.name);
+        later.any(|other| {
+            let first = other.rsplit_once(".v").map_or("", |(first, _)| first);
+            let versions = sources::version(first, name).zip(sources::version(first, other));
+            versions.is_some_and(|(own, other)| own < other)
+        })
     };
-    for name in names.iter().filter(|name| !goes_with_another(name)) {
-        let step = Step {
-            change: Change::RemoveService(name.clone()),
-            cause: "removal requested".to_owned(),
-        };
+    let old = Vec::from_iter(
+        all.iter()
+            .filter(|(kind, one)| is_replaced(*kind, &one.spec.name)),
+    );
+    if old.is_empty() {
+        return Ok(());
+    }
+    // A task that an update has not replaced yet may use any version.
+    let tasks = Deployed::read(services, stack).await?.tasks;
+    if tasks
+        .iter()
+        .any(|task| !task.is_current && task.desired != TaskState::Shutdown)
+    {
+        return Ok(());
+    }
+    let running = services.list_services().await?;
+    for (kind, source) in old {
+        let mut specs = running
+            .iter()
+            .flat_map(|one| one.previous.iter().chain([&one.spec]));
+        if !specs.any(|spec| sources::is_used_by(spec, *kind, &source.spec.name)) {
+            gone(services.remove_source(*kind, &source.spec.name).await)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the stack's networks, secrets and configs that no service uses.
+pub async fn remove_unused(
+    stack: &str,
+    services: &dyn Services,
+    observer: &dyn Observer,
+) -> Result<()> {
+    let mut teller = Teller { observer, next: 0 };
+    let running = Vec::from_iter(
+        services
+            .list_services()
+            .await?
+            .into_iter()
+            .map(|one| one.spec),
+    );
+    for step in leftovers(stack, &running, services).await? {
         carry_out(&step, services, &mut teller).await?;
     }
     Ok(())
@@ -84,11 +160,7 @@ pub async fn remove(stack: &str, services: &dyn Services, observer: &dyn Observe
 }
 
 async fn leftovers(stack: &str, wanted: &[ServiceSpec], on: &dyn Services) -> Result<Vec<Step>> {
-    let mut sources: Vec<(SourceKind, Source)> = Vec::new();
-    for kind in [SourceKind::Secret, SourceKind::Config] {
-        let all = on.list_sources(kind).await?;
-        sources.extend(all.into_iter().map(|source| (kind, source)));
-    }
+    let sources = sources::list(on).await?;
     let (services, networks) = (on.list_services().await?, on.list_networks().await?);
     Ok(plan::leftovers(
         stack, wanted, &services, &sources, &networks,
@@ -139,138 +211,6 @@ impl Teller<'_> {
                 text: String::new(),
                 phase: Phase::Warning(format!("{subject}: {text}")),
             });
-        }
-    }
-}
-
-/// Makes the networks that are missing. The answer is the ids of all, by name.
-async fn networks(
-    stack: &Stack,
-    services: &dyn Services,
-    teller: &mut Teller<'_>,
-) -> Result<BTreeMap<String, String>> {
-    let seen = services.list_networks().await?;
-    let mut ids: BTreeMap<String, String> = seen
-        .into_iter()
-        .map(|network| (network.spec.name, network.id))
-        .collect();
-    for spec in &stack.networks {
-        if !ids.contains_key(&spec.name) {
-            let subject = format!("Network {}", spec.name);
-            let work = services.create_network(spec);
-            let id = teller.tell(subject, ("Creating", "Created"), work).await?;
-            ids.insert(spec.name.clone(), id);
-        }
-    }
-    Ok(ids)
-}
-
-/// What each secret and config is called in the end.
-type Names = BTreeMap<(SourceKind, String), String>;
-
-async fn sources(stack: &Stack, services: &dyn Services, teller: &mut Teller<'_>) -> Result<Names> {
-    let mut names = Names::new();
-    for kind in [SourceKind::Secret, SourceKind::Config] {
-        let own: Vec<&StackSource> = stack
-            .sources
-            .iter()
-            .filter(|source| source.kind == kind)
-            .collect();
-        if own.is_empty() {
-            continue;
-        }
-        let seen = services.list_sources(kind).await?;
-        // Names that other things of the stack have are no versions of this one.
-        let taken: BTreeSet<&str> = own.iter().map(|one| one.spec.name.as_str()).collect();
-        for source in own {
-            let name = keep(source, &seen, &taken, services, teller).await?;
-            names.insert((kind, source.spec.name.clone()), name);
-        }
-    }
-    Ok(names)
-}
-
-/// Finds the version of a secret or config that has this content, or makes the next one: what is in them
-/// never changes, and running tasks may still need the old one. The answer is its name.
-async fn keep(
-    source: &StackSource,
-    seen: &[Source],
-    taken: &BTreeSet<&str>,
-    services: &dyn Services,
-    teller: &mut Teller<'_>,
-) -> Result<String> {
-    let StackSource { kind, spec, .. } = source;
-    for number in 1..=MAX_VERSIONS {
-        let name = match number {
-            1 => spec.name.clone(),
-            number => format!("{}.v{number}", spec.name),
-        };
-        if number > 1 && taken.contains(name.as_str()) {
-            continue;
-        }
-        let mut version = spec.clone();
-        version.name.clone_from(&name);
-        let Some(there) = seen.iter().find(|source| source.spec.name == name) else {
-            let subject = Change::RemoveSource(*kind, name.clone()).subject();
-            let work = services.create_source(*kind, &version);
-            teller.tell(subject, ("Creating", "Created"), work).await?;
-            return Ok(name);
-        };
-        match services
-            .update_source(*kind, &name, there.version, &version)
-            .await
-        {
-            Ok(()) => return Ok(name),
-            Err(error) if error.kind() == Kind::Invalid && source.is_fixed => {
-                return Err(error).context(|| {
-                    format!("{name} already exists in the cluster with different content, and the Compose file sets a fixed name: change or remove `name`")
-                });
-            }
-            Err(error) if error.kind() == Kind::Invalid => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Err(Error::exhausted(format!(
-        "{} has {MAX_VERSIONS} versions in the cluster: deploy with `--prune`",
-        spec.name
-    )))
-}
-
-/// The service with its secrets and configs by the names that they have, and its networks by their ids.
-fn referring(spec: &ServiceSpec, names: &Names, ids: &BTreeMap<String, String>) -> ServiceSpec {
-    let mut spec = spec.clone();
-    refer(&mut spec.task, names);
-    for one in &mut spec.task.beside {
-        refer(&mut one.task, names);
-    }
-    if let Some(label) = spec.labels.get_mut(ROUTE)
-        && let Ok(mut routes) = serde_json::from_str(label)
-    {
-        for secret in secret_names(&mut routes) {
-            *secret = names
-                .get(&(SourceKind::Secret, secret.clone()))
-                .unwrap_or(secret)
-                .clone();
-        }
-        *label = routes.to_string();
-    }
-    for place in &mut spec.task.container.networks {
-        if let Some(id) = ids.get(&place.network) {
-            place.network.clone_from(id);
-        }
-    }
-    spec
-}
-
-fn refer(task: &mut TaskSpec, names: &Names) {
-    for (kind, files) in [
-        (SourceKind::Secret, &mut task.secrets),
-        (SourceKind::Config, &mut task.configs),
-    ] {
-        for file in files {
-            if let Some(name) = names.get(&(kind, file.source.clone())) {
-                file.source.clone_from(name);
-            }
         }
     }
 }

@@ -1,11 +1,13 @@
 //! `run` on a cluster: one more task of a service, for one command. Pure.
 
 use orc_base::{Error, Result};
-use orc_host::swarm::{Hooks, Service, ServiceMode, ServiceSpec};
+use orc_host::ingress::settings::ROUTE;
+use orc_host::swarm::{Hooks, ServiceMode, ServiceSpec, autoscale};
 
 use crate::model::Project;
 use crate::one_off::{RunOptions, apply};
 use crate::stack::model::Stack;
+use crate::state::deployed::ONE_OFF_INFIX;
 use crate::state::labels;
 
 /// A command for which a task of its own is made.
@@ -22,11 +24,11 @@ pub struct Job {
 impl Job {
     /// What it is called in the cluster, `shop_web-run-0123456789ab`.
     pub fn name(&self, project: &str) -> String {
-        format!("{project}_{}-run-{}", self.service, self.slug)
+        format!("{project}_{}{ONE_OFF_INFIX}{}", self.service, self.slug)
     }
 
-    /// Puts it in place of its service. What else of the stack runs already is left as it is.
-    pub fn put(&self, stack: &mut Stack, project: &Project, running: &[Service]) -> Result<()> {
+    /// Puts it in place of its service.
+    pub fn put(&self, stack: &mut Stack, project: &Project) -> Result<()> {
         let of_service = format!("{}_{}", project.name, self.service);
         let mut specs = stack.services.iter();
         let place = specs.position(|spec| spec.name == of_service);
@@ -57,12 +59,15 @@ impl Job {
         apply(container, service, &self.options);
         // The job is removed, and its container with it.
         container.auto_remove = false;
-        if self.options.no_deps {
-            container.labels.remove(labels::DEPENDS_ON);
-            stack.services.clear();
+        container.labels.remove(labels::DEPENDS_ON);
+        if !self.options.use_aliases {
+            container
+                .networks
+                .iter_mut()
+                .for_each(|endpoint| endpoint.aliases.clear());
         }
-        let runs = |name: &str| running.iter().any(|one| one.spec.name == name);
-        stack.services.retain(|spec| !runs(&spec.name));
+        job.labels
+            .retain(|key, _| key != ROUTE && !key.starts_with(autoscale::PREFIX));
         stack.services.push(job);
         Ok(())
     }

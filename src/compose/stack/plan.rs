@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::network::Network;
 use orc_host::swarm::autoscale::Autoscale;
 use orc_host::swarm::{STACK, Service, ServiceMode, ServiceSpec, Source, SourceKind};
 
+use crate::stack::sources::is_used_by;
 use crate::state::labels;
 
 /// One change, and why.
@@ -100,22 +100,13 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
         let step = match found(&spec.name) {
             None => step(Change::Create(spec_now), "does not exist"),
             Some(service) => {
-                // Somebody else's wish to replace all tasks is none of the files'.
-                spec_now.task.force_update = service.spec.task.force_update + u64::from(anew);
-                // The autoscaler's count stays.
-                if let (ServiceMode::Replicated(_), ServiceMode::Replicated(count @ 1..)) =
-                    (&spec.mode, &service.spec.mode)
-                    && Autoscale::of(&spec.labels).is_ok_and(|found| found.is_some())
-                {
-                    spec_now.mode = ServiceMode::Replicated(*count);
-                }
-                // Credentials cannot be read back, and sending them again restarts nothing.
-                let credentials = spec_now.task.credentials.take();
+                keep_live_settings(&mut spec_now, &service.spec);
+                spec_now.task.force_update += u64::from(anew);
                 let difference = difference(&service.spec, &spec_now);
-                spec_now.task.credentials = credentials;
                 if difference.is_some() {
                     changed.insert(spec.name.as_str());
                 }
+                // Credentials cannot be read back, and sending them again restarts nothing.
                 let refresh = spec.task.credentials.is_some();
                 match difference.or(refresh.then_some("refreshing registry credentials")) {
                     None => step(Change::Leave(spec.name.clone()), "up to date"),
@@ -166,11 +157,22 @@ pub fn services(wanted: &[ServiceSpec], seen: &[Service], anew: bool) -> Vec<Ste
     all
 }
 
+/// Keeps what the files do not decide: earlier forced updates, and the autoscaler's replica count.
+pub(super) fn keep_live_settings(wanted: &mut ServiceSpec, live: &ServiceSpec) {
+    wanted.task.force_update = live.task.force_update;
+    if let (ServiceMode::Replicated(_), ServiceMode::Replicated(1..)) = (wanted.mode, live.mode)
+        && Autoscale::of(&wanted.labels).is_ok_and(|found| found.is_some())
+    {
+        wanted.mode = live.mode;
+    }
+}
+
 /// In which part two specs differ; `None` when they are the same.
-fn difference(seen: &ServiceSpec, wanted: &ServiceSpec) -> Option<&'static str> {
+pub fn difference(seen: &ServiceSpec, wanted: &ServiceSpec) -> Option<&'static str> {
     // How a Docker client wrote the task is no difference.
     let mut seen = seen.clone();
-    seen.task.verbatim.clear();
+    seen.task.verbatim.clone_from(&wanted.task.verbatim);
+    seen.task.credentials.clone_from(&wanted.task.credentials);
     let same = ServiceSpec {
         task: wanted.task.clone(),
         ..seen.clone()
@@ -219,26 +221,7 @@ pub fn leftovers(
         .iter()
         .flat_map(|one| [Some(&one.spec), one.previous.as_ref()]);
     let specs: Vec<&ServiceSpec> = specs.flatten().chain(wanted).collect();
-    let routes = specs
-        .iter()
-        .filter_map(|spec| serde_json::from_str(spec.labels.get(ROUTE)?).ok());
-    let certificates = |mut routes| {
-        secret_names(&mut routes)
-            .map(std::mem::take)
-            .collect::<Vec<_>>()
-    };
-    let certificates: Vec<String> = routes.flat_map(certificates).collect();
-    let uses = |kind: SourceKind, name: &str| {
-        let mut tasks = specs.iter().flat_map(|spec| spec.containers());
-        kind == SourceKind::Secret && certificates.iter().any(|one| one == name)
-            || tasks.any(|task| {
-                let files = match kind {
-                    SourceKind::Secret => &task.secrets,
-                    SourceKind::Config => &task.configs,
-                };
-                files.iter().any(|file| file.source == name)
-            })
-    };
+    let uses = |kind, name: &str| specs.iter().any(|spec| is_used_by(spec, kind, name));
     for (kind, source) in sources {
         if is_own(&source.spec.labels) && !uses(*kind, &source.spec.name) {
             let change = Change::RemoveSource(*kind, source.spec.name.clone());

@@ -1,7 +1,9 @@
-//! What exists of a project on a host, and the labels and hashes that identify it.
+//! What exists of a project on a host or a cluster, and the labels and hashes that identify it.
 
 pub(crate) mod config_hash;
+pub mod deployed;
 pub(crate) mod digest;
 pub mod history;
 pub mod labels;
 pub mod observe;
+pub mod task_containers;

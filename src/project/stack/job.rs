@@ -1,20 +1,22 @@
-//! `orc compose run --cluster`: one command on the cluster, seen from here.
+//! `compose run` on a cluster: a job for one command, attached to the terminal.
 
 use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_client::attach::{self, AttachOptions};
 use orc_client::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
-use orc_compose::model::Project;
+use orc_compose::one_off::RunOptions;
+use orc_compose::plan::{Recreate, Up};
 use orc_compose::stack::job::Job;
+use orc_compose::stack::release::plan_job;
 use orc_host::stream::Begin;
 use orc_host::swarm::{Services, Task, TaskState};
 use orc_ui::out;
 use tokio::time::Instant;
 
-use crate::connection::Connection;
-use crate::options::RunOptions;
-use crate::stack::deployment::{DeployRequest, bring};
+use crate::execute::Work;
+use crate::one_off::slug;
+use crate::stack::release;
 
 /// Between two looks at the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,26 +24,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PENDING_NOTICE: Duration = Duration::from_secs(3);
 
 /// Ends with the command's exit code. Whoever interrupts it ends the command.
-pub async fn run(
-    session: &dyn Connection,
-    options: RunOptions,
-    project: &Project,
-    job: Job,
+pub(crate) async fn run(
+    work: &Work<'_>,
+    service: &str,
+    mut options: RunOptions,
     detach: bool,
 ) -> Outcome {
-    let (name, remove) = (job.name(&project.name), job.options.remove);
-    let mut request = DeployRequest::new("run", job.options.build);
-    request.job = Some(job);
-    if options.dry_run {
-        out::line(&format!("create and start {name}"));
+    if options.name.is_some() || !options.ports.is_empty() {
+        return Err(
+            Error::unsupported("`--name` and `--publish` apply only to a single host").into(),
+        );
+    }
+    options.interactive &= !detach;
+    let job = Job {
+        service: service.to_owned(),
+        slug: slug(),
+        options,
+    };
+    let (name, remove) = (job.name(&work.project.name), job.options.remove);
+    create(work, &job).await?;
+    if work.options.dry_run {
         return Ok(OK);
     }
-    let deployed = bring(session, options, project, &request).await?;
     if detach {
         out::line(&name);
         return Ok(OK);
     }
-    let services = &*deployed.services;
+    let services = &*work.services().await?;
     let mut detached = false;
     let attached = async {
         let container = wait_for_container(services, &name).await?;
@@ -50,7 +59,7 @@ pub async fn run(
             from: Begin::Start,
             ..AttachOptions::default()
         };
-        let code = attach::attach(&*session.host().await?, &container, attach_options).await?;
+        let code = attach::attach(&*work.host, &container, attach_options).await?;
         detached = code.is_none();
         Ok(code.unwrap_or(OK))
     };
@@ -68,6 +77,39 @@ pub async fn run(
     outcome
 }
 
+/// Starts the dependencies that do not run, and creates the job once they meet their conditions.
+async fn create(work: &Work<'_>, job: &Job) -> Result<()> {
+    let wanted = Up {
+        services: vec![job.service.clone()],
+        no_deps: job.options.no_deps,
+        remove_orphans: job.options.remove_orphans,
+        pull: job.options.pull,
+        build: job.options.build,
+        recreate_dependencies: Recreate::Never,
+        ..Up::default()
+    };
+    let (wanted, seen) = work.refresh(wanted, work.look().await?, "run").await?;
+    let plan = async || {
+        let edit = |mut stack| job.put(&mut stack, work.project).map(|()| stack);
+        let (project, stack, deployed) = release::prepare(work, &wanted, &seen, edit).await?;
+        plan_job(&project, &stack, &deployed, &wanted, job)
+    };
+    let (mut planned, mut _lock) = (plan().await?, None);
+    // An `up` may be waiting for what this command does, so lock only to change something else.
+    if planned
+        .operations()
+        .iter()
+        .filter(|step| step.action.verb() != "wait")
+        .count()
+        > 1
+    {
+        _lock = Some(work.lock().await?);
+        planned = plan().await?;
+    }
+    out::warnings(&planned.warnings);
+    work.carry_out(&planned, "run").await
+}
+
 /// Waits until the task has begun; the id of its container. People are told what keeps it waiting.
 async fn wait_for_container(services: &dyn Services, name: &str) -> Result<String> {
     let service = services.inspect_service(name).await?.id;
@@ -78,7 +120,9 @@ async fn wait_for_container(services: &dyn Services, name: &str) -> Result<Strin
             Some(task) if task.state == TaskState::Rejected => {
                 return Err(Error::unavailable(task.error).within(format!("run {name}")));
             }
-            Some(task) if task.state >= TaskState::Running => return Ok(task.container),
+            Some(task) if task.state >= TaskState::Starting && !task.container.is_empty() => {
+                return Ok(task.container);
+            }
             Some(task) if !reported && begun.elapsed() > PENDING_NOTICE => {
                 reported = true;
                 let why = match task.error.is_empty() {

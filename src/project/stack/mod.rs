@@ -3,9 +3,11 @@
 pub mod converge;
 pub mod credentials;
 pub mod deployment;
-pub mod follow;
+pub(crate) mod events;
+pub(crate) mod follow;
 pub mod images;
 pub mod job;
+pub(crate) mod release;
 pub mod removal;
 mod routes;
 pub mod services;

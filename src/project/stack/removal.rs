@@ -2,13 +2,18 @@
 
 use std::time::Duration;
 
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Result};
+use orc_compose::plan::{Action, Down, Goal, plan};
 use orc_compose::stack::deploy::{self, remove, stack_of};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, Service, Services};
 use orc_ui::progress::Progress;
 use tokio::time::Instant;
+
+use crate::execute::Work;
+use crate::stack::release::has_cluster;
+use crate::stack::{images, volumes};
 
 /// Between two looks at the tasks that are to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,27 +36,32 @@ pub async fn remove_stack(
     }
 }
 
-/// `down --cluster`: ends a project, or some services of it, and waits until they have ended. Fine when
-/// nothing is there.
-pub async fn down(
-    project: &str,
-    only: &[String],
-    services: &dyn Services,
-    display: &Progress,
-) -> Result<()> {
-    if only.is_empty() {
-        return match remove_stack(project, services, true, display).await {
-            Err(error) if error.kind() == Kind::NotFound => Ok(()),
-            ended => ended,
-        };
+/// Removes what is left once `down` has removed the services.
+pub(crate) async fn finish_down(work: &Work<'_>, options: &Down) -> Result<()> {
+    let project = work.project;
+    if options.services.is_empty() && has_cluster(work).await? {
+        let display = Progress::new(work.options.progress, work.options.ansi, "down");
+        let removed =
+            deploy::remove_unused(&project.name, &*work.services().await?, &display).await;
+        display.finish();
+        removed?;
+        if options.volumes || options.images.is_some() {
+            until_gone(&project.name, &*work.host).await?;
+        }
+        if options.volumes {
+            volumes::remove(&*work.session.membership().await?, project).await?;
+        }
     }
-    let names: Vec<String> = only
-        .iter()
-        .map(|name| format!("{project}_{name}"))
-        .collect();
-    let ids = ids(services, |one| names.contains(&one.spec.name)).await?;
-    deploy::end(&names, services, display).await?;
-    until_ended(&ids, services, display).await
+    if options.images.is_some() {
+        images::forget(&*work.host, project, &[]).await?;
+        let local = plan(project, &work.look().await?, &Goal::Down(options.clone()))?;
+        work.carry_out(
+            &local.filter(|action| matches!(action, Action::RemoveImage { .. })),
+            "down",
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 /// Waits until a stack has no container on this machine: only then can its volumes go.

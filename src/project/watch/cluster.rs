@@ -7,16 +7,12 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::Result;
-use orc_compose::model::Project;
-use orc_compose::plan::{Build, BuildPolicy, Goal};
+use orc_compose::plan::{Build, Goal, Up};
 use orc_host::stop::StopOptions;
 use orc_host::stream::Stream;
 use orc_host::swarm::{Membership, TaskState};
 
-use crate::connection::Connection;
 use crate::execute::Work;
-use crate::options::RunOptions;
-use crate::stack::deployment::{DeployRequest, bring};
 use crate::stack::{images, services};
 use crate::watch::stage::{Rebuilds, Replica, Stage, with_followers};
 
@@ -25,38 +21,28 @@ const BETWEEN_LOOKS: Duration = Duration::from_millis(500);
 
 /// A project on the cluster.
 pub struct OnCluster<'a> {
-    session: &'a dyn Connection,
-    project: &'a Project,
-    options: RunOptions,
-    wish: DeployRequest,
+    work: Work<'a>,
+    up: Up,
     prune: bool,
 }
 
 impl<'a> OnCluster<'a> {
-    /// `wish` says how it was brought there.
-    pub fn new(
-        session: &'a dyn Connection,
-        work: &Work<'a>,
-        wish: &DeployRequest,
-        rebuilds: Rebuilds,
-    ) -> Self {
+    /// `up` says how the project was deployed.
+    pub fn new(work: &Work<'a>, up: Up, rebuilds: Rebuilds) -> Self {
         Self {
-            session,
-            project: work.project,
-            options: rebuilds.options(work.options),
-            // Nothing is waited for: the next change may be what mends an update that is stuck.
-            wish: DeployRequest {
-                resolve: wish.resolve,
-                ..DeployRequest::new(wish.verb, BuildPolicy::Never)
+            work: Work {
+                options: rebuilds.options(work.options),
+                ..work.clone()
             },
+            up,
             prune: rebuilds.prune,
         }
     }
 
     /// The images that the project's services are to run.
     async fn images(&self) -> Result<Vec<String>> {
-        let membership = self.session.membership().await?;
-        let services = services::list(&*membership, &self.project.name).await?;
+        let membership = self.work.session.membership().await?;
+        let services = services::list(&*membership, &self.work.project.name).await?;
         let services = services.into_iter();
         Ok(services.map(|one| one.spec.task.container.image).collect())
     }
@@ -64,11 +50,18 @@ impl<'a> OnCluster<'a> {
 
 impl Stage for OnCluster<'_> {
     async fn replicas(&self) -> Result<Vec<Replica>> {
-        replicas(self.session.membership().await?, self.project.name.clone()).await
+        replicas(
+            self.work.session.membership().await?,
+            self.work.project.name.clone(),
+        )
+        .await
     }
 
     async fn starts(&self) -> Result<Stream<Replica>> {
-        let whose = (self.session.membership().await?, self.project.name.clone());
+        let whose = (
+            self.work.session.membership().await?,
+            self.work.project.name.clone(),
+        );
         let looks = stream::repeat(whose).then(|(membership, project)| async move {
             tokio::time::sleep(BETWEEN_LOOKS).await;
             match replicas(membership.clone(), project).await {
@@ -84,31 +77,40 @@ impl Stage for OnCluster<'_> {
     }
 
     async fn rebuild(&self, services: &BTreeSet<String>) -> Result<bool> {
-        let work = Work {
-            options: self.options,
-            project: self.project,
-            host: self.session.host().await?,
-        };
+        let work = &self.work;
+        let _lock = work.lock().await?;
         let build = Goal::Build(Build {
             services: services.iter().cloned().collect(),
             ..Build::default()
         });
         work.reach(&build, "build").await?;
         let before = self.images().await?;
-        bring(self.session, self.options, self.project, &self.wish).await?;
+        let up = Up {
+            services: services.iter().cloned().collect(),
+            scale: self.up.scale.clone(),
+            no_deps: true,
+            refreshed: true,
+            ..Up::default()
+        };
+        // Nothing is awaited: the next change may be what repairs an update that is stuck.
+        let plan = work
+            .plan(&Goal::Up(up))
+            .await?
+            .filter(|action| action.verb() != "wait");
+        work.carry_out(&plan, "up").await?;
         let after = self.images().await?;
         if self.prune {
             // An update that fails goes back to those before it.
             let kept = [&before[..], &after[..]].concat();
             // What is still used goes the next time.
-            let _ = images::forget(&*work.host, self.project, &kept).await;
+            let _ = images::forget(&*work.host, self.work.project, &kept).await;
         }
         Ok(before != after)
     }
 
     async fn restart(&self, services: &BTreeSet<String>) -> Result<()> {
-        let (host, replicas) = (self.session.host().await?, self.replicas().await?);
-        for service in with_followers(self.project, services) {
+        let (host, replicas) = (self.work.session.host().await?, self.replicas().await?);
+        for service in with_followers(self.work.project, services) {
             for replica in replicas.iter().filter(|one| one.service == service) {
                 host.restart_container(&replica.id, &StopOptions::default())
                     .await?;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt};
 use orc_base::{Kind, Result};
-use orc_compose::model::Project;
 use orc_compose::plan::{
     self, Build, BuildPolicy, Goal, PullPolicy, Recreate, Restart, Up as Wanted,
 };
@@ -16,36 +15,26 @@ use orc_host::container::{Container, ContainerFilter, State};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::stream::Stream;
 
-use crate::connection::Connection;
 use crate::execute::Work;
 use crate::names;
-use crate::options::RunOptions;
 use crate::watch::stage::{Rebuilds, Replica, Stage, with_followers};
 
 /// A project on this machine.
 #[derive(Clone)]
 pub struct OnHost<'a> {
-    session: &'a dyn Connection,
-    project: &'a Project,
-    host: Arc<dyn Host>,
-    options: RunOptions,
+    work: Work<'a>,
     up: Wanted,
     prune: bool,
 }
 
 impl<'a> OnHost<'a> {
     /// `up` says how containers are made.
-    pub fn new(
-        session: &'a dyn Connection,
-        work: &Work<'a>,
-        up: Wanted,
-        rebuilds: Rebuilds,
-    ) -> Self {
+    pub fn new(work: &Work<'a>, up: Wanted, rebuilds: Rebuilds) -> Self {
         Self {
-            session,
-            project: work.project,
-            host: Arc::clone(&work.host),
-            options: rebuilds.options(work.options),
+            work: Work {
+                options: rebuilds.options(work.options),
+                ..work.clone()
+            },
             up,
             prune: rebuilds.prune,
         }
@@ -56,10 +45,10 @@ impl<'a> OnHost<'a> {
         let mut ids = BTreeSet::new();
         for service in services
             .iter()
-            .filter_map(|name| self.project.service(name))
+            .filter_map(|name| self.work.project.service(name))
         {
-            let image = service.image_name(&self.project.name);
-            match self.host.inspect_image(&image).await {
+            let image = service.image_name(&self.work.project.name);
+            match self.work.host.inspect_image(&image).await {
                 Ok(image) => drop(ids.insert(image.id)),
                 Err(error) if error.kind() == Kind::NotFound => {}
                 Err(error) => return Err(error),
@@ -71,24 +60,20 @@ impl<'a> OnHost<'a> {
     /// Removes images that lost their last name. Those that are used stay.
     async fn prune(&self, before: &BTreeSet<String>, after: &BTreeSet<String>) {
         for id in before.difference(after) {
-            let nameless = self.host.inspect_image(id).await;
+            let nameless = self.work.host.inspect_image(id).await;
             if nameless.is_ok_and(|image| image.tags.is_empty()) {
-                let _ = self.host.remove_image(id, false).await;
+                let _ = self.work.host.remove_image(id, false).await;
             }
         }
     }
 
     /// Whether anything had to be done.
     async fn reach(&self, goal: &Goal, verb: &str) -> Result<bool> {
-        let work = Work {
-            options: self.options,
-            project: self.project,
-            host: Arc::clone(&self.host),
-        };
-        let _lock = work.lock(self.session).await?;
+        let work = &self.work;
+        let _lock = work.lock().await?;
         // Its warnings were said when the project came up.
-        let observed = observe(&*self.host, &self.project.name).await?;
-        let plan = plan::plan(self.project, &observed, goal)?;
+        let observed = observe(&*self.work.host, &self.work.project.name).await?;
+        let plan = plan::plan(self.work.project, &observed, goal)?;
         work.carry_out(&plan, verb).await?;
         Ok(!plan.is_empty())
     }
@@ -96,8 +81,8 @@ impl<'a> OnHost<'a> {
 
 impl Stage for OnHost<'_> {
     async fn replicas(&self) -> Result<Vec<Replica>> {
-        let filter = ContainerFilter::labelled(labels::PROJECT, &self.project.name);
-        let mut containers = self.host.list_containers(&filter).await?;
+        let filter = ContainerFilter::labelled(labels::PROJECT, &self.work.project.name);
+        let mut containers = self.work.host.list_containers(&filter).await?;
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(containers.iter().filter_map(replica).collect())
     }
@@ -106,10 +91,13 @@ impl Stage for OnHost<'_> {
         let filter = EventFilter {
             subjects: vec![Subject::Container],
             actions: vec!["start".into()],
-            labels: vec![(labels::PROJECT.into(), Some(self.project.name.clone()))],
+            labels: vec![(labels::PROJECT.into(), Some(self.work.project.name.clone()))],
             ..EventFilter::default()
         };
-        let (events, host) = (self.host.events(filter).await?, Arc::clone(&self.host));
+        let (events, host) = (
+            self.work.host.events(filter).await?,
+            Arc::clone(&self.work.host),
+        );
         let started = events.try_filter_map(move |event| find(Arc::clone(&host), event.id));
         Ok(started.boxed())
     }
@@ -122,7 +110,7 @@ impl Stage for OnHost<'_> {
         });
         self.reach(&build, "build").await?;
         let up = Goal::Up(Wanted {
-            services: with_followers(self.project, services),
+            services: with_followers(self.work.project, services),
             no_deps: true,
             recreate: Recreate::Diverged,
             pull: Some(PullPolicy::Never),

@@ -1,0 +1,270 @@
+//! Executes the steps of a plan that act on a cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use orc_base::{Error, Kind, Result};
+use orc_host::Host;
+use orc_host::stop::StopOptions;
+use orc_host::stream::STOP_TIMEOUT;
+use orc_host::swarm::{ServiceSpec, Services, TaskState};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::converge::Phase;
+use crate::converge::diagnosis::Diagnosis;
+use crate::converge::rollout::{self, Rollout};
+use crate::plan::Until;
+use crate::plan::cluster_action::{ClusterAction, ServiceWait};
+use crate::state::deployed::Deployed;
+use crate::state::task_containers;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often the node of a replica that is not ready is asked for the reason.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long new replicas must stay ready, because a node reports an exit with some delay.
+const STABLE_FOR: Duration = Duration::from_secs(1);
+/// How long a wait tolerates an unavailable API, as during a leader election.
+const MAX_OUTAGE: Duration = Duration::from_secs(30);
+/// How long stopping may take beyond the service's stop timeout.
+const STOP_MARGIN: Duration = Duration::from_secs(120);
+/// Controllers also write a service, so an update can meet a newer version.
+const UPDATE_ATTEMPTS: usize = 5;
+
+/// The cluster on which a project's plan is executed.
+pub struct Cluster {
+    services: Arc<dyn Services>,
+    project: String,
+    /// The last snapshot and when it was requested. Concurrent waits share it.
+    snapshot: Mutex<Option<(Instant, Arc<Deployed>)>>,
+}
+
+type Report<'a> = &'a (dyn Fn(Phase) + Sync);
+
+impl Cluster {
+    /// Makes no request.
+    pub fn new(services: Arc<dyn Services>, project: &str) -> Self {
+        Self {
+            services,
+            project: project.to_owned(),
+            snapshot: Mutex::default(),
+        }
+    }
+
+    pub(super) async fn execute(
+        &self,
+        host: &dyn Host,
+        action: &ClusterAction,
+        report: Report<'_>,
+    ) -> Result<()> {
+        let services = &*self.services;
+        let warnings = match action {
+            ClusterAction::CreateNetwork(spec) => {
+                return services.create_network(spec).await.map(drop);
+            }
+            ClusterAction::CreateSource(kind, spec) => {
+                return services.create_source(*kind, spec).await.map(drop);
+            }
+            ClusterAction::Create(spec) => {
+                services
+                    .create_service(&self.with_network_ids(spec).await?)
+                    .await?
+                    .warnings
+            }
+            ClusterAction::Update(spec) | ClusterAction::Start(spec) => {
+                self.update(&spec.name, Some(&self.with_network_ids(spec).await?))
+                    .await?
+            }
+            ClusterAction::RollBack(name) => self.update(name, None).await?,
+            ClusterAction::Stop {
+                spec,
+                timeout,
+                strict,
+            } => match self.stop(host, spec, *timeout).await {
+                // What cannot be stopped in order can still be removed.
+                Err(error) if !strict => vec![format!("service {}: {error}", spec.name)],
+                stopped => return stopped,
+            },
+            ClusterAction::Remove(name) => return super::gone(services.remove_service(name).await),
+            ClusterAction::Wait(wait) => return self.wait(host, wait, report).await,
+        };
+        warnings.into_iter().map(Phase::Warning).for_each(report);
+        Ok(())
+    }
+
+    /// A plan does not know the IDs of the networks that it creates.
+    async fn with_network_ids(&self, spec: &ServiceSpec) -> Result<ServiceSpec> {
+        let mut spec = spec.clone();
+        crate::state::deployed::use_network_ids(&mut spec, &self.services.list_networks().await?);
+        Ok(spec)
+    }
+
+    /// Applies `spec`, or else the previous one.
+    async fn update(&self, name: &str, spec: Option<&ServiceSpec>) -> Result<Vec<String>> {
+        let mut attempt = 1;
+        loop {
+            let version = self.services.inspect_service(name).await?.version;
+            let result = match spec {
+                Some(spec) => self.services.update_service(name, version, spec).await,
+                None => self.services.roll_back_service(name, version).await,
+            };
+            match result {
+                Err(error) if error.kind() == Kind::Conflict && attempt < UPDATE_ATTEMPTS => {
+                    attempt += 1
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// A snapshot that was requested after this call.
+    async fn poll(&self) -> Result<Arc<Deployed>> {
+        let called = Instant::now();
+        let mut last = self.snapshot.lock().await;
+        match &*last {
+            Some((requested, snapshot)) if *requested > called => return Ok(Arc::clone(snapshot)),
+            Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            None => {}
+        }
+        loop {
+            let requested = Instant::now();
+            match Deployed::read(&*self.services, &self.project).await {
+                Ok(snapshot) => {
+                    return Ok(Arc::clone(&last.insert((requested, snapshot.into())).1));
+                }
+                Err(error)
+                    if error.kind() == Kind::Unavailable && called.elapsed() < MAX_OUTAGE =>
+                {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn stop(
+        &self,
+        host: &dyn Host,
+        spec: &ServiceSpec,
+        timeout: Option<Duration>,
+    ) -> Result<()> {
+        let before = self.poll().await?;
+        let own = before
+            .services
+            .iter()
+            .filter(|one| one.part_of().unwrap_or(&one.spec.name) == spec.name);
+        let started = own
+            .flat_map(|one| before.active(one))
+            .filter(|task| task.state >= TaskState::Starting);
+        let containers: Vec<&str> = started.map(|task| task.container.as_str()).collect();
+        self.update(&spec.name, Some(spec)).await?;
+        let grace = timeout
+            .or(spec.task.container.stop_timeout)
+            .unwrap_or(STOP_TIMEOUT);
+        // The tasks of a job's earlier run are no longer listed, so only their nodes can tell when they end.
+        let mut stop_directly = timeout.is_some() || spec.mode.is_job();
+        let begun = Instant::now();
+        loop {
+            let now = self.poll().await?;
+            let active = Vec::from_iter(
+                now.service(&spec.name)
+                    .into_iter()
+                    .flat_map(|one| now.active(one)),
+            );
+            // Any earlier, and a node would restart the container.
+            if stop_directly
+                && active
+                    .iter()
+                    .all(|task| task.desired == TaskState::Shutdown)
+            {
+                stop_directly = false;
+                let options = StopOptions::within(Some(grace));
+                for stopped in join_all(
+                    containers
+                        .iter()
+                        .map(|id| host.stop_container(id, &options)),
+                )
+                .await
+                {
+                    super::gone(super::settled(stopped))?;
+                }
+            }
+            let Some(task) = active.first() else {
+                return Ok(());
+            };
+            if active.iter().all(|task| rollout::is_unreachable(task)) {
+                return Err(Error::unavailable(format!(
+                    "a task may still be running: {}",
+                    task.error
+                )));
+            }
+            if begun.elapsed() > grace.saturating_add(STOP_MARGIN) {
+                return Err(Error::timeout(format!(
+                    "{} tasks did not stop",
+                    active.len()
+                )));
+            }
+        }
+    }
+
+    async fn wait(&self, host: &dyn Host, wait: &ServiceWait, report: Report<'_>) -> Result<()> {
+        let begun = Instant::now();
+        let (mut reached, mut reported) = (None, String::new());
+        // It is kept, because a rollback removes the container that explains it.
+        let mut diagnosis: Option<Diagnosis> = None;
+        let mut diagnosed: Option<Instant> = None;
+        loop {
+            let now = self.poll().await?;
+            let service = now
+                .service(&wait.name)
+                .ok_or_else(|| Error::not_found("the service was removed"))?;
+            let (state, suspect) = rollout::assess(&now, service, wait);
+            let timed_out = wait
+                .timeout
+                .is_some_and(|timeout| begun.elapsed() >= timeout);
+            let is_final = timed_out || matches!(state, Rollout::Failed(_));
+            let is_due =
+                is_final || diagnosed.is_none_or(|last| last.elapsed() >= DIAGNOSIS_INTERVAL);
+            if let Some(task) = suspect.filter(|_| is_due || diagnosis.is_none()) {
+                let container = task_containers::of_task(&now, service, task);
+                let found =
+                    Diagnosis::of(host, &task_containers::inspect(host, container).await).await;
+                diagnosis = (!found.ok).then_some(found).or(diagnosis);
+                diagnosed = Some(Instant::now());
+            }
+            let explained = |text: String| match &diagnosis {
+                Some(diagnosis) => format!("{text}: {diagnosis}"),
+                None => text,
+            };
+            match state {
+                Rollout::Reached => {
+                    let since = reached.get_or_insert_with(Instant::now);
+                    if !wait.updated
+                        || wait.until != Some(Until::Ready)
+                        || since.elapsed() >= STABLE_FOR
+                    {
+                        return Ok(());
+                    }
+                }
+                Rollout::Failed(why) => return Err(Error::conflict(explained(why))),
+                Rollout::Waiting(why) if timed_out => {
+                    return Err(Error::timeout(explained(format!("timed out with {why}"))));
+                }
+                Rollout::Waiting(why) => {
+                    reached = None;
+                    let why = if suspect.is_some() {
+                        explained(why)
+                    } else {
+                        why
+                    };
+                    let line = why.lines().next().unwrap_or_default();
+                    if line != reported {
+                        line.clone_into(&mut reported);
+                        report(Phase::Waiting(reported.clone()));
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Explains the state of a container: its exit code, its last failed probe and its last log lines.
+//!
+//! The lines are those of the last run only, because earlier ones would explain another failure.
+
+use std::fmt;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use orc_base::Time;
+use orc_host::Host;
+use orc_host::container::{Container, HealthStatus, State};
+use orc_host::stream::LogOptions;
+use serde::Serialize;
+
+/// How many lines are repeated.
+const LINES: usize = 10;
+/// How much of a line is repeated, in characters.
+const LINE_CHARS: usize = 300;
+/// How long the lines may take.
+const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// What a program writes at once may be so much older than the moment at which its start was noted.
+const NOTED_LATE_NANOS: i64 = 1_000_000_000;
+
+/// Why a container is in its state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Diagnosis {
+    /// The container's name.
+    pub container: String,
+    /// The rest of a sentence about it: `exited with code 3`.
+    pub status: String,
+    /// Whether it is running and healthy, or has completed.
+    pub ok: bool,
+    /// The output of the last health check, if that failed.
+    pub probe: Option<String>,
+    /// The last lines of the last run.
+    pub log: Vec<String>,
+}
+
+impl Diagnosis {
+    /// The log is left empty if it cannot be read in time.
+    pub async fn of(host: &dyn Host, container: &Container) -> Self {
+        let health = container
+            .health
+            .as_ref()
+            .filter(|_| container.state.is_running());
+        let probe = health
+            .and_then(|health| health.log.last())
+            .filter(|probe| probe.exit_code != 0);
+        let (ok, status) = match &container.state {
+            State::Created { exit } => match exit.as_ref().and_then(|exit| exit.error.as_ref()) {
+                Some(error) => (false, format!("cannot start: {error}")),
+                None => (false, "has not started".to_owned()),
+            },
+            State::Exited { exit } | State::Restarting { exit } => {
+                let restarts = matches!(container.state, State::Restarting { .. });
+                let cause = if exit.oom_killed {
+                    " (out of memory)"
+                } else {
+                    ""
+                };
+                let next = if restarts { " and is restarting" } else { "" };
+                (
+                    exit.code == 0 && !restarts,
+                    format!("exited with code {}{cause}{next}", exit.code),
+                )
+            }
+            State::Running { .. } => match health.map(|health| health.status) {
+                Some(status) => (
+                    status == HealthStatus::Healthy,
+                    format!("is {}", status.as_str()),
+                ),
+                None => (true, "is running".to_owned()),
+            },
+            state => (false, format!("is {}", state.as_str())),
+        };
+        let log = tokio::time::timeout(LOG_TIMEOUT, last_lines(host, container));
+        Self {
+            container: container.name.clone(),
+            status,
+            ok,
+            probe: probe.map(|probe| probe_summary(&probe.output, probe.exit_code)),
+            log: log.await.unwrap_or_default(),
+        }
+    }
+
+    /// What follows the status: the probe on the same line, and the log below.
+    pub(crate) fn details(&self) -> String {
+        let mut text: String = self
+            .probe
+            .iter()
+            .flat_map(|probe| [": last probe: ", probe])
+            .collect();
+        if !self.log.is_empty() {
+            text += &format!(
+                "\nlast log lines of {}:\n| {}",
+                self.container,
+                self.log.join("\n| ")
+            );
+        }
+        text
+    }
+}
+
+impl fmt::Display for Diagnosis {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}{}", self.container, self.status, self.details())
+    }
+}
+
+/// The first line of a probe's output, or the last of a Python traceback, or else the exit code.
+pub(crate) fn probe_summary(output: &str, exit_code: i32) -> String {
+    let mut lines = output
+        .lines()
+        .map(str::trim)
+        .filter(|line| !line.is_empty());
+    let line = if output.starts_with("Traceback ") {
+        lines.next_back()
+    } else {
+        lines.next()
+    };
+    line.map_or_else(
+        || format!("exit code {exit_code}"),
+        |line| cut(line.as_bytes()),
+    )
+}
+
+async fn last_lines(host: &dyn Host, container: &Container) -> Vec<String> {
+    let Some(began) = began(&container.state) else {
+        return Vec::new();
+    };
+    let options = LogOptions {
+        tail: Some(LINES),
+        since: Some(earlier(began)),
+        ..LogOptions::default()
+    };
+    let Ok(lines) = host.logs(&container.id, &options).await else {
+        return Vec::new();
+    };
+    lines
+        .take(LINES)
+        .filter_map(|line| async move { Some(cut(&line.ok()?.bytes)) })
+        .collect()
+        .await
+}
+
+/// When the last run began; `None` when there was none.
+fn began(state: &State) -> Option<Time> {
+    match state {
+        State::Running { started_at, .. } | State::Paused { started_at, .. } => Some(*started_at),
+        state => state.exit()?.started_at,
+    }
+}
+
+fn earlier(time: Time) -> Time {
+    Time::from_nanos(time.nanos().saturating_sub(NOTED_LATE_NANOS))
+}
+
+/// The line without its end, of a bearable length.
+pub(crate) fn cut(line: &[u8]) -> String {
+    let text = String::from_utf8_lossy(line);
+    let text = text.trim_end();
+    match text.char_indices().nth(LINE_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_bounded() {
+        assert_eq!(cut(b"no disk left\r\n"), "no disk left");
+        assert_eq!(cut(&[b'x'; 9000]).chars().count(), LINE_CHARS + 1);
+        assert_eq!(
+            cut("ü".repeat(LINE_CHARS).as_bytes()).chars().count(),
+            LINE_CHARS
+        );
+    }
+}

@@ -1,0 +1,155 @@
+//! Decides whether a service on a cluster has reached the state that a plan waits for. Pure.
+
+use orc_host::container::RestartPolicy;
+use orc_host::swarm::{Service, ServiceMode, Task, TaskState, UpdateState};
+
+use crate::plan::Until;
+use crate::plan::cluster_action::ServiceWait;
+use crate::state::deployed::{Deployed, has_canary, update_state};
+
+/// How far a service is.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Rollout {
+    Reached,
+    Waiting(String),
+    Failed(String),
+}
+
+/// Whether the task's node does not respond.
+pub(crate) fn is_unreachable(task: &Task) -> bool {
+    task.state == TaskState::Pending && !task.node.is_empty() && !task.error.is_empty()
+}
+
+/// The state, and the replica that best explains it.
+pub(crate) fn assess<'d>(
+    deployed: &'d Deployed,
+    service: &'d Service,
+    wait: &ServiceWait,
+) -> (Rollout, Option<&'d Task>) {
+    let (current, outdated): (Vec<&Task>, Vec<&Task>) = deployed
+        .replicas(service)
+        .into_iter()
+        .partition(|task| task.is_current);
+    let until = match wait.until {
+        Some(Until::Ready) if service.spec.mode.is_job() => Some(Until::Completed),
+        until => until,
+    };
+    let (done, behind): (Vec<&Task>, Vec<&Task>) =
+        current.iter().partition(|task| has_reached(task, until));
+    let failed = behind
+        .iter()
+        .copied()
+        .find(|task| has_failed(deployed, service, task, wait));
+    let troubled = current
+        .iter()
+        .copied()
+        .find(|task| !task.error.is_empty() || has_crashed(deployed, task));
+    let started = behind
+        .iter()
+        .copied()
+        .find(|task| task.state == TaskState::Starting);
+    let suspect = failed.or(troubled).or(started);
+    let wanted = match service.spec.mode {
+        ServiceMode::Replicated(count) => count,
+        ServiceMode::ReplicatedJob { completions, .. } => completions,
+        ServiceMode::Global | ServiceMode::GlobalJob => (service.wanted + service.completed).max(1),
+    };
+    let count = format!(
+        "{} of {wanted} {}",
+        done.len(),
+        until.map_or("started", Until::as_str)
+    );
+    // Without `update_config` or a canary, one host does not monitor an update either.
+    let is_monitored = service.spec.update.is_some() || has_canary(service);
+    let is_partial = !outdated.is_empty() || (current.len() as u64) < wanted;
+    let message = || {
+        service
+            .update
+            .iter()
+            .map(|update| update.message.clone())
+            .collect::<String>()
+    };
+    let leaving = deployed
+        .active(service)
+        .filter(|task| task.desired == TaskState::Shutdown && !is_unreachable(task));
+    let surplus = leaving.count() + outdated.len();
+    let is_scaling_down = matches!(service.spec.mode, ServiceMode::Replicated(_))
+        && current
+            .iter()
+            .filter(|task| task.desired != TaskState::Shutdown)
+            .count() as u64
+            > wanted;
+    let state = match update_state(service) {
+        Some(UpdateState::RollbackStarted) => {
+            return (Rollout::Waiting("a rollback in progress".into()), None);
+        }
+        Some(UpdateState::RollbackCompleted) if wait.updated => {
+            return (
+                Rollout::Failed(format!("the update was rolled back ({})", message())),
+                None,
+            );
+        }
+        Some(UpdateState::Paused | UpdateState::RollbackPaused) if is_monitored || is_partial => {
+            Rollout::Failed(message())
+        }
+        Some(UpdateState::Updating) if is_monitored => {
+            Rollout::Waiting(format!("{count}, update in progress"))
+        }
+        // The tasks of a completed job can be gone with their node.
+        _ if service.spec.mode.is_job() && service.completed >= wanted => Rollout::Reached,
+        _ if failed.is_some() => Rollout::Failed(count),
+        _ if (done.len() as u64) < wanted || !behind.is_empty() || is_scaling_down => {
+            Rollout::Waiting(count)
+        }
+        _ if surplus > 0 => Rollout::Waiting(format!("{surplus} shutting down")),
+        _ => Rollout::Reached,
+    };
+    (state, suspect)
+}
+
+fn has_reached(task: &Task, until: Option<Until>) -> bool {
+    match until {
+        None => task.state >= TaskState::Starting && task.state != TaskState::Rejected,
+        Some(Until::Healthy) => task.state == TaskState::Running,
+        Some(Until::Completed) => task.state == TaskState::Complete,
+        Some(Until::Ready) => matches!(task.state, TaskState::Running | TaskState::Complete),
+    }
+}
+
+/// Whether a replica that is not in the awaited state has ended, or would have on one host.
+fn has_failed(deployed: &Deployed, service: &Service, task: &Task, wait: &ServiceWait) -> bool {
+    match task.state {
+        TaskState::Failed
+            if matches!(service.spec.mode, ServiceMode::ReplicatedJob { .. }) && wait.restarts =>
+        {
+            let attempts = earlier_failures(deployed, task).count();
+            let container = &service.spec.task.container;
+            let retries = match container.restart {
+                RestartPolicy::No => Some(0),
+                RestartPolicy::OnFailure { max_retries } => max_retries
+                    .or(container.restart_pace.max_attempts)
+                    .filter(|count| *count > 0),
+                RestartPolicy::Always | RestartPolicy::UnlessStopped => None,
+            };
+            retries.is_some_and(|retries| attempts > retries as usize)
+        }
+        TaskState::Starting => {
+            let is_down = task.exit_code.is_some_and(|code| code != 0);
+            task.error.starts_with("unhealthy") || is_down && !wait.restarts
+        }
+        state => state > TaskState::Running,
+    }
+}
+
+fn has_crashed(deployed: &Deployed, task: &Task) -> bool {
+    earlier_failures(deployed, task).next().is_some()
+}
+
+/// The failed runs of the current version in a task's slot.
+fn earlier_failures<'d>(deployed: &'d Deployed, task: &'d Task) -> impl Iterator<Item = &'d Task> {
+    deployed.tasks.iter().filter(|other| {
+        other.is_current
+            && other.state == TaskState::Failed
+            && (&other.service, other.slot) == (&task.service, task.slot)
+    })
+}

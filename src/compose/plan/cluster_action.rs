@@ -1,0 +1,111 @@
+//! The steps of a plan that act on a cluster.
+
+use std::fmt;
+use std::time::Duration;
+
+use orc_host::network::NetworkSpec;
+use orc_host::swarm::{ServiceSpec, SourceKind, SourceSpec};
+
+use crate::plan::Until;
+
+/// A change to a cluster, or a wait for one. Services have their names in the cluster.
+#[derive(Debug, Clone, PartialEq)]
+pub enum ClusterAction {
+    /// Creates an overlay network.
+    CreateNetwork(NetworkSpec),
+    /// Creates a secret or config.
+    CreateSource(SourceKind, SourceSpec),
+    /// Creates a service.
+    Create(ServiceSpec),
+    /// Starts an update of a service. A job runs again.
+    Update(ServiceSpec),
+    /// Starts returning a service to its previous spec.
+    RollBack(String),
+    /// Gives a stopped service its replicas back.
+    Start(ServiceSpec),
+    /// Applies a spec without replicas, and waits until the tasks have stopped.
+    Stop {
+        /// The stopped service.
+        spec: ServiceSpec,
+        /// Replaces the service's stop timeout.
+        timeout: Option<Duration>,
+        /// A task on a node that does not respond is an error, instead of a warning.
+        strict: bool,
+    },
+    /// Removes a service.
+    Remove(String),
+    /// Waits until all replicas of a service are up to date and in some state.
+    Wait(ServiceWait),
+}
+
+/// What [`ClusterAction::Wait`] waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceWait {
+    /// The service.
+    pub name: String,
+    /// The state; without one, it is enough that the replicas were started.
+    pub until: Option<Until>,
+    /// Whether a failure fails the plan.
+    pub required: bool,
+    /// Whether an update is awaited, so that a rollback is a failure.
+    pub updated: bool,
+    /// Whether the Compose file asks for restarts, so that a crash is not yet a failure.
+    pub restarts: bool,
+    /// How long it may take.
+    pub timeout: Option<Duration>,
+}
+
+impl ClusterAction {
+    fn object(&self) -> (&'static str, &str) {
+        match self {
+            Self::CreateNetwork(spec) => ("Network", &spec.name),
+            Self::CreateSource(SourceKind::Secret, spec) => ("Secret", &spec.name),
+            Self::CreateSource(SourceKind::Config, spec) => ("Config", &spec.name),
+            Self::Create(spec)
+            | Self::Update(spec)
+            | Self::Start(spec)
+            | Self::Stop { spec, .. } => ("Service", &spec.name),
+            Self::RollBack(name) | Self::Remove(name) | Self::Wait(ServiceWait { name, .. }) => {
+                ("Service", name)
+            }
+        }
+    }
+
+    pub(super) fn subject(&self) -> String {
+        let (kind, name) = self.object();
+        format!("{kind} {name}")
+    }
+
+    /// The verb, and the progress labels while the step runs and once it is done.
+    pub(super) fn labels(&self) -> (&'static str, (&'static str, &'static str)) {
+        match self {
+            Self::CreateNetwork(_) | Self::CreateSource(..) | Self::Create(_) => {
+                ("create", ("Creating", "Created"))
+            }
+            Self::Update(_) => ("update", ("Updating", "Updated")),
+            Self::RollBack(_) => ("rollback", ("Rolling back", "Rollback started")),
+            Self::Start(_) => ("start", ("Starting", "Scheduled")),
+            Self::Stop { .. } => ("stop", ("Stopping", "Stopped")),
+            Self::Remove(_) => ("remove", ("Removing", "Removed")),
+            Self::Wait(wait) => (
+                "wait",
+                ("Waiting", wait.until.map_or("Started", Until::label)),
+            ),
+        }
+    }
+}
+
+impl fmt::Display for ClusterAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (kind, name) = self.object();
+        if let Self::Wait(wait) = self {
+            write!(
+                f,
+                "wait for {name}: {}",
+                wait.until.map_or("started", Until::as_str)
+            )
+        } else {
+            write!(f, "{} {} {name}", self.labels().0, kind.to_lowercase())
+        }
+    }
+}

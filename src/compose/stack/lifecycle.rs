@@ -1,0 +1,217 @@
+//! Plans the commands that act on the services that a cluster already has. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_host::swarm::{Service, TaskState};
+
+use crate::model::Project;
+use crate::plan::cluster_action::ClusterAction;
+use crate::plan::{self, Down, Goal, Kill, Plan, Remove, Restart, Start, Stop, graph};
+use crate::stack::steps::{Steps, started};
+use crate::state::deployed::{Deployed, has_canary, is_stopped};
+use crate::state::observe::Observed;
+use crate::state::task_containers;
+
+/// Plans `start`: stopped services get their replicas back, and tasks that have ended run again.
+pub fn start(project: &Project, deployed: &Deployed, options: &Start) -> Result<Plan> {
+    let scope = project.with_dependencies(&selected(project, deployed, &options.services)?);
+    if deployed.services.is_empty() {
+        return Err(Error::not_found(format!(
+            "project {} has no services to start: create them with `orc up --cluster`",
+            project.name
+        )));
+    }
+    start_all(project, deployed, &scope, options)
+}
+
+/// A completed job runs again only if `options` names it.
+fn start_all(
+    project: &Project,
+    deployed: &Deployed,
+    scope: &BTreeSet<String>,
+    options: &Start,
+) -> Result<Plan> {
+    let mut steps = Steps::new(project, deployed, options.wait_timeout);
+    let scope = scope
+        .iter()
+        .map(|key| steps.workload_of(key).to_owned())
+        .collect();
+    let order = steps.order(&scope)?;
+    for key in &order {
+        let is_named = options.services.contains(key);
+        let Some(service) = deployed
+            .service(&deployed.qualified(key))
+            .filter(|one| one.part_of().is_none())
+        else {
+            if is_named
+                && project
+                    .service(key)
+                    .is_none_or(|one| one.provider.is_none())
+            {
+                steps.plan.warn(format!(
+                    "service \"{key}\" has no container to start: create it with `orc up`"
+                ));
+            }
+            continue;
+        };
+        let has_ended = deployed
+            .replicas(service)
+            .iter()
+            .any(|task| match task.state {
+                TaskState::Complete => is_named || !service.spec.mode.is_job(),
+                state => state > TaskState::Complete,
+            });
+        if has_ended || is_stopped(service) {
+            let mut spec = started(&service.spec);
+            spec.task.force_update += u64::from(!is_stopped(service));
+            let after = steps.dependencies(key)?;
+            steps.change(key, ClusterAction::Start(spec), "start", after);
+        }
+    }
+    steps.wait_for_all(&order, options.wait);
+    Ok(steps.plan)
+}
+
+/// Plans `stop`. A job that has ended keeps its result.
+pub fn stop(project: &Project, deployed: &Deployed, options: &Stop) -> Result<Plan> {
+    let scope = selected(project, deployed, &options.services)?;
+    in_reverse(project, deployed, &scope, |steps, service, after| {
+        let is_down = is_stopped(service) || service.spec.mode.is_job();
+        let needs_stop = !is_down || deployed.active(service).next().is_some();
+        needs_stop.then(|| steps.stop(service, options.timeout, true, "stop", after))
+    })
+}
+
+/// Plans `restart`: running containers restart in place, and the other services are started.
+pub fn restart(project: &Project, deployed: &Deployed, options: &Restart) -> Result<Plan> {
+    let scope = selected(project, deployed, &options.services)?;
+    let start = Start {
+        services: Vec::from_iter(scope.clone()),
+        ..Start::default()
+    };
+    let mut starts = start_all(project, deployed, &scope, &start)?;
+    starts.warnings.clear();
+    Ok(of_containers(project, deployed, &Goal::Restart(options.clone()))?.then(starts))
+}
+
+/// Plans `kill`. As on one host, a service stays down after SIGKILL.
+pub fn kill(project: &Project, deployed: &Deployed, options: &Kill) -> Result<Plan> {
+    let signal = options
+        .signal
+        .as_deref()
+        .unwrap_or("KILL")
+        .to_ascii_uppercase();
+    if matches!(signal.as_str(), "KILL" | "SIGKILL" | "9") {
+        stop(
+            project,
+            deployed,
+            &Stop {
+                services: options.services.clone(),
+                timeout: Some(Duration::ZERO),
+            },
+        )
+    } else {
+        of_containers(project, deployed, &Goal::Kill(options.clone()))
+    }
+}
+
+/// Plans `rm`.
+pub fn remove(project: &Project, deployed: &Deployed, options: &Remove) -> Result<Plan> {
+    let scope = selected(project, deployed, &options.services)?;
+    in_reverse(project, deployed, &scope, |steps, service, after| {
+        let replicas = deployed.replicas(service);
+        let has_ended = !replicas.is_empty() && deployed.active(service).next().is_none();
+        (options.stop || is_stopped(service) || has_ended)
+            .then(|| steps.remove(service, None, "rm", after))
+    })
+}
+
+/// Plans the removal of the services for `down`: without names, of all that the project has.
+pub fn down(project: &Project, deployed: &Deployed, options: &Down) -> Result<Plan> {
+    let mut scope = selected(project, deployed, &options.services)?;
+    if options.services.is_empty() {
+        scope.extend(
+            deployed
+                .services
+                .iter()
+                .map(|one| deployed.key(&one.spec.name).to_owned()),
+        );
+    }
+    in_reverse(project, deployed, &scope, |steps, service, after| {
+        Some(steps.remove(service, options.timeout, "down", after))
+    })
+}
+
+/// Plans the rollback of every canary that has not passed.
+pub fn abort_canaries(project: &Project, deployed: &Deployed) -> Plan {
+    let mut steps = Steps::new(project, deployed, None);
+    for service in deployed.workloads().filter(|one| has_canary(one)) {
+        steps.abort_canary(deployed.key(&service.spec.name), Vec::new());
+    }
+    steps.plan
+}
+
+/// The host's plan for the containers that run.
+fn of_containers(project: &Project, deployed: &Deployed, goal: &Goal) -> Result<Plan> {
+    let mut containers = task_containers::reported(deployed);
+    containers.retain(|one| one.state.is_active());
+    let ids = containers
+        .iter()
+        .map(|one| (one.name.clone(), one.id.clone()))
+        .collect();
+    let observed = Observed::new(containers, Vec::new(), Vec::new(), Vec::new());
+    let mut plan = plan::plan(project, &observed, goal)?;
+    plan.container_ids = ids;
+    Ok(plan)
+}
+
+/// The named services, or all active ones. Without files, those that are deployed.
+fn selected(project: &Project, deployed: &Deployed, names: &[String]) -> Result<BTreeSet<String>> {
+    if !project.files.is_empty() {
+        project.select(names)
+    } else if names.is_empty() {
+        let services = deployed
+            .services
+            .iter()
+            .filter(|one| deployed.one_off(one).is_none());
+        Ok(services
+            .map(|one| deployed.key(&one.spec.name).to_owned())
+            .collect())
+    } else {
+        Ok(names.iter().cloned().collect())
+    }
+}
+
+/// Adds `step` for each deployed service of `scope`, after the steps of its dependents.
+fn in_reverse(
+    project: &Project,
+    deployed: &Deployed,
+    scope: &BTreeSet<String>,
+    step: impl Fn(&mut Steps<'_>, &Service, Vec<usize>) -> Option<usize>,
+) -> Result<Plan> {
+    let mut steps = Steps::new(project, deployed, None);
+    let mut done: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for key in graph::order(project, scope)?.into_iter().rev() {
+        let dependents =
+            graph::dependents(project, scope, &key).filter_map(|other| done.get(other));
+        let mut after: Vec<usize> = dependents.flatten().copied().collect();
+        if let Some(service) = deployed.service(&deployed.qualified(&key)) {
+            match service.part_of().map(|main| deployed.key(main)) {
+                Some(main) if scope.contains(main) => {}
+                Some(main) => {
+                    return Err(Error::unsupported(format!(
+                        "on a cluster, service {key} runs in the tasks of {main}: name {main} as well"
+                    )));
+                }
+                None => {
+                    after =
+                        step(&mut steps, service, after.clone()).map_or(after, |last| vec![last])
+                }
+            }
+        }
+        done.insert(key, after);
+    }
+    Ok(steps.plan)
+}

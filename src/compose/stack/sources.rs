@@ -1,0 +1,181 @@
+//! The versions of a stack's secrets and configs. Their content is immutable and running tasks may still
+//! need the old one, so new content gets a new name: `shop_key`, then `shop_key.v2`.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Error, Kind, Result};
+use orc_host::ingress::settings::{ROUTE, secret_names};
+use orc_host::swarm::{ServiceSpec, Services, Source, SourceKind, SourceSpec, TaskSpec};
+
+use crate::stack::model::{Stack, StackSource};
+
+/// Marks an empty secret, because the API compares only content that is not empty.
+const EMPTY: &str = "orc.dev/empty";
+
+/// The name of the version that has the wanted content, by the name of the first.
+type Names = BTreeMap<(SourceKind, String), String>;
+
+/// All secrets and configs of a cluster.
+pub(super) async fn list(cluster: &dyn Services) -> Result<Vec<(SourceKind, Source)>> {
+    let mut all = Vec::new();
+    for kind in [SourceKind::Secret, SourceKind::Config] {
+        all.extend(
+            cluster
+                .list_sources(kind)
+                .await?
+                .into_iter()
+                .map(|source| (kind, source)),
+        );
+    }
+    Ok(all)
+}
+
+/// Makes the services refer to the versions with the wanted content, and leaves in `stack.sources` only
+/// those that must be created. Changes nothing in the cluster, except labels if `relabel` is set.
+pub async fn resolve(stack: &mut Stack, cluster: &dyn Services, relabel: bool) -> Result<()> {
+    if stack.sources.is_empty() {
+        return Ok(());
+    }
+    let (existing, wanted) = (list(cluster).await?, std::mem::take(&mut stack.sources));
+    let mut names = Names::new();
+    for source in &wanted {
+        let (kind, first) = (source.kind, &source.spec.name);
+        let is_other = |name: &str| {
+            name != first
+                && wanted
+                    .iter()
+                    .any(|one| one.kind == kind && one.spec.name == name)
+        };
+        let versions: BTreeMap<u32, &Source> = existing
+            .iter()
+            .filter(|(of, one)| *of == kind && !is_other(&one.spec.name))
+            .filter_map(|(_, one)| Some((version(first, &one.spec.name)?, one)))
+            .filter(|(number, _)| *number == 1 || !source.is_fixed)
+            .collect();
+        let mut source = source.clone();
+        if kind == SourceKind::Secret && source.spec.data.0.is_empty() {
+            source.spec.labels.insert(EMPTY.into(), "true".into());
+        }
+        let mut found = None;
+        for candidate in versions.values().rev() {
+            if has_content(&source, candidate, cluster, relabel).await? {
+                found = Some(candidate.spec.name.clone());
+                break;
+            }
+        }
+        let name = match (found, versions.last_key_value()) {
+            (Some(name), _) => name,
+            (None, Some(_)) if source.is_fixed => {
+                return Err(Error::invalid(format!(
+                    "{first} already exists in the cluster with different content, and the Compose file sets a fixed name: change or remove `name`"
+                )));
+            }
+            (None, last) => {
+                let later = last
+                    .into_iter()
+                    .flat_map(|(last, _)| u64::from(*last) + 1..);
+                let free = later
+                    .map(|number| format!("{first}.v{number}"))
+                    .find(|name| !is_other(name));
+                let name = free.unwrap_or_else(|| first.clone());
+                source.spec.name.clone_from(&name);
+                stack.sources.push(source);
+                name
+            }
+        };
+        names.insert((kind, first.clone()), name);
+    }
+    stack
+        .services
+        .iter_mut()
+        .for_each(|spec| rename(spec, &names));
+    Ok(())
+}
+
+/// Which version of `first` a name is, if any.
+pub(super) fn version(first: &str, name: &str) -> Option<u32> {
+    match name.strip_prefix(first)? {
+        "" => Some(1),
+        suffix => suffix
+            .strip_prefix(".v")?
+            .parse()
+            .ok()
+            .filter(|number| *number > 1),
+    }
+}
+
+/// A secret cannot be read, but an update is refused unless its content is the same.
+async fn has_content(
+    wanted: &StackSource,
+    existing: &Source,
+    cluster: &dyn Services,
+    relabel: bool,
+) -> Result<bool> {
+    let is_empty = match wanted.kind {
+        SourceKind::Secret => existing.spec.labels.contains_key(EMPTY) || wanted.is_fixed,
+        SourceKind::Config => existing.spec.data.0.is_empty(),
+    };
+    if wanted.spec.data.0.is_empty() && !is_empty {
+        return Ok(false);
+    }
+    let spec = SourceSpec {
+        name: existing.spec.name.clone(),
+        labels: if relabel {
+            &wanted.spec.labels
+        } else {
+            &existing.spec.labels
+        }
+        .clone(),
+        ..wanted.spec.clone()
+    };
+    match cluster
+        .update_source(wanted.kind, &spec.name, existing.version, &spec)
+        .await
+    {
+        Err(error) if error.kind() == Kind::Invalid => Ok(false),
+        updated => updated.map(|()| true),
+    }
+}
+
+/// Whether a service mounts a secret or config, or has it as a route's certificate.
+pub(super) fn is_used_by(spec: &ServiceSpec, kind: SourceKind, name: &str) -> bool {
+    let mut routes = spec
+        .labels
+        .get(ROUTE)
+        .and_then(|text| serde_json::from_str(text).ok())
+        .unwrap_or_default();
+    let is_certificate =
+        kind == SourceKind::Secret && secret_names(&mut routes).any(|one| one == name);
+    let mut files = spec.containers().flat_map(|task| match kind {
+        SourceKind::Secret => &task.secrets,
+        SourceKind::Config => &task.configs,
+    });
+    is_certificate || files.any(|file| file.source == name)
+}
+
+fn rename(spec: &mut ServiceSpec, names: &Names) {
+    let rename = |kind, name: &mut String| {
+        if let Some(version) = names.get(&(kind, name.clone())) {
+            name.clone_from(version);
+        }
+    };
+    let in_task = |task: &mut TaskSpec| {
+        task.secrets
+            .iter_mut()
+            .for_each(|file| rename(SourceKind::Secret, &mut file.source));
+        task.configs
+            .iter_mut()
+            .for_each(|file| rename(SourceKind::Config, &mut file.source));
+    };
+    in_task(&mut spec.task);
+    spec.task
+        .beside
+        .iter_mut()
+        .for_each(|sidecar| in_task(&mut sidecar.task));
+    if let Some(label) = spec.labels.get_mut(ROUTE)
+        && let Ok(mut routes) = serde_json::from_str(label)
+    {
+        secret_names(&mut routes).for_each(|name| rename(SourceKind::Secret, name));
+        *label = routes.to_string();
+    }
+}

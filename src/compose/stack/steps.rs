@@ -1,0 +1,273 @@
+//! Adds the steps for a cluster's services to a plan, in dependency order. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use orc_base::Result;
+use orc_host::container::RestartPolicy;
+use orc_host::swarm::{Service, ServiceMode, ServiceSpec, UpdateState};
+
+use crate::converge::rollout::{self, Rollout};
+use crate::lower;
+use crate::model::Project;
+use crate::plan::cluster_action::{ClusterAction, ServiceWait};
+use crate::plan::{Action, Plan, Until, graph};
+use crate::stack::sidecars;
+use crate::state::deployed::{Deployed, STOPPED, update_state};
+
+/// A global service has no replica count, so it is stopped by a constraint that no node meets.
+const NO_NODE: &str = "node.labels.orc-stopped-service==true";
+
+/// The same service without tasks.
+pub fn stopped(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = started(spec);
+    let count = match &mut spec.mode {
+        ServiceMode::Replicated(count)
+        | ServiceMode::ReplicatedJob {
+            completions: count, ..
+        } => std::mem::take(count),
+        ServiceMode::Global | ServiceMode::GlobalJob => {
+            spec.task.constraints.push(NO_NODE.to_owned());
+            1
+        }
+    };
+    spec.labels.insert(STOPPED.to_owned(), count.to_string());
+    spec
+}
+
+/// The inverse of [`stopped`].
+pub fn started(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    if let Some(stored) = spec.labels.remove(STOPPED) {
+        spec.task.constraints.retain(|text| text != NO_NODE);
+        if let ServiceMode::Replicated(count @ 0)
+        | ServiceMode::ReplicatedJob {
+            completions: count @ 0,
+            ..
+        } = &mut spec.mode
+        {
+            *count = stored.parse().unwrap_or(1);
+        }
+    }
+    spec
+}
+
+/// A plan under construction. Services have their names in the Compose file.
+pub(super) struct Steps<'a> {
+    pub(super) project: &'a Project,
+    pub(super) deployed: &'a Deployed,
+    pub(super) plan: Plan,
+    timeout: Option<Duration>,
+    /// Only dependencies among these services are awaited.
+    scope: BTreeSet<String>,
+    /// The step that changes each service, and whether it is a rollback.
+    changes: BTreeMap<String, (usize, bool)>,
+    waits: Vec<(ServiceWait, usize)>,
+}
+
+impl<'a> Steps<'a> {
+    pub(super) fn new(
+        project: &'a Project,
+        deployed: &'a Deployed,
+        timeout: Option<Duration>,
+    ) -> Self {
+        Self {
+            project,
+            deployed,
+            plan: Plan::default(),
+            timeout,
+            scope: BTreeSet::new(),
+            changes: BTreeMap::new(),
+            waits: Vec::new(),
+        }
+    }
+
+    /// The service in whose tasks `key` runs.
+    pub(super) fn workload_of<'k>(&'k self, key: &'k str) -> &'k str {
+        self.project
+            .service(key)
+            .map_or(key, |service| &sidecars::main(self.project, service).name)
+    }
+
+    /// Sets the scope, and returns it with each service after the dependencies of all its containers.
+    pub(super) fn order(&mut self, scope: &BTreeSet<String>) -> Result<Vec<String>> {
+        self.scope.clone_from(scope);
+        let mut edges: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for service in scope.iter().filter_map(|key| self.project.service(key)) {
+            let existing = self
+                .deployed
+                .service(&self.deployed.qualified(&service.name));
+            let former_main = existing
+                .and_then(Service::part_of)
+                .map(|main| self.deployed.key(main));
+            let awaited = sidecars::awaited_by_tasks(self.project, service)?;
+            edges.insert(
+                &service.name,
+                awaited.into_keys().chain(former_main).collect(),
+            );
+        }
+        graph::sort(scope, |key| edges.get(key).cloned().unwrap_or_default())
+    }
+
+    pub(super) fn add(
+        &mut self,
+        key: Option<&str>,
+        action: ClusterAction,
+        cause: &str,
+        after: Vec<usize>,
+    ) -> usize {
+        self.plan
+            .add(key, Action::Cluster(Box::new(action)), cause, after)
+    }
+
+    /// Adds the step that later waits for the service follow.
+    pub(super) fn change(
+        &mut self,
+        key: &str,
+        action: ClusterAction,
+        cause: &str,
+        after: Vec<usize>,
+    ) {
+        let is_rollback = matches!(action, ClusterAction::RollBack(_));
+        let step = self.add(Some(key), action, cause, after);
+        self.changes.insert(key.to_owned(), (step, is_rollback));
+        let name = self.deployed.qualified(key);
+        self.waits.retain(|(wait, _)| wait.name != name);
+    }
+
+    pub(super) fn last_change(&self, key: &str) -> Option<usize> {
+        self.changes.get(key).map(|(step, _)| *step)
+    }
+
+    pub(super) fn stop(
+        &mut self,
+        service: &Service,
+        timeout: Option<Duration>,
+        strict: bool,
+        cause: &str,
+        after: Vec<usize>,
+    ) -> usize {
+        let action = ClusterAction::Stop {
+            spec: stopped(&service.spec),
+            timeout,
+            strict,
+        };
+        self.add(
+            Some(self.deployed.key(&service.spec.name)),
+            action,
+            cause,
+            after,
+        )
+    }
+
+    /// Stops the service first, because the tasks of a removed one can no longer be awaited.
+    pub(super) fn remove(
+        &mut self,
+        service: &Service,
+        timeout: Option<Duration>,
+        cause: &str,
+        mut after: Vec<usize>,
+    ) -> usize {
+        if self.deployed.active(service).next().is_some() {
+            after = vec![self.stop(service, timeout, false, cause, after)];
+        }
+        let name = &service.spec.name;
+        self.add(
+            Some(self.deployed.key(name)),
+            ClusterAction::Remove(name.clone()),
+            cause,
+            after,
+        )
+    }
+
+    /// Returns the steps after which only the stable version runs.
+    pub(super) fn abort_canary(&mut self, key: &str, after: Vec<usize>) -> Vec<usize> {
+        let cause = "the canary has not passed";
+        self.change(
+            key,
+            ClusterAction::RollBack(self.deployed.qualified(key)),
+            cause,
+            after,
+        );
+        Vec::from_iter(self.wait(key, None, true, cause))
+    }
+
+    /// The steps after which the dependencies of a service meet their conditions.
+    pub(super) fn dependencies(&mut self, key: &str) -> Result<Vec<usize>> {
+        let Some(service) = self.project.service(key) else {
+            return Ok(Vec::new());
+        };
+        let (cause, mut after) = (format!("{key} depends on it"), Vec::new());
+        for (other, dependency) in sidecars::awaited_by_tasks(self.project, service)? {
+            if self.scope.contains(other) {
+                after.extend(self.wait(
+                    other,
+                    Until::of(dependency.condition),
+                    dependency.required,
+                    &cause,
+                ));
+            }
+        }
+        Ok(after)
+    }
+
+    /// Waits until the services were started, or are `ready`.
+    pub(super) fn wait_for_all(&mut self, keys: &[String], ready: bool) {
+        for key in keys {
+            if !ready {
+                self.wait(key, None, true, "rollout");
+                continue;
+            }
+            let members = self
+                .project
+                .services
+                .keys()
+                .filter(|name| *name != key && self.workload_of(name) == key);
+            for member in Vec::from_iter(members.chain([key]).cloned()) {
+                self.wait(&member, Some(Until::Ready), true, "wait requested");
+            }
+        }
+    }
+
+    /// Adds a wait, unless the service is unchanged and in that state.
+    pub(super) fn wait(
+        &mut self,
+        key: &str,
+        until: Option<Until>,
+        required: bool,
+        cause: &str,
+    ) -> Option<usize> {
+        let name = self.deployed.qualified(key);
+        let (existing, change) = (
+            self.deployed.service(&name),
+            self.changes.get(self.workload_of(key)).copied(),
+        );
+        let policy = self
+            .project
+            .service(key)
+            .and_then(|service| lower::restart(service).ok());
+        let wait = ServiceWait {
+            name,
+            until,
+            required,
+            updated: match change {
+                Some((_, is_rollback)) => !is_rollback,
+                None => existing.and_then(update_state) == Some(UpdateState::Updating),
+            },
+            restarts: policy != Some(RestartPolicy::No),
+            timeout: self.timeout,
+        };
+        if let Some((_, step)) = self.waits.iter().find(|(other, _)| *other == wait) {
+            return Some(*step);
+        }
+        if change.is_none()
+            && rollout::assess(self.deployed, existing?, &wait).0 == Rollout::Reached
+        {
+            return None;
+        }
+        let after = Vec::from_iter(change.map(|(step, _)| step));
+        let step = self.add(Some(key), ClusterAction::Wait(wait.clone()), cause, after);
+        self.waits.push((wait, step));
+        Some(step)
+    }
+}

@@ -1,0 +1,148 @@
+//! What a cluster runs of one project: its services and their tasks.
+
+use std::collections::BTreeSet;
+
+use orc_base::Result;
+use orc_host::ingress::settings::{ROUTE, RouteSettings};
+use orc_host::network::Network;
+use orc_host::swarm::{STACK, Service, ServiceSpec, Services, Task, TaskState, UpdateState};
+
+/// The label of a stopped service: how many replicas `start` gives it.
+pub const STOPPED: &str = "orc.dev/stopped-replicas";
+/// What precedes the random suffix in the name of a one-off job.
+pub(crate) const ONE_OFF_INFIX: &str = "-run-";
+const SLUG_DIGITS: usize = 12;
+
+/// A snapshot of a project on a cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Deployed {
+    /// The project's name.
+    pub project: String,
+    /// Its services, with sidecars and one-off jobs.
+    pub services: Vec<Service>,
+    /// Their tasks, newest first.
+    pub tasks: Vec<Task>,
+}
+
+impl Deployed {
+    /// Reads the services before the tasks, so no task is older than its service's state.
+    pub async fn read(cluster: &dyn Services, project: &str) -> Result<Self> {
+        let mut services = cluster.list_services().await?;
+        services.retain(|one| {
+            one.spec
+                .labels
+                .get(STACK)
+                .is_some_and(|stack| stack == project)
+        });
+        let mut tasks = cluster.list_tasks().await?;
+        tasks.retain(|task| services.iter().any(|one| one.id == task.service));
+        Ok(Self {
+            project: project.to_owned(),
+            services,
+            tasks,
+        })
+    }
+
+    /// Finds a service by its name in the cluster, such as `shop_web`.
+    pub fn service(&self, name: &str) -> Option<&Service> {
+        self.services.iter().find(|one| one.spec.name == name)
+    }
+
+    /// The cluster's name for a service of the Compose file.
+    pub fn qualified(&self, key: &str) -> String {
+        format!("{}_{key}", self.project)
+    }
+
+    /// The Compose file's name for a service of the cluster.
+    pub fn key<'n>(&self, name: &'n str) -> &'n str {
+        let rest = name.strip_prefix(self.project.as_str());
+        rest.and_then(|rest| rest.strip_prefix('_')).unwrap_or(name)
+    }
+
+    /// For a job of `compose run`, the service that it was derived from and its random suffix.
+    pub fn one_off<'s>(&self, service: &'s Service) -> Option<(&'s str, &'s str)> {
+        let (key, slug) = self.key(&service.spec.name).rsplit_once(ONE_OFF_INFIX)?;
+        let is_slug =
+            slug.len() == SLUG_DIGITS && slug.bytes().all(|byte| byte.is_ascii_hexdigit());
+        (is_slug && service.spec.mode.is_job()).then_some((key, slug))
+    }
+
+    /// The services that have tasks of their own, which sidecars do not.
+    pub fn workloads(&self) -> impl Iterator<Item = &Service> {
+        self.services.iter().filter(|one| one.part_of().is_none())
+    }
+
+    /// A service's tasks that have not ended, including those that are shutting down.
+    pub fn active<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Task> {
+        let own = self.tasks.iter().filter(|task| task.service == service.id);
+        own.filter(|task| task.state <= TaskState::Running)
+    }
+
+    /// A service's replicas, of any version: the active tasks, and the last task of each other slot.
+    pub fn replicas<'a>(&'a self, service: &'a Service) -> Vec<&'a Task> {
+        let slot = |task: &'a Task| (task.slot, (task.slot == 0).then_some(&task.node));
+        let wanted = self
+            .active(service)
+            .filter(|task| task.desired != TaskState::Shutdown);
+        let mut replicas: Vec<&Task> = wanted.collect();
+        let mut taken: BTreeSet<_> = replicas.iter().map(|task| slot(task)).collect();
+        let own = self.tasks.iter().filter(|task| task.service == service.id);
+        // Without a container, an ended task is the record of an earlier run.
+        let ended = own.filter(|task| {
+            task.state > TaskState::Running
+                && (task.desired != TaskState::Shutdown || !task.container.is_empty())
+        });
+        let mut ended: Vec<&Task> = ended.collect();
+        // Tasks have creation times in whole seconds, so the order of a job's attempts is uncertain.
+        ended.sort_by_key(|task| {
+            (
+                task.desired == TaskState::Shutdown,
+                task.state != TaskState::Complete,
+            )
+        });
+        replicas.extend(ended.into_iter().filter(|task| taken.insert(slot(task))));
+        replicas.sort_by_key(|task| (slot(task), !task.is_current));
+        replicas
+    }
+}
+
+/// Whether `stop`, `kill` or `create` left the service without tasks.
+pub fn is_stopped(service: &Service) -> bool {
+    service.spec.labels.contains_key(STOPPED)
+}
+
+/// The state of the service's last update, if it had one.
+pub fn update_state(service: &Service) -> Option<UpdateState> {
+    service.update.as_ref().map(|update| update.state)
+}
+
+/// Refers to those of `networks` that a service joins by their IDs, as stored services do.
+pub(crate) fn use_network_ids(spec: &mut ServiceSpec, networks: &[Network]) {
+    for endpoint in &mut spec.task.container.networks {
+        if let Some(found) = networks
+            .iter()
+            .find(|one| one.spec.name == endpoint.network)
+        {
+            endpoint.network.clone_from(&found.id);
+        }
+    }
+}
+
+/// The routes of a service; none if its label is invalid.
+pub(crate) fn routes(spec: &ServiceSpec) -> Vec<RouteSettings> {
+    let value = spec
+        .labels
+        .get(ROUTE)
+        .and_then(|text| serde_json::from_str(text).ok());
+    value
+        .and_then(|value| RouteSettings::parse_all(&value).ok())
+        .unwrap_or_default()
+}
+
+/// Whether a new version of the service has yet to pass as a canary.
+pub(crate) fn has_canary(service: &Service) -> bool {
+    update_state(service) == Some(UpdateState::Updating)
+        && routes(&service.spec)
+            .iter()
+            .any(|route| route.canary.is_some())
+}

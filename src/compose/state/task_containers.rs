@@ -1,0 +1,188 @@
+//! Presents a cluster's tasks as the containers of a Compose project, with the names and labels
+//! that they would have on one host.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use orc_host::Host;
+use orc_host::container::{Container, Details, Exit, RestartPolicy, State};
+use orc_host::network::{Port, PublishedPort};
+use orc_host::swarm::{STACK_IMAGE, Service, Task, TaskState};
+
+use crate::state::deployed::{Deployed, STOPPED};
+use crate::state::labels;
+
+/// After this time, a container is described by what its node last reported.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_INSPECTIONS: usize = 16;
+
+/// One container per replica. A replica that is pending or stopped has an empty ID.
+pub fn reported(deployed: &Deployed) -> Vec<Container> {
+    let mut all = Vec::new();
+    for service in &deployed.services {
+        let replicas = deployed.replicas(service);
+        let stopped = service
+            .spec
+            .labels
+            .get(STOPPED)
+            .filter(|_| replicas.is_empty());
+        for number in 1..=stopped
+            .and_then(|count| count.parse::<u16>().ok())
+            .unwrap_or(0)
+        {
+            all.push(stopped_replica(deployed, service, number.into()));
+        }
+        all.extend(replicas.iter().map(|task| of_task(deployed, service, task)));
+    }
+    all
+}
+
+/// Completes the containers of [`reported`] with what their nodes know.
+pub async fn inspect_all(host: &dyn Host, containers: Vec<Container>) -> Vec<Container> {
+    let inspections = stream::iter(containers).map(|container| inspect(host, container));
+    inspections.buffered(MAX_INSPECTIONS).collect().await
+}
+
+/// The same for one container.
+pub async fn inspect(host: &dyn Host, reported: Container) -> Container {
+    if reported.id.is_empty() {
+        return reported;
+    }
+    let inspection = tokio::time::timeout(INSPECT_TIMEOUT, host.inspect_container(&reported.id));
+    let Ok(Ok(mut found)) = inspection.await else {
+        return reported;
+    };
+    // The node agent restarts a task's container, so its engine only sees that it exited.
+    if let (State::Exited { exit }, State::Running { .. } | State::Restarting { .. }) =
+        (&found.state, &reported.state)
+        && !(exit.code == 0 && matches!(reported.spec.restart, RestartPolicy::OnFailure { .. }))
+        && reported.spec.restart != RestartPolicy::No
+    {
+        found.state = State::Restarting { exit: exit.clone() };
+    }
+    found.labels.extend(reported.labels);
+    found.spec.image = reported.spec.image;
+    found.spec.restart = reported.spec.restart;
+    Container {
+        name: reported.name,
+        published: reported.published,
+        ..found
+    }
+}
+
+/// A task's container, as far as the managers know it.
+pub fn of_task(deployed: &Deployed, service: &Service, task: &Task) -> Container {
+    let number = if task.slot > 0 {
+        task.slot
+    } else {
+        let replicas = deployed.replicas(service);
+        replicas
+            .iter()
+            .take_while(|other| other.node != task.node)
+            .count() as u64
+            + 1
+    };
+    let mut container = stopped_replica(deployed, service, number);
+    let exit = Exit {
+        code: task.exit_code.unwrap_or_default(),
+        error: Some(task.error.clone()).filter(|text| !text.is_empty()),
+        oom_killed: false,
+        started_at: None,
+        finished_at: task.since,
+    };
+    container.created = task.created;
+    container.state = match task.state {
+        TaskState::Starting if task.exit_code.is_some() => State::Restarting { exit },
+        TaskState::Starting | TaskState::Running => State::Running {
+            pid: 0,
+            started_at: task.since,
+        },
+        TaskState::Pending | TaskState::Assigned | TaskState::Preparing | TaskState::Rejected => {
+            State::Created {
+                exit: exit.error.is_some().then_some(exit),
+            }
+        }
+        _ => State::Exited { exit },
+    };
+    // A pending task that has a container is on a node that does not respond.
+    if task.state != TaskState::Pending {
+        container.id.clone_from(&task.container);
+    }
+    let ports = service
+        .ports
+        .iter()
+        .filter(|port| !port.on_host)
+        .chain(&task.ports);
+    let published = ports.filter_map(|port| {
+        let address = if port.loopback {
+            Ipv4Addr::LOCALHOST
+        } else {
+            Ipv4Addr::UNSPECIFIED
+        };
+        Some(PublishedPort {
+            port: Port {
+                number: port.target,
+                protocol: port.protocol,
+            },
+            host_ip: address.into(),
+            host_port: port.published?,
+        })
+    });
+    container.published = published.collect();
+    container
+}
+
+fn stopped_replica(deployed: &Deployed, service: &Service, number: u64) -> Container {
+    let (project, key) = (&deployed.project, deployed.key(&service.spec.name));
+    let (key, name, one_off) = match deployed.one_off(service) {
+        Some((origin, _)) => (origin, format!("{project}-{key}"), "True"),
+        None => (key, format!("{project}-{key}-{number}"), "False"),
+    };
+    let mut spec = service.spec.task.container.clone();
+    if let Some(image) = service
+        .spec
+        .labels
+        .get(STACK_IMAGE)
+        .filter(|_| service.part_of().is_none())
+    {
+        spec.image.clone_from(image);
+    }
+    let labels = BTreeMap::from([
+        (labels::PROJECT.to_owned(), project.clone()),
+        (labels::SERVICE.to_owned(), key.to_owned()),
+        (labels::CONTAINER_NUMBER.to_owned(), number.to_string()),
+        (labels::ONE_OFF.to_owned(), one_off.to_owned()),
+    ]);
+    let exit = Exit {
+        code: 0,
+        error: None,
+        oom_killed: false,
+        started_at: None,
+        finished_at: service.updated,
+    };
+    Container {
+        id: String::new(),
+        name,
+        spec,
+        created: service.created,
+        image_id: String::new(),
+        args: Vec::new(),
+        env: Vec::new(),
+        working_dir: String::new(),
+        labels,
+        healthcheck: None,
+        stop_signal: String::new(),
+        hostname: String::new(),
+        details: Details::default(),
+        state: State::Exited { exit },
+        health: None,
+        restart_count: 0,
+        mounts: Vec::new(),
+        endpoints: Vec::new(),
+        published: Vec::new(),
+        log_path: String::new(),
+        cgroup: String::new(),
+    }
+}

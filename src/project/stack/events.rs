@@ -1,0 +1,82 @@
+//! The container events of a project on a cluster, derived from the changes of its tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use orc_base::clock::{Clock, SystemClock};
+use orc_base::{Error, Result};
+use orc_compose::state::deployed::Deployed;
+use orc_compose::state::task_containers;
+use orc_host::container::Container;
+use orc_host::event::{Event, EventFilter, Subject};
+use orc_host::stream::Stream;
+use orc_host::swarm::Services;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+type Containers = BTreeMap<String, Container>;
+
+/// `create`, `start`, `die` and `destroy`, from now on.
+pub(crate) async fn follow(
+    cluster: Arc<dyn Services>,
+    project: &str,
+    filter: EventFilter,
+) -> Result<Stream<Event>> {
+    if filter.since.is_some() {
+        return Err(Error::unsupported(
+            "a cluster keeps no past container events: remove `--since`, or see `orc compose ps --cluster -a`",
+        ));
+    }
+    let first = read(&*cluster, project).await?;
+    let context = (cluster, project.to_owned(), filter);
+    let batches = stream::try_unfold((first, context), |(before, context)| async move {
+        let (cluster, project, filter) = &context;
+        if filter.until.is_some_and(|until| until <= SystemClock.now()) {
+            return Ok::<_, Error>(None);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let now = read(&**cluster, project).await?;
+        let mut events = changes(&before, &now);
+        events.retain(|event| filter.matches(event));
+        Ok(Some((stream::iter(events).map(Ok), (now, context))))
+    });
+    Ok(batches.try_flatten().boxed())
+}
+
+async fn read(cluster: &dyn Services, project: &str) -> Result<Containers> {
+    let all = task_containers::reported(&Deployed::read(cluster, project).await?).into_iter();
+    Ok(all
+        .filter(|one| !one.id.is_empty())
+        .map(|one| (one.id.clone(), one))
+        .collect())
+}
+
+fn changes(before: &Containers, now: &Containers) -> Vec<Event> {
+    let mut events = Vec::new();
+    let gone = before.iter().filter(|(id, _)| !now.contains_key(*id));
+    for (id, container) in gone.chain(now) {
+        let [old, new] = [before, now].map(|all| all.get(id).map(|one| &one.state));
+        let [ran, runs] = [old, new].map(|state| state.is_some_and(|state| state.is_running()));
+        let actions = [
+            ("create", old.is_none()),
+            ("die", ran && old != new),
+            ("start", runs && old != new),
+            ("destroy", new.is_none()),
+        ];
+        for (action, _) in actions.into_iter().filter(|(_, happened)| *happened) {
+            let mut attributes = container.labels.clone();
+            attributes.insert("name".into(), container.name.clone());
+            attributes.insert("image".into(), container.spec.image.clone());
+            events.push(Event {
+                time: SystemClock.now(),
+                subject: Subject::Container,
+                action: action.to_owned(),
+                id: id.clone(),
+                attributes,
+            });
+        }
+    }
+    events
+}

@@ -1,0 +1,65 @@
+//! The operations of a target that stay attached to the terminal.
+
+use std::convert::Infallible;
+
+use async_trait::async_trait;
+use orc_base::Result;
+use orc_client::exit::Outcome;
+use orc_compose::one_off::RunOptions;
+use orc_compose::plan::Up;
+use orc_compose::state::observe::Observed;
+
+use crate::execute::{ProjectLock, Target, Work};
+use crate::follow::Services;
+use crate::foreground;
+use crate::watch::runner::Watch;
+use crate::watch::stage::Rebuilds;
+
+/// What `up` does in the foreground.
+pub struct Attachment {
+    /// The display, and when it ends.
+    pub options: foreground::Options,
+    /// Whose logs are shown.
+    pub services: Services,
+    /// The files that are watched from the start.
+    pub watch: Option<Watch>,
+    /// How watch rebuilds images.
+    pub rebuilds: Rebuilds,
+}
+
+#[async_trait(?Send)]
+pub(super) trait Attached: Target {
+    /// Refuses options that the target lacks, before anything changes.
+    fn check(&self, _options: &foreground::Options) -> Result<()> {
+        Ok(())
+    }
+
+    /// Brings the project up and follows its logs.
+    async fn foreground(
+        &self,
+        work: &Work<'_>,
+        wanted: Up,
+        seen: Observed,
+        lock: ProjectLock,
+        attachment: Attachment,
+    ) -> Outcome;
+
+    /// Applies changes of files to the running project.
+    async fn watch(
+        &self,
+        work: &Work<'_>,
+        wanted: Up,
+        watch: Watch,
+        rebuilds: Rebuilds,
+    ) -> Result<Infallible>;
+
+    /// Runs a one-off container.
+    async fn run(
+        &self,
+        work: &Work<'_>,
+        service: &str,
+        options: RunOptions,
+        detach: bool,
+        quiet_pull: bool,
+    ) -> Outcome;
+}

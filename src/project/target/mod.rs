@@ -1,0 +1,9 @@
+//! The two implementations of [`Target`](crate::execute::Target), and the commands that choose between them.
+
+mod attached;
+mod cluster;
+pub mod commands;
+mod host;
+pub mod select;
+
+pub use attached::Attachment;
