@@ -1,12 +1,17 @@
-//! Linker options that make the binary smaller and faster to start.
+//! The Git commit, and linker options that make the binary smaller and faster to start.
 
 use std::env::var;
+use std::path::Path;
 use std::process::Command;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     // The linker of `make dist` reads it.
     println!("cargo::rerun-if-changed=packaging/hot-functions.gz");
+    println!(
+        "cargo::rustc-env=ORC_COMMIT={}",
+        commit().unwrap_or_default()
+    );
     let is = |name, value| var(name).is_ok_and(|actual| actual == value);
     if !is("CARGO_CFG_TARGET_ENV", "gnu") {
         return;
@@ -24,6 +29,27 @@ fn main() {
             println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
         }
     }
+}
+
+/// `None` outside a checkout, also if the sources are unpacked inside another repository.
+fn commit() -> Option<String> {
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git")
+            .args(["--git-dir=.git", "rev-parse"])
+            .args(arguments)
+            .output()
+            .ok()?;
+        let text = String::from_utf8(output.stdout).ok()?;
+        output.status.success().then(|| text.trim().to_owned())
+    };
+    let branch = git(&["--symbolic-full-name", "HEAD"])?;
+    for name in ["HEAD", "logs/HEAD", &branch] {
+        // Cargo would run this script on every build if the file is missing.
+        if let Some(path) = git(&["--git-path", name]).filter(|path| Path::new(path).exists()) {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    git(&["--short=8", "HEAD"])
 }
 
 fn linker_accepts(option: &str) -> Option<bool> {

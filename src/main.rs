@@ -39,5 +39,6 @@ fn main() {
     if words.get(1).is_some_and(|word| word == keeper::WORD) {
         std::process::exit(keeper::run(words.get(2).map(Into::into)));
     }
+    orc_base::commit::set(env!("ORC_COMMIT"));
     cli::command::main(&words)
 }

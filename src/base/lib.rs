@@ -5,6 +5,7 @@
 
 pub mod bridge_net;
 pub mod clock;
+pub mod commit;
 pub mod dirs;
 pub mod error;
 pub mod failpoint;

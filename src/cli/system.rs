@@ -82,17 +82,20 @@ impl Version {
             return Ok(OK);
         }
         let server = match client {
-            Some(client) => Some(client.info().await?),
+            Some(client) => Some((client.info().await?, client.version_json().await?)),
             None => None,
         };
+        let commit = |hash: &str| if hash.is_empty() { "unknown" } else { hash }.to_owned();
         out::line(&format!(
-            "Client:\n Version:    {version}\n OS/Arch:    linux/{}",
+            "Client:\n Version:    {version}\n Git commit: {}\n OS/Arch:    linux/{}",
+            commit(orc_base::commit::get()),
             Platform::host().architecture
         ));
         match server {
-            Some(info) => out::line(&format!(
-                "\nServer:\n Version:    {}\n OS/Arch:    linux/{}\n Kernel:     {}",
+            Some((info, json)) => out::line(&format!(
+                "\nServer:\n Version:    {}\n Git commit: {}\n OS/Arch:    linux/{}\n Kernel:     {}",
                 info.version,
+                commit(json["GitCommit"].as_str().unwrap_or_default()),
                 Platform::new("linux", &info.architecture, "").architecture,
                 info.kernel
             )),
@@ -106,6 +109,7 @@ impl Version {
 fn client_version(session: &Session) -> Value {
     json!({
         "Version": env!("CARGO_PKG_VERSION"),
+        "GitCommit": orc_base::commit::get(),
         "ApiVersion": Client::api_version(),
         "DefaultAPIVersion": Client::api_version(),
         "Os": "linux",

@@ -187,7 +187,7 @@ pub(crate) fn version(info: &Info) -> wire::Version {
         "Os": "linux",
         "KernelVersion": info.kernel,
         "Experimental": "false",
-        "GitCommit": "",
+        "GitCommit": orc_base::commit::get(),
         "GoVersion": "",
         "BuildTime": "",
     });
@@ -199,6 +199,7 @@ pub(crate) fn version(info: &Info) -> wire::Version {
             details,
         }],
         version: info.version.clone(),
+        git_commit: orc_base::commit::get().into(),
         api_version: api,
         min_api_version: min_api,
         os: "linux".into(),

@@ -57,7 +57,7 @@ pub(crate) fn status(seen: &Seen, parts: &Parts, old: &Value, now: Time) -> Valu
         "nodeInfo": {
             "architecture": architecture(&info.architecture),
             "bootID": "",
-            "containerRuntimeVersion": format!("orc://{}", info.version),
+            "containerRuntimeVersion": format!("orc://{}", orc_base::commit::append_to(&info.version)),
             "kernelVersion": info.kernel,
             "kubeProxyVersion": VERSION,
             "kubeletVersion": VERSION,
