@@ -24,7 +24,7 @@ mod provide;
 pub(crate) mod refuse;
 mod removal;
 pub(crate) mod resources;
-mod rolling;
+pub(crate) mod rolling;
 mod routes;
 mod up;
 mod update;

@@ -25,3 +25,4 @@ pub mod settle;
 pub mod sidecars;
 pub mod sources;
 pub mod steps;
+pub mod volumes;

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Host;
 pub use crate::cluster::STACK;
-use crate::container::{ContainerSpec, Content, NetworkMode, Resources};
+use crate::container::{ContainerSpec, Content, Mount, NetworkMode, Resources};
 use crate::exec::ExecSpec;
 use crate::image::Credentials;
 use crate::network::{Network, NetworkSpec, Protocol};
@@ -23,6 +23,7 @@ use crate::stream::{Bytes, LogLine, LogOptions, Stream};
 
 pub mod autoscale;
 mod machines;
+pub mod slot_volumes;
 pub mod volumes;
 
 pub use machines::{
@@ -322,6 +323,11 @@ impl ServiceSpec {
                 container.healthcheck = Some(own.over(check));
             }
         }
+    }
+
+    /// The mounts of all containers of its tasks.
+    pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.containers().flat_map(|task| &task.container.mounts)
     }
 
     /// What each of the containers of its tasks is, the main one first.

@@ -106,6 +106,10 @@ pub trait VolumeData: Send + Sync {
     /// while a running container uses it, or if it has data and `replace` is not set.
     async fn import_volume(&self, name: &str, tar: Stream<Bytes>, replace: bool) -> Result<()>;
 
+    /// Turns an anonymous volume into a named one with these additional labels, so that neither the
+    /// removal of its container nor `volume prune` deletes it. A named volume is left unchanged.
+    async fn retain_volume(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<()>;
+
     /// Creates an empty replica. The stream yields its ID; dropping the stream removes it.
     async fn create_replica(&self) -> Result<Stream<String>>;
 

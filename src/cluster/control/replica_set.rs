@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
@@ -21,12 +22,15 @@ use crate::control::{failover, names, pods, slots};
 use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec};
 use crate::reference::{Kind, Ref};
+use crate::volume::mounts::{has_slot_volumes, may_have_volumes};
 use orc_swarm::keys::{MOVED_FROM, SLOT};
 
 /// Of a set under a deployment: how many replicas all its sets have together.
 pub(crate) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 /// Pods made or deleted in one decision, at most.
 const BURST: usize = 500;
+/// How soon a set checks again whether another one has freed a slot.
+const SLOT_RETRY: Duration = Duration::from_millis(100);
 
 /// The rule, for one of the two kinds.
 #[derive(Debug, PartialEq)]
@@ -90,7 +94,11 @@ impl Controller for ReplicaSets {
         if refusal.is_some() {
             report(me, set, &active, (leaving, refusal), now, &mut decision);
         }
-        if !set.is_leaving() {
+        if active.len() < usize::try_from(wanted(set)).unwrap_or(0)
+            && awaits_free_slot(cache, me, set)
+        {
+            decision.look_again(now.plus(SLOT_RETRY));
+        } else if !set.is_leaving() {
             let (mut replaced, staying): (Vec<_>, Vec<_>) = active
                 .iter()
                 .copied()
@@ -133,6 +141,32 @@ pub(crate) fn wanted(set: &ReplicaSet) -> i32 {
         .as_ref()
         .and_then(|spec| spec.replicas)
         .unwrap_or(1)
+}
+
+/// The replicas of all sets of its Deployment together.
+fn slot_count(set: &ReplicaSet) -> u64 {
+    let desired = set
+        .annotations()
+        .get(DESIRED)
+        .and_then(|text| text.parse().ok());
+    desired.unwrap_or(u64::try_from(wanted(set)).unwrap_or(0))
+}
+
+/// Whether a set of the same Deployment has yet to delete pods with volumes. A pod created before
+/// that could get the slot, and so the volumes, of one that keeps running.
+fn awaits_free_slot(cache: &Cache, me: &Ref, set: &ReplicaSet) -> bool {
+    let mut counts: HashMap<&str, i32> = HashMap::new();
+    let family = related(cache, me, set).into_iter();
+    for owner in family
+        .filter(|pod| may_have_volumes(&***pod) && !pods::is_relocating(pod))
+        .filter_map(|pod| pod.controller())
+    {
+        *counts.entry(&owner.name).or_default() += 1;
+    }
+    counts.into_iter().any(|(name, count)| {
+        let other = cache.replicators(me.kind).get(&me.namespace, name);
+        other.is_some_and(|other| !other.is_leaving() && count > wanted(other))
+    })
 }
 
 fn scale(
@@ -188,10 +222,7 @@ fn create(
     let template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
     let Some(template) = template else { return };
     let owner = reference(me, set);
-    let whole = set.annotations().get(DESIRED);
-    let whole = whole.and_then(|text| text.parse().ok());
-    let whole = whole.unwrap_or(u64::try_from(wanted).unwrap_or(0));
-    let mut numbers = slots::free(active, &related(cache, me, set), whole);
+    let mut numbers = slots::free(active, &related(cache, me, set), slot_count(set));
     let taken = |name: &str| cache.pods.get(&me.namespace, name).is_some();
     for name in names::free(&me.name, &names::seed(set), count, taken) {
         let target = Ref::to::<Pod>(&me.namespace, &name);
@@ -236,7 +267,14 @@ fn surplus<'p>(
     let doubled = slots::doubled(&family);
     ranked.sort_by_cached_key(|pod| {
         let alone = !doubled.contains(&slots::of(pod));
-        (pods::is_ready(pod), alone, pods::rank(pod, siblings(pod)))
+        // The remaining slots keep their data, and an update continues with the same ones.
+        let stays = !has_slot_volumes(pod) || slots::of(pod) <= slot_count(set);
+        (
+            stays,
+            pods::is_ready(pod),
+            alone,
+            pods::rank(pod, siblings(pod)),
+        )
     });
     ranked.truncate(count);
     ranked

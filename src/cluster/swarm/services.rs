@@ -85,6 +85,15 @@ pub(crate) async fn update(
         Some(applied) => applied,
         None => Applied::new(0, now, before, &lower::lower(before, &me, &known)?.objects),
     };
+    let previous = match crate::volume::mounts::with_adopted(before, spec) {
+        Some(before) => Applied::new(
+            from.turn,
+            from.at,
+            &before,
+            &lower::lower(&before, &me, &known)?.objects,
+        ),
+        None => from.clone(),
+    };
     if is_job(spec.mode) {
         me.iteration += 1;
     }
@@ -95,7 +104,7 @@ pub(crate) async fn update(
     let mut turn = Turn {
         from: &from,
         to: &to,
-        previous: Some(&from),
+        previous: Some(&previous),
         update: None,
     };
     if turn.replaces_tasks() && !is_job(spec.mode) {

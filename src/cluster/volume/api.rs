@@ -18,7 +18,7 @@ use crate::object::Facts;
 use crate::volume::mounts::{self, service};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
 use crate::volume::remote::{Cluster, Connect, RECORDS, STOP_TIMEOUT, TASKS};
-use crate::volume::{moving, prepare};
+use crate::volume::{adopt, moving, prepare};
 
 /// The volumes of a cluster.
 pub struct Volumes {
@@ -111,6 +111,8 @@ impl ClusterVolumes for Volumes {
     }
 
     async fn prepare_volumes(&self, request: &Prepare) -> Result<Prepared> {
+        adopt::check_nodes(&self.cluster, &request.services).await?;
+        adopt::adopt(&self.cluster, &request.services, &self.own).await?;
         self.cluster
             .change(TASKS, |cache, _| prepare::plan(cache, request, &self.own))
             .await

@@ -16,7 +16,7 @@ use crate::object::Facts;
 pub const ANNOTATION: &str = "orc.dev/volumes";
 /// Kubernetes allows 256 KiB for all annotations of an object.
 const MAX_BYTES: usize = 200 << 10;
-const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+pub(super) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 /// What a node reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,6 +5,7 @@
 //! that it mounts (`mounts`, `placement`). [`Volumes`] serves users' commands (`api`, `prepare`, `moving`).
 //! `claims` has the counterpart for the PersistentVolumeClaims of Kubernetes pods.
 
+pub(crate) mod adopt;
 mod api;
 pub(crate) mod claims;
 pub mod inventory;

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_host::container::Mount;
+use orc_host::swarm::slot_volumes::{ANONYMOUS, SlotVolumes, attach, normalize};
 use orc_host::swarm::volumes::{PER_NODE, local_volume};
 use orc_host::swarm::{ServiceMode, ServiceSpec};
 
@@ -23,6 +24,7 @@ pub(crate) struct Use {
     pub(crate) volume: String,
     pub(crate) project: String,
     pub(crate) sharing: Sharing,
+    pub(crate) is_anonymous: bool,
 }
 
 /// Which tasks of a service see the same data.
@@ -79,6 +81,13 @@ pub(crate) fn of_pod(cache: &Cache, pod: &Pod) -> Vec<Use> {
     resolve(mounts.iter(), &answers, sharing(cache, pod))
 }
 
+/// Whether a pod has the anonymous volumes of a slot.
+pub(crate) fn has_slot_volumes(pod: &Pod) -> bool {
+    pod.annotations()
+        .get(EXTRAS)
+        .is_some_and(|extras| extras.contains(ANONYMOUS))
+}
+
 /// Whether a pod that has not ended mounts a volume.
 pub(crate) fn is_user(cache: &Cache, pod: &Pod, volume: &str) -> bool {
     !pods::has_ended(pod) && of_pod(cache, pod).iter().any(|used| used.volume == volume)
@@ -102,12 +111,44 @@ pub(crate) fn of_service(spec: &ServiceSpec) -> Vec<Use> {
     let mut uses = Vec::new();
     for slot in slots {
         answers.insert(SLOT.into(), slot.to_string());
-        let mounts = spec.containers().flat_map(|task| &task.container.mounts);
-        uses.extend(resolve(mounts, &answers, sharing));
+        uses.extend(resolve(spec.mounts(), &answers, sharing));
     }
     uses.sort();
     uses.dedup();
     uses
+}
+
+/// `before` with the anonymous volumes that `after` adopts from its tasks, so that a rollback returns
+/// to them. `None` if there are none.
+pub(crate) fn with_adopted(before: &ServiceSpec, after: &ServiceSpec) -> Option<ServiceSpec> {
+    let adopt = |mounts: &mut Vec<Mount>, from: &[Mount]| {
+        for mount in from {
+            if let Some(volumes) =
+                SlotVolumes::of(mount).filter(|volumes| !volumes.adopted.is_empty())
+            {
+                attach(mounts, &normalize(mount.target()), &volumes.to_string());
+            }
+        }
+    };
+    let mut spec = before.clone();
+    adopt(
+        &mut spec.task.container.mounts,
+        &after.task.container.mounts,
+    );
+    for sidecar in &mut spec.task.beside {
+        if let Some(new) = after
+            .task
+            .beside
+            .iter()
+            .find(|new| new.name == sidecar.name)
+        {
+            adopt(
+                &mut sidecar.task.container.mounts,
+                &new.task.container.mounts,
+            );
+        }
+    }
+    (spec != *before).then_some(spec)
 }
 
 fn resolve<'m>(
@@ -138,6 +179,7 @@ fn resolve<'m>(
                 volume,
                 project,
                 sharing,
+                is_anonymous: labels.contains_key(ANONYMOUS),
             });
         }
     }

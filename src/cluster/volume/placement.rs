@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use orc_host::swarm::volumes::VolumeState;
 
 use crate::cache::Cache;
+use crate::control::pods;
 use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::Demand;
@@ -41,7 +42,7 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, demand: &mut Demand) -> Result
         if let Some(why) = unreachable(cache, &sources, spec) {
             return Err(why);
         }
-        if let Some(node) = stopping_predecessor(cache, pod, &sources) {
+        if let Some(node) = stopping_predecessor(cache, pod, &used, &sources) {
             return Err(format!(
                 "waiting for the previous task to release volume {} on node {node}",
                 used.volume
@@ -58,22 +59,51 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, demand: &mut Demand) -> Result
 
 /// The node on which the task that this one replaces is still stopping. A database must not be opened
 /// while its previous process writes its last checkpoint: lock files do not work across PID namespaces.
-fn stopping_predecessor<'w>(cache: &Cache, pod: &Pod, sources: &[Record<'w>]) -> Option<&'w str> {
+fn stopping_predecessor<'w>(
+    cache: &Cache,
+    pod: &Pod,
+    used: &Use,
+    sources: &[Record<'w>],
+) -> Option<&'w str> {
     let is_predecessor = |other: &Pod| {
-        other.is_leaving()
-            && other.namespace() == pod.namespace()
-            && mounts::service(other) == mounts::service(pod)
-            && other.annotations().get(SLOT) == pod.annotations().get(SLOT)
+        if other.namespace() != pod.namespace()
+            || other.uid() == pod.uid()
+            || !is_stopping(cache, other)
+        {
+            return false;
+        }
+        let is_sibling = mounts::service(other) == mounts::service(pod);
+        // The pod from which the volume was adopted does not name it.
+        let is_previous_owner = used.is_anonymous && is_sibling && !mounts::has_slot_volumes(other);
+        let is_same_slot = other.annotations().get(SLOT) == pod.annotations().get(SLOT);
+        // After a scale-down, a service's only task may have any slot.
+        let is_replaced = is_same_slot || wanted_by_set(cache, other) == Some(0);
+        is_previous_owner
+            || is_sibling && is_replaced && mounts::is_user(cache, other, &used.volume)
     };
     let reachable = sources
         .iter()
         .filter(|copy| copy.node_status(cache).is_reachable());
-    let mut busy = reachable.filter(|copy| {
-        cache
-            .pods_on(copy.node)
-            .any(|other| is_predecessor(other) && mounts::is_user(cache, other, copy.volume))
-    });
+    let mut busy =
+        reachable.filter(|copy| cache.pods_on(copy.node).any(|other| is_predecessor(other)));
     busy.next().map(|copy| copy.node)
+}
+
+/// The number of replicas that a pod's ReplicaSet wants.
+fn wanted_by_set(cache: &Cache, pod: &Pod) -> Option<i32> {
+    let set = cache
+        .replica_sets
+        .get(pod.namespace(), &pod.controller()?.name)?;
+    set.spec.as_ref()?.replicas
+}
+
+/// Whether a pod still runs, but is being deleted or is about to be. Its replacement can be created
+/// before its own controller has acted.
+fn is_stopping(cache: &Cache, pod: &Pod) -> bool {
+    let is_orphan = pod
+        .controller()
+        .is_some_and(|owner| owner.kind == "Job" && cache.of_uid(&owner.uid).is_none());
+    !pods::has_ended(pod) && (pod.is_leaving() || is_orphan || wanted_by_set(cache, pod) == Some(0))
 }
 
 /// The copies of which a task must get one. None means that it may start anywhere, on an empty volume.

@@ -1,11 +1,13 @@
 //! What happens to volumes before services are deployed. Pure.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Node, PodSpec};
 use orc_base::{Error, Result};
-use orc_host::swarm::ServiceSpec;
+use orc_host::container::{Mount, Resources};
 use orc_host::swarm::volumes::{Prepare, Prepared, VolumeState};
+use orc_host::swarm::{ServiceMode, ServiceSpec};
 use orc_kube::node_keys::MANAGER;
 
 use crate::cache::Cache;
@@ -23,12 +25,12 @@ const START_EMPTY: &str = "use `--allow-empty-volumes` to start the service with
 
 /// Where a service may run, and its volumes.
 struct Service<'s> {
-    name: &'s str,
+    spec: &'s ServiceSpec,
     placement: PodSpec,
     uses: Vec<Use>,
 }
 
-/// The writes and the answer. New volumes go to `own`, the node on which the user deploys, if possible.
+/// The writes and the answer. `own` is the node on which the user deploys.
 pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<Action>, Prepared)> {
     let services = request.services.iter().map(|spec| service(cache, spec));
     let services: Vec<Service<'_>> = services.collect::<Result<_>>()?;
@@ -38,15 +40,18 @@ pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<A
         .filter(|node| node.labels().contains_key(MANAGER));
     let mut prepared = Prepared {
         warnings: Vec::new(),
+        adopted: true,
+        moves: BTreeMap::new(),
         needs_constraints: managers.any(|node| is_outdated(node)),
     };
     let (mut released, mut errors) = (BTreeMap::new(), Vec::new());
     for Service {
-        name,
+        spec,
         placement,
         uses,
     } in &services
     {
+        let name = &spec.name;
         for used in uses.iter().filter(|used| used.sharing != Sharing::PerNode) {
             let conflict = |why: String| Error::conflict(why).within(format!("service {name}"));
             let sources = sources(cache, used, placement).map_err(conflict)?;
@@ -81,8 +86,16 @@ pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<A
         prepared.warnings.push(text);
     }
     if !prepared.needs_constraints {
-        for group in groups(&services) {
-            actions.extend(reserve(cache, &group, own));
+        let mut groups = groups(&services);
+        // Those that have a node already come first, so that the others can avoid it.
+        groups.sort_by_cached_key(|group| homes(cache, group).is_empty());
+        let mut load = BTreeMap::new();
+        for group in groups {
+            if !request.allow_empty {
+                check_together(cache, &group)?;
+            }
+            prepared.moves.extend(moves(cache, &group));
+            actions.extend(reserve(cache, &group, own, &mut load));
         }
     }
     Ok((actions, prepared))
@@ -95,7 +108,7 @@ fn service<'s>(cache: &Cache, spec: &'s ServiceSpec) -> Result<Service<'s>> {
         .map(|node| (id::of(node.name()), node.name().to_owned()));
     let affinity = affinity(&spec.task, &nodes.collect())?;
     Ok(Service {
-        name: &spec.name,
+        spec,
         placement: PodSpec {
             affinity: affinity.map(serde_json::from_value).transpose()?,
             ..PodSpec::default()
@@ -104,11 +117,75 @@ fn service<'s>(cache: &Cache, spec: &'s ServiceSpec) -> Result<Service<'s>> {
     })
 }
 
+/// The volumes of a service that must be on one node.
 fn shared<'s>(service: &'s Service<'_>) -> impl Iterator<Item = &'s Use> {
+    let is_shared = |used: &Use| used.sharing == Sharing::Service;
+    let on_one_node =
+        service.spec.mode == ServiceMode::Replicated(1) || service.uses.iter().any(is_shared);
     service
         .uses
         .iter()
-        .filter(|used| used.sharing == Sharing::Service)
+        .filter(move |used| is_shared(used) || on_one_node && used.is_anonymous)
+}
+
+/// The node of each volume of a group that has exactly one.
+fn homes<'w>(cache: &'w Cache, group: &[&Service<'_>]) -> BTreeMap<&'w str, &'w str> {
+    let mut homes = BTreeMap::new();
+    for service in group {
+        for used in shared(service) {
+            if let Ok([copy]) = sources(cache, used, &service.placement).as_deref() {
+                homes.insert(copy.volume, copy.node);
+            }
+        }
+    }
+    homes
+}
+
+/// Refuses a Compose service that could never start, because its volumes are on different nodes.
+fn check_together(cache: &Cache, group: &[&Service<'_>]) -> Result<()> {
+    let mut homes = homes(cache, group).into_iter();
+    if let Some((first, node)) = homes.next()
+        && let Some((second, other)) = homes.find(|(_, other)| *other != node)
+        && group.iter().any(|service| service.spec.is_compose())
+    {
+        let names = Vec::from_iter(group.iter().map(|service| service.spec.name.as_str()));
+        return Err(Error::conflict(format!(
+            "the volumes of {} must be on one node, but {first} is on {node} and {second} is on {other}: run `orc volume move {second} {node}`",
+            names.join(", ")
+        )));
+    }
+    Ok(())
+}
+
+fn fits(group: &[&Service<'_>], node: &Node) -> bool {
+    let mut taints = node
+        .spec
+        .iter()
+        .flat_map(|spec| spec.taints.iter().flatten());
+    NodeStatus::of(node) == NodeStatus::Ready
+        && taints.all(|taint| taint.effect == "PreferNoSchedule")
+        && group
+            .iter()
+            .all(|service| meets_affinity(&service.placement, node))
+}
+
+/// The volumes of a group that are on a node where it cannot run, each with a node where it can.
+fn moves(cache: &Cache, group: &[&Service<'_>]) -> Vec<(String, String)> {
+    let Some(target) = cache.nodes.all().find(|node| fits(group, node)) else {
+        return Vec::new();
+    };
+    let is_misplaced = |used: &&Use| match Record::named(cache, &used.volume)[..] {
+        [copy] => cache
+            .nodes
+            .get("", copy.node)
+            .is_some_and(|node| !fits(group, node)),
+        _ => false,
+    };
+    let uses = group.iter().flat_map(|service| &service.uses);
+    uses.filter(|used| used.sharing != Sharing::PerNode)
+        .filter(is_misplaced)
+        .map(|used| (used.volume.clone(), target.name().to_owned()))
+        .collect()
 }
 
 /// The services that must run on one node, because they share volumes directly or through others.
@@ -128,18 +205,28 @@ fn groups<'a, 's>(services: &'a [Service<'s>]) -> Vec<Vec<&'a Service<'s>>> {
     groups
 }
 
-/// Assigns a group's new volumes to one node: that of its other volumes, else the project's, else `own`.
-fn reserve(cache: &Cache, group: &[&Service<'_>], own: &str) -> Vec<Action> {
+/// Assigns a group's new volumes to the node of its other volumes. Without any, Compose services take
+/// the node with the fewest groups in `load`, and stacks that of the stack's volumes, or else `own`.
+fn reserve<'w>(
+    cache: &'w Cache,
+    group: &[&Service<'_>],
+    own: &str,
+    load: &mut BTreeMap<&'w str, usize>,
+) -> Vec<Action> {
     let uses = group.iter().flat_map(|service| shared(service));
     let projects: BTreeMap<&str, &str> = uses.map(|used| (&*used.volume, &*used.project)).collect();
     let existing =
         Vec::from_iter(Record::all(cache).filter(|copy| copy.state() <= VolumeState::PerNode));
-    let fits = |node: &&Node| {
-        NodeStatus::of(node) == NodeStatus::Ready
-            && group
-                .iter()
-                .all(|service| meets_affinity(&service.placement, node))
-    };
+    if projects.is_empty() {
+        return Vec::new();
+    }
+    let specs = || group.iter().map(|service| service.spec);
+    let is_compose = specs().all(ServiceSpec::is_compose);
+    // An absolute path most likely exists where the user deploys.
+    let spreads = is_compose
+        && !specs()
+            .flat_map(ServiceSpec::mounts)
+            .any(|mount| matches!(mount, Mount::Bind { .. }));
     let has = |node: &Node, such: &dyn Fn(&Record<'_>) -> bool| {
         existing
             .iter()
@@ -153,13 +240,20 @@ fn reserve(cache: &Cache, group: &[&Service<'_>], own: &str) -> Vec<Action> {
     };
     let rank = |node: &Node| {
         let of_group = has(node, &|copy| projects.contains_key(copy.volume));
-        (of_group, has(node, &of_project), node.name() == own)
+        let has_project = has(node, &of_project);
+        let is_preferred = if spreads {
+            !has_project
+        } else {
+            has_project && !is_compose
+        };
+        let groups = load.get(node.name()).copied().filter(|_| spreads);
+        (of_group, Reverse(groups), is_preferred, node.name() == own)
     };
     let Some(node) = cache
         .nodes
         .all()
         .map(|node| &**node)
-        .filter(fits)
+        .filter(|node| fits(group, node))
         .max_by_key(|node| rank(node))
     else {
         return Vec::new();
@@ -168,11 +262,15 @@ fn reserve(cache: &Cache, group: &[&Service<'_>], own: &str) -> Vec<Action> {
         .iter()
         .any(|copy| projects.contains_key(copy.volume));
     // Without a reason for this node, the scheduler chooses better: it knows what is free.
+    let (of_group, _, is_preferred, is_own) = rank(node);
     let has_reason = if has_data {
-        rank(node).0
+        of_group
+    } else if spreads {
+        group.len() > 1 || specs().all(|spec| spec.task.reservation == Resources::default())
     } else {
-        group.len() > 1 || rank(node) > (false, false, false)
+        group.len() > 1 || is_preferred || is_own
     };
+    *load.entry(node.name()).or_default() += 1;
     let is_new = |volume: &str| {
         Record::named(cache, volume)
             .iter()

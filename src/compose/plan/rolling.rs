@@ -137,7 +137,7 @@ fn is_checked(service: &Service, image: Option<&Image>) -> bool {
 }
 
 /// Why a new replica cannot run beside the one it replaces.
-pub(super) fn obstacle(
+pub(crate) fn obstacle(
     project: &Project,
     service: &Service,
     replicas: u64,

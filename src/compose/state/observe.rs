@@ -10,6 +10,7 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::image::Image;
 use orc_host::ingress::RoutedService;
 use orc_host::network::Network;
+use orc_host::swarm::slot_volumes::ANONYMOUS;
 use orc_host::volume::Volume;
 use orc_spec::reference;
 
@@ -44,10 +45,14 @@ impl Observed {
     pub fn new(
         mut containers: Vec<Container>,
         networks: Vec<Network>,
-        volumes: Vec<Volume>,
+        mut volumes: Vec<Volume>,
         images: Vec<Image>,
     ) -> Self {
         containers.sort_by(|a, b| a.name.cmp(&b.name));
+        // The anonymous volumes of a project that has been on a cluster.
+        for volume in &mut volumes {
+            volume.anonymous |= volume.labels.contains_key(ANONYMOUS);
+        }
         let index = images
             .iter()
             .enumerate()

@@ -1,5 +1,7 @@
 //! [`VolumeData`] and [`ClusterVolumes`] over a daemon's socket.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use orc_base::Result;
 use orc_host::stream::{Bytes, Stream};
@@ -26,6 +28,11 @@ impl VolumeData for Client {
     async fn import_volume(&self, name: &str, tar: Stream<Bytes>, replace: bool) -> Result<()> {
         let ask = Ask::put(Address::of(ARCHIVE, name).flag("replace", replace));
         ask.tar(tar).done(&self.connections).await
+    }
+
+    async fn retain_volume(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {
+        let ask = Ask::post(Address::of("/orc/v1/volumes/{}/retain", name)).json(labels)?;
+        ask.done(&self.connections).await.map_err(outdated)
     }
 
     async fn create_replica(&self) -> Result<Stream<String>> {

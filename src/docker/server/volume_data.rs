@@ -74,3 +74,10 @@ pub(crate) async fn commit_replica(mut call: Call) -> Result<Reply> {
     data.commit_replica(&id, &call.json().await?).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
+
+/// `POST /orc/v1/volumes/{name}/retain`
+pub(crate) async fn retain(mut call: Call) -> Result<Reply> {
+    let (data, name) = parts(&call)?;
+    data.retain_volume(&name, &call.json().await?).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

@@ -89,7 +89,8 @@ pub(crate) async fn discard(core: &Arc<Core>, cell: &Arc<Cell>) -> Result<()> {
 
 /// Removes the container's anonymous volumes that nobody else mounts.
 fn remove_volumes(core: &Core, record: &crate::state::records::ContainerRecord) -> Result<()> {
-    for name in &record.anonymous {
+    let is_retained = |name: &str| core.volumes.get(name).is_ok_and(|volume| !volume.anonymous);
+    for name in record.anonymous.iter().filter(|name| !is_retained(name)) {
         let user = |name: &str| core.volume_user_but(name, Some(&record.id));
         match core.volumes.remove(name, user) {
             Ok(volume) => core.say_volume("destroy", name, &volume.driver),

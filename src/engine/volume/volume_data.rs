@@ -3,6 +3,7 @@
 //! Incoming data is written to a directory without a record beside the volumes. So it is installed by
 //! one rename, and the next daemon removes it after a crash.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, Weak};
@@ -88,6 +89,17 @@ impl VolumeData for Engine {
         failpoint("import", "unpacked");
         let check = move |core: &Core, volume: &Volume| check_import(core, volume, replace);
         self.install(replica, spec, check).await
+    }
+
+    async fn retain_volume(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {
+        let (core, name, labels) = (self.core.clone(), name.to_owned(), labels.clone());
+        blocking(move || {
+            if core.volumes.retain(&name, labels)? {
+                core.say_volume("create", &name, LOCAL);
+            }
+            Ok(())
+        })
+        .await
     }
 
     async fn create_replica(&self) -> Result<Stream<String>> {

@@ -242,6 +242,20 @@ impl Volumes {
         Ok(true)
     }
 
+    /// Turns an anonymous volume into a named one. Returns whether it was anonymous.
+    pub(crate) fn retain(&self, name: &str, labels: BTreeMap<String, String>) -> Result<bool> {
+        let mut records = self.lock();
+        let mut record = records.get(name).ok_or_else(|| missing(name))?.clone();
+        if !std::mem::take(&mut record.volume.anonymous) {
+            return Ok(false);
+        }
+        record.volume.labels.remove(ANONYMOUS);
+        record.volume.labels.extend(labels);
+        self.store.save_volume(&record)?;
+        records.insert(name.to_owned(), record);
+        Ok(true)
+    }
+
     /// One volume as it is recorded.
     pub(crate) fn get(&self, name: &str) -> Result<Volume> {
         let volume = self.get_local(name).or_else(|| self.plugins.get(name));

@@ -106,6 +106,12 @@ pub struct Prepared {
     pub warnings: Vec<String>,
     /// A manager runs a release whose scheduler ignores volumes, so services need a constraint.
     pub needs_constraints: bool,
+    /// The manager has adopted the services' anonymous volumes. Releases before 0.3.0 do not.
+    #[serde(default)]
+    pub adopted: bool,
+    /// For each volume whose services cannot run on its node, a node where they can.
+    #[serde(default)]
+    pub moves: std::collections::BTreeMap<String, String>,
 }
 
 /// A step of a move.

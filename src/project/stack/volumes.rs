@@ -4,6 +4,7 @@ use futures_util::future::join_all;
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::stack::pins::has_local_volume;
+use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::volumes::Prepare;
 use orc_host::swarm::{Membership, ServiceSpec};
 use orc_ui::out;
@@ -17,7 +18,7 @@ pub async fn prepare(
     let request = Prepare {
         services: services
             .iter()
-            .filter(|spec| has_local_volume(spec))
+            .filter(|spec| has_local_volume(spec) || adopts(spec))
             .cloned()
             .collect(),
         allow_empty,
@@ -25,7 +26,18 @@ pub async fn prepare(
     if request.services.is_empty() {
         return Ok(false);
     }
-    match membership.volumes().await?.prepare_volumes(&request).await {
+    let prepared = membership.volumes().await?.prepare_volumes(&request).await;
+    let is_outdated = prepared.as_ref().map_or_else(
+        |error| error.kind() == Kind::Unsupported,
+        |prepared| !prepared.adopted,
+    );
+    if is_outdated && let Some(spec) = services.iter().find(|spec| adopts(spec)) {
+        return Err(Error::unsupported(format!(
+            "service {}: the daemon is too old to keep its anonymous volumes: run `orc daemon restart` after upgrading it",
+            spec.name
+        )));
+    }
+    match prepared {
         // The running daemon is of the previous release.
         Err(error) if error.kind() == Kind::Unsupported && !request.allow_empty => Ok(true),
         Err(error) => Err(error),
@@ -34,6 +46,12 @@ pub async fn prepare(
             Ok(prepared.needs_constraints)
         }
     }
+}
+
+fn adopts(spec: &ServiceSpec) -> bool {
+    spec.mounts()
+        .filter_map(SlotVolumes::of)
+        .any(|volumes| !volumes.adopted.is_empty())
 }
 
 /// Removes a project's volumes from all nodes. The error lists those that are left.

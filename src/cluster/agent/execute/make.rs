@@ -14,6 +14,7 @@ use orc_kube::Target;
 use orc_kube::kinds::NODE;
 
 use crate::agent::attempt::Attempt;
+use crate::agent::execute::anonymous;
 use crate::agent::execute::given::given;
 use crate::agent::execute::hooks::Hooks;
 use crate::agent::execute::outcome::{Failure, Outcome};
@@ -32,6 +33,7 @@ use crate::agent::projected::Projected;
 use crate::agent::unit::{DesiredPod, Role, Unit};
 use crate::agent::{reject, sources};
 use crate::object::Facts;
+use crate::volume::adopt::check_host_project;
 use crate::volume::inventory::{self, Inventory};
 use crate::volume::mounts::may_have_volumes;
 
@@ -263,7 +265,12 @@ async fn check_volumes(job: &Job, spec: &ContainerSpec) -> Result<()> {
     if !job.wish().is_some_and(|wish| may_have_volumes(&wish.pod)) {
         return Ok(());
     }
-    for volume in spec.mounts.iter().filter_map(local_volume) {
+    let volumes = spec.mounts.iter().filter_map(local_volume);
+    if let Some(stack) = spec.labels.get(orc_host::swarm::STACK) {
+        let volumes = volumes.clone().map(str::to_owned).collect();
+        check_host_project(&*parts.host, &parts.node, stack, volumes, false).await?;
+    }
+    for volume in volumes {
         match parts.host.inspect_volume(volume).await {
             Err(error) if error.kind() == Kind::NotFound => {}
             other => {
@@ -304,7 +311,9 @@ async fn directories(job: &Job, lowered: &Lowered) -> Result<()> {
 
 async fn lower(job: &Job, wish: &DesiredPod, unit: &Unit, placed: Placed<'_>) -> Result<Lowered> {
     let given = given(job, wish, env::sources(unit)).await?;
-    container::container(wish, unit, &given, placed)
+    let mut lowered = container::container(wish, unit, &given, placed)?;
+    anonymous::inherit(job, unit.name(), placed.image, &mut lowered.spec).await?;
+    Ok(lowered)
 }
 
 /// Makes a container; one that a start which was cut off left under this name makes way.

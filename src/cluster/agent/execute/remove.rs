@@ -7,19 +7,22 @@ use orc_host::container::RemoveOptions;
 use orc_kube::kinds::POD;
 use orc_kube::{DeleteOptions, Deleted, Reason, Target};
 
+use crate::agent::execute::anonymous;
 use crate::agent::execute::run::Job;
 use crate::agent::marks;
 use crate::object::Facts;
 
-/// Removes a container with its anonymous volumes.
+/// Removes a container, and its anonymous volumes unless they are kept.
 pub(crate) async fn attempt(job: &Job, id: &str) -> Result<()> {
-    let options = RemoveOptions {
-        force: true,
-        volumes: true,
-    };
     let host = &job.shared.parts.host;
-    gone(host.remove_container(id, options).await)
-        .context(|| format!("remove container {}", marks::short(id)))
+    let removed = async {
+        let options = RemoveOptions {
+            force: true,
+            volumes: !anonymous::are_kept(&host.inspect_container(id).await?),
+        };
+        host.remove_container(id, options).await
+    };
+    gone(removed.await).context(|| format!("remove container {}", marks::short(id)))
 }
 
 fn gone(result: Result<()>) -> Result<()> {

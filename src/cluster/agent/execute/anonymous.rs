@@ -1,0 +1,60 @@
+//! The anonymous volumes of tasks that an earlier release started.
+//!
+//! Those releases did not mark the services of `orc up`, so any of these volumes may hold a project's
+//! data. They pass from one container of the task to the next, and outlive it. New tasks of Swarm
+//! services get new volumes with each container, as in Swarm.
+
+use orc_base::{Kind, Result};
+use orc_host::container::{Container, ContainerSpec};
+use orc_host::image::Image;
+use orc_host::swarm::STACK;
+use orc_host::swarm::slot_volumes::{self, attach, origin};
+use orc_swarm::keys::SERVICE;
+
+use crate::agent::execute::run::Job;
+
+/// The label of a task's container whose anonymous volumes are removed with it.
+const DISPOSABLE: &str = "orc.dev/disposable-volumes";
+
+fn is_task(spec: &ContainerSpec) -> bool {
+    spec.labels.contains_key(SERVICE) || spec.labels.contains_key(STACK)
+}
+
+/// Whether a container's anonymous volumes outlive it.
+pub(super) fn are_kept(container: &Container) -> bool {
+    is_task(&container.spec) && !container.spec.labels.contains_key(DISPOSABLE)
+}
+
+/// Gives the next container of `unit` the volumes that its previous one keeps.
+pub(super) async fn inherit(
+    job: &Job,
+    unit: &str,
+    image: &Image,
+    spec: &mut ContainerSpec,
+) -> Result<()> {
+    let has_any =
+        !image.config.volumes.is_empty() || spec.mounts.iter().any(|mount| origin(mount).is_some());
+    if !has_any || !is_task(spec) {
+        return Ok(());
+    }
+    for attempt in job
+        .known
+        .attempts_at(unit)
+        .iter()
+        .rev()
+        .filter(|attempt| !attempt.is_lost())
+    {
+        let previous = match job.shared.parts.host.inspect_container(&attempt.id).await {
+            Err(error) if error.kind() == Kind::NotFound => continue,
+            previous => previous?,
+        };
+        if are_kept(&previous) {
+            for (target, volume) in slot_volumes::of_container(&previous) {
+                attach(&mut spec.mounts, &target, &volume);
+            }
+            return Ok(());
+        }
+    }
+    spec.labels.insert(DISPOSABLE.into(), "true".into());
+    Ok(())
+}

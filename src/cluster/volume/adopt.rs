@@ -1,0 +1,149 @@
+//! What a deployment needs from the daemons of the nodes before its volumes are planned.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::{Context, Error, Kind, Result};
+use orc_host::Host;
+use orc_host::container::{ContainerFilter, Mount};
+use orc_host::swarm::slot_volumes::SlotVolumes;
+use orc_host::swarm::volumes::VolumeState;
+use orc_host::swarm::{STACK, ServiceSpec};
+
+use crate::cache::Cache;
+use crate::control::pods;
+use crate::volume::inventory::{COMPOSE_PROJECT, project};
+use crate::volume::mounts;
+use crate::volume::record::{self, Record};
+use crate::volume::remote::{Cluster, RECORDS, TASKS};
+
+/// Turns the anonymous volumes that the services refer to into volumes of the cluster. Each is on
+/// `own`, or on the node of one of the service's tasks.
+pub(super) async fn adopt(cluster: &Cluster, services: &[ServiceSpec], own: &str) -> Result<()> {
+    let cache = cluster.read(TASKS).await?;
+    for spec in services {
+        let tasks = cache
+            .pods
+            .all()
+            .filter(|pod| mounts::service(pod) == spec.name);
+        let nodes: BTreeSet<&str> = tasks
+            .filter_map(|pod| pods::node(pod))
+            .chain([own])
+            .collect();
+        for mount in spec.mounts() {
+            let (Some(volumes), Mount::Volume { labels, .. }) = (SlotVolumes::of(mount), mount)
+            else {
+                continue;
+            };
+            for volume in volumes.adopted.values() {
+                if Record::named(&cache, volume).is_empty() {
+                    let adopted = adopt_one(cluster, volume, labels, &nodes).await;
+                    adopted.context(|| {
+                        format!(
+                            "service {}: keep the anonymous volume at {}",
+                            spec.name,
+                            mount.target()
+                        )
+                    })?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A volume that none of the nodes has was removed by the user, and is created again.
+async fn adopt_one(
+    cluster: &Cluster,
+    volume: &str,
+    labels: &BTreeMap<String, String>,
+    nodes: &BTreeSet<&str>,
+) -> Result<()> {
+    let mut errors = Vec::new();
+    for node in nodes {
+        let daemon = (cluster.connect)(node);
+        match daemon.inspect_volume(volume).await {
+            Err(error) if error.kind() == Kind::NotFound => {}
+            Err(error) => errors.push(error.within(format!("node {node}"))),
+            Ok(_) => {
+                daemon
+                    .retain_volume(volume, labels)
+                    .await
+                    .map_err(|error| match error.kind() {
+                        Kind::Unsupported => Error::conflict(format!(
+                            "node {node} runs an older orc: upgrade it first"
+                        )),
+                        _ => error,
+                    })?;
+                let bind = |cache: &Cache, _| {
+                    let put = cache.nodes.get("", node).map(|node| {
+                        record::put(cache, volume, &project(labels), node, VolumeState::Bound)
+                    });
+                    Ok((Vec::from_iter(put), ()))
+                };
+                return cluster.change(RECORDS, bind).await;
+            }
+        }
+    }
+    Error::all(errors)
+}
+
+/// `Conflict` if a node runs the services' project outside the cluster, on one of their volumes.
+pub(super) async fn check_nodes(cluster: &Cluster, services: &[ServiceSpec]) -> Result<()> {
+    let cache = cluster.read(RECORDS).await?;
+    let mut volumes: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
+    for spec in services {
+        let Some(stack) = spec.labels.get(STACK) else {
+            continue;
+        };
+        for used in mounts::of_service(spec) {
+            for copy in Record::named(&cache, &used.volume) {
+                if copy.node_status(&cache).is_reachable() {
+                    volumes
+                        .entry((copy.node, stack))
+                        .or_default()
+                        .push(used.volume.clone());
+                }
+            }
+        }
+    }
+    for ((node, stack), volumes) in volumes {
+        // A node that does not respond repeats the check before it starts a task.
+        if let Err(error) =
+            check_host_project(&*(cluster.connect)(node), node, stack, volumes, true).await
+            && error.kind() == Kind::Conflict
+        {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// `Conflict` if a container of the Compose project mounts one of `volumes`: a running one, or with
+/// `stopped` any.
+pub(crate) async fn check_host_project(
+    host: &dyn Host,
+    node: &str,
+    project: &str,
+    volumes: Vec<String>,
+    stopped: bool,
+) -> Result<()> {
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let filter = ContainerFilter {
+        all: stopped,
+        volumes,
+        ..ContainerFilter::labelled(COMPOSE_PROJECT, project)
+    };
+    let containers = host.list_containers(&filter).await?;
+    match containers
+        .iter()
+        .find(|container| container.spec.sandbox.is_none())
+    {
+        Some(container) => Err(Error::conflict(format!(
+            "project {project} runs outside the cluster on node {node}, and its container {} uses the same volume: on that node, hand it over with `orc up --cluster` or remove it with `orc down`",
+            container.name
+        ))),
+        None => Ok(()),
+    }
+}
