@@ -28,12 +28,17 @@ const HISTORY: Format = Format {
     name: "Compose history",
     version: 1,
 };
+const HANDOVER: Format = Format {
+    name: "Compose handover",
+    version: 1,
+};
 /// How long a lock waits for operations that a dead client began. A stuck one must not block the project.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct DiskStorage {
     engine: Arc<Engine>,
     history: PathBuf,
+    handovers: PathBuf,
     staging: PathBuf,
     locks: Mutex<BTreeMap<Name, Arc<Mutex<()>>>>,
 }
@@ -45,6 +50,7 @@ impl DiskStorage {
         remove(&staging);
         Self {
             history: dirs.data().join("compose/history"),
+            handovers: dirs.data().join("compose/handover"),
             staging,
             engine,
             locks: Mutex::default(),
@@ -91,6 +97,32 @@ impl Storage for DiskStorage {
             lease(true, guard)
         });
         Ok(Box::pin(stream::iter(busy).chain(held.flatten())))
+    }
+
+    async fn handover(&self, project: &Name) -> Result<Value> {
+        let file = self.handovers.join(format!("{project}.json"));
+        let read = blocking(move || HANDOVER.read::<Value>(&file, MAX_HISTORY_BYTES as u64));
+        Ok(without_version(read.await?.unwrap_or_default()))
+    }
+
+    async fn set_handover(&self, project: &Name, journal: Value) -> Result<()> {
+        let directory = self.handovers.clone();
+        let file = directory.join(format!("{project}.json"));
+        blocking(move || {
+            fs::create_dir_all(&directory, 0o700)?;
+            HANDOVER.check_file(&file, MAX_HISTORY_BYTES as u64)?;
+            match without_version(journal) {
+                Value::Null => fs::remove_file(&file)?,
+                Value::Object(journal) => HANDOVER.write(&file, &journal, Durability::Synced)?,
+                _ => return Err(Error::invalid("a handover must be a JSON object or null")),
+            }
+            // The directory and its parent may be new.
+            directory
+                .ancestors()
+                .take(3)
+                .try_for_each(fs::sync_directory)
+        })
+        .await
     }
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {

@@ -33,6 +33,12 @@ pub trait Storage: Send + Sync {
     /// another client, and `true` once the lock is held.
     async fn lock_project(&self, project: &Name) -> Result<Stream<bool>>;
 
+    /// The journal of a project's unfinished handover between this host and the cluster, or `null`.
+    async fn handover(&self, project: &Name) -> Result<Value>;
+
+    /// Replaces the journal durably; `null` deletes it.
+    async fn set_handover(&self, project: &Name, journal: Value) -> Result<()>;
+
     /// The device and inode of a directory, if the daemon can read it.
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>>;
 

@@ -117,7 +117,10 @@ pub trait Membership: Send + Sync {
     }
 
     /// The project files of a node. An empty name means this host, which needs no cluster.
-    async fn project_files(&self, node: &str) -> Result<Arc<dyn crate::project_files::ProjectFiles>> {
+    async fn project_files(
+        &self,
+        node: &str,
+    ) -> Result<Arc<dyn crate::project_files::ProjectFiles>> {
         let _ = node;
         no_store()
     }

@@ -390,7 +390,11 @@ impl Mover<'_> {
         let Plan { from, to, .. } = &self.plan;
         let volume = (self.cluster.connect)(from).inspect_volume(name).await;
         let volume = volume.context(|| format!("node {from}"))?;
-        if !volume.options.is_empty() && !volume.labels.contains_key(orc_host::project_files::DIRECTORY) {
+        if !volume.options.is_empty()
+            && !volume
+                .labels
+                .contains_key(orc_host::project_files::DIRECTORY)
+        {
             return Err(Error::unsupported(format!(
                 "volume {name} has driver options, so its data is not managed by orc and cannot be moved"
             )));

@@ -12,6 +12,7 @@ use crate::client::address::Address;
 use crate::client::request::Ask;
 use crate::storage::{StagingDirectory, Storage};
 
+const HANDOVER: &str = "/orc/v1/compose/{}/handover";
 const HISTORY: &str = "/orc/v1/compose/{}/history";
 
 /// For routes that never answer 404 themselves: the daemon was started before an upgrade.
@@ -38,6 +39,16 @@ impl Storage for Client {
     async fn lock_project(&self, project: &Name) -> Result<Stream<bool>> {
         let ask = Ask::post(Address::of("/orc/v1/compose/{}/lock", project.as_str()));
         ask.lines(&self.connections).await.map_err(outdated)
+    }
+
+    async fn handover(&self, project: &Name) -> Result<Value> {
+        let ask = Ask::get(Address::of(HANDOVER, project.as_str()));
+        ask.read(&self.connections).await.map_err(outdated)
+    }
+
+    async fn set_handover(&self, project: &Name, journal: Value) -> Result<()> {
+        let ask = Ask::put(Address::of(HANDOVER, project.as_str())).json(&journal)?;
+        ask.done(&self.connections).await.map_err(outdated)
     }
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {

@@ -68,7 +68,7 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
     if let Some(version) = version {
         check_version(version)?;
     }
-    let (route, name) = match route::find(&ROUTES, request.method().as_str(), path) {
+    let (route, name) = match route::find(ROUTES, request.method().as_str(), path) {
         Found::Route(route, name) => (route, orc_base::url::decode(&name)?),
         Found::OtherMethod => {
             let error = Error::invalid(format!(

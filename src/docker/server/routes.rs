@@ -2,7 +2,6 @@
 //!
 //! The first row that fits is taken, so fixed addresses stand before those with a name in them.
 
-use crate::server::{buildkit, project_files};
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
@@ -10,6 +9,7 @@ use crate::server::{
     nodes, output, plugins, registries, services, sources, stats, storage, system, tasks,
     telemetry, transfers, volume_data, volumes,
 };
+use crate::server::{buildkit, project_files};
 
 macro_rules! table {
     ($($method:ident $pattern:literal $handler:path;)*) => {
@@ -22,7 +22,7 @@ macro_rules! table {
 }
 
 /// All rows.
-pub(crate) static ROUTES: [Route; 157] = table! {
+pub(crate) static ROUTES: &[Route] = &table! {
     GET "/_ping" system::ping;
     GET "/version" system::version;
     GET "/info" system::info;
@@ -56,6 +56,8 @@ pub(crate) static ROUTES: [Route; 157] = table! {
     GET "/orc/artifact" registries::pull_artifact;
     POST "/orc/artifact" registries::push_artifact;
     POST "/orc/registry" registries::serve;
+    GET "/orc/v1/compose/{}/handover" storage::handover;
+    PUT "/orc/v1/compose/{}/handover" storage::set_handover;
     GET "/orc/v1/compose/{}/history" storage::history;
     PUT "/orc/v1/compose/{}/history" storage::set_history;
     POST "/orc/v1/compose/{}/lock" storage::lock;

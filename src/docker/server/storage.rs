@@ -55,3 +55,17 @@ pub(crate) async fn download(call: Call) -> Result<Reply> {
     let tar = storage(&call)?.download(&call.name.parse()?).await?;
     Ok(reply::stream("application/x-tar", tar))
 }
+
+/// `GET /orc/v1/compose/{project}/handover`
+pub(crate) async fn handover(call: Call) -> Result<Reply> {
+    reply::ok(&storage(&call)?.handover(&call.name.parse()?).await?)
+}
+
+/// `PUT /orc/v1/compose/{project}/handover`
+pub(crate) async fn set_handover(mut call: Call) -> Result<Reply> {
+    let journal = call.json().await?;
+    storage(&call)?
+        .set_handover(&call.name.parse()?, journal)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

@@ -49,7 +49,7 @@ proptest! {
         let _ = glob::matches(&text, &other);
         let _ = NameFilter::new(&[&text]).map(|filter| filter.matches(&other));
         let _ = split_version(&text);
-        let _ = find(&ROUTES, "GET", &text);
+        let _ = find(ROUTES, "GET", &text);
         if let Ok(filters) = Filters::parse(&text) {
             let _ = filter::containers(filters, false, None);
         }

@@ -85,7 +85,11 @@ pub(crate) async fn image(job: &Job, unit: &str) -> Option<Result<Arc<Image>, Fa
     let policy = unit.container.image_pull_policy.as_deref();
     let policy = policy.unwrap_or("IfNotPresent");
     let found = async {
-        mounted::fetch(&shared.images, &mounted::mounts(&wish.extras().unwrap_or_default())).await?;
+        mounted::fetch(
+            &shared.images,
+            &mounted::mounts(&wish.extras().unwrap_or_default()),
+        )
+        .await?;
         if let Some(image) = shared.images.is_here(name, policy).await? {
             let text = format!("Container image {name:?} already present on machine");
             shared.note(pod, false, "Pulled", text);
