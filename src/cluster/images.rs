@@ -53,7 +53,9 @@ enum Step<'a> {
 pub async fn run(objects: &dyn Objects, connect: Connect) -> Result<()> {
     loop {
         let started = Instant::now();
-        let has_work = observe(objects).await.is_ok_and(|(needed, stores)| !plan(&needed, &stores).is_empty());
+        let has_work = observe(objects)
+            .await
+            .is_ok_and(|(needed, stores)| !plan(&needed, &stores).is_empty());
         // Meanwhile, the nodes of new tasks fetch their images themselves.
         sleep((started.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_PAUSE)).await;
         if has_work && let Err(error) = sync(objects, &connect).await {
@@ -72,7 +74,9 @@ pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
             Step::Copy { image, from, to } => {
                 let mut copied = Ok(());
                 for node in to {
-                    copied = copy(connect, image, from, node).await.context(|| format!("copy image {image} from node {from} to node {node}"));
+                    copied = copy(connect, image, from, node)
+                        .await
+                        .context(|| format!("copy image {image} from node {from} to node {node}"));
                     if copied.is_ok() {
                         break;
                     }
@@ -82,7 +86,10 @@ pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
             Step::Remove { node, tags } => {
                 for tag in tags {
                     // It fails while a container uses the image; the next pass tries again.
-                    if within(REQUEST_TIMEOUT, connect(node).remove_image(tag, false)).await.is_err() {
+                    if within(REQUEST_TIMEOUT, connect(node).remove_image(tag, false))
+                        .await
+                        .is_err()
+                    {
                         break;
                     }
                 }
@@ -97,8 +104,14 @@ async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores)> {
     let cache = informer::read(objects, &[&NODE]).await?;
     let ready = cache.nodes.all().filter(|node| is_node_ready(node));
     let stores = ready.map(|node| {
-        let images = node.status.iter().flat_map(|status| status.images.iter().flatten());
-        (node.name().to_owned(), images.filter_map(|image| image.names.clone()).collect())
+        let images = node
+            .status
+            .iter()
+            .flat_map(|status| status.images.iter().flatten());
+        (
+            node.name().to_owned(),
+            images.filter_map(|image| image.names.clone()).collect(),
+        )
     });
     let stores: Stores = stores.collect();
     let groups = groups(objects).await?;
@@ -112,8 +125,14 @@ fn plan<'a>(needed: &'a BTreeSet<String>, stores: &'a Stores) -> Vec<Step<'a>> {
     let mut steps = Vec::new();
     // Removals come first, because `needed` is out of date after a long copy.
     for (node, images) in stores {
-        for names in images.iter().filter(|names| !names.iter().any(|name| needed.contains(name))) {
-            let mark = names.iter().find(|name| name.starts_with("sha256:")).map(|id| copy_tag(id));
+        for names in images
+            .iter()
+            .filter(|names| !names.iter().any(|name| needed.contains(name)))
+        {
+            let mark = names
+                .iter()
+                .find(|name| name.starts_with("sha256:"))
+                .map(|id| copy_tag(id));
             if let Some(mark) = names.iter().find(|name| Some(*name) == mark.as_ref()) {
                 let files = names.iter().filter(|name| name.starts_with(FILES_IMAGE));
                 let tags = files.chain([mark]).map(String::as_str).collect();
@@ -127,7 +146,11 @@ fn plan<'a>(needed: &'a BTreeSet<String>, stores: &'a Stores) -> Vec<Step<'a>> {
         if (1..COPIES).contains(&holders.len()) && !to.is_empty() {
             to.sort_by_key(|node| stores[*node].len());
             to.truncate(CANDIDATES);
-            steps.push(Step::Copy { image, from: holders[0], to });
+            steps.push(Step::Copy {
+                image,
+                from: holders[0],
+                to,
+            });
         }
     }
     steps
@@ -140,7 +163,11 @@ async fn copy(connect: &Connect, image: &str, from: &str, to: &str) -> Result<()
         Err(error) if error.kind() == Kind::NotFound => {}
         found => return found.map(drop),
     }
-    let tar = within(REQUEST_TIMEOUT, connect(from).save_images(&[image.to_owned()])).await?;
+    let tar = within(
+        REQUEST_TIMEOUT,
+        connect(from).save_images(&[image.to_owned()]),
+    )
+    .await?;
     within(COPY_TIMEOUT, async {
         let mut progress = target.load_images(tar).await?;
         while progress.try_next().await?.is_some() {}

@@ -478,7 +478,9 @@ impl Membership for Member {
             return Ok(self.engine.clone());
         }
         let (calls, node) = (self.outreach().await?.calls, node.to_owned());
-        Client::through(OtherDaemon { calls, node }).project_files("").await
+        Client::through(OtherDaemon { calls, node })
+            .project_files("")
+            .await
     }
 
     async fn sync_images(&self) -> Result<()> {

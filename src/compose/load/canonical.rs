@@ -573,7 +573,7 @@ mod tests {
         let node = crate::yaml::parse(&source, &mut ledger)?.remove(0);
         let mut rules = Rules {
             paths: Paths {
-relative_binds: Default::default(),
+                relative_binds: Default::default(),
                 base: Some(std::path::Path::new("/p")),
                 home: Some("/home/u"),
             },

@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
             resolve_paths: true,
             stack_syntax: false,
             included_values: BTreeMap::new(),
-relative_binds: BTreeSet::new(),
+            relative_binds: BTreeSet::new(),
             warnings: BTreeSet::new(),
             ledger: LoadContext::default(),
             read: 0,
@@ -160,7 +160,7 @@ relative_binds: BTreeSet::new(),
             paths: Paths {
                 base: self.resolve_paths.then_some(base),
                 home: self.home,
-relative_binds: Default::default(),
+                relative_binds: Default::default(),
             },
             lenient: !self.interpolate,
             stack_syntax: self.stack_syntax,
@@ -168,7 +168,8 @@ relative_binds: Default::default(),
             warnings: &mut self.warnings,
         };
         let mut document = rules.apply(document, &ROOT, &Trail::ROOT)?;
-self.relative_binds.extend(rules.paths.relative_binds.take());
+        self.relative_binds
+            .extend(rules.paths.relative_binds.take());
         self.copies.note_passed(&document);
         if let Some(map) = document.map_mut()
             && let Some(version) = map.remove("version")

@@ -94,7 +94,7 @@ impl Revision {
             by: by.to_owned(),
             working_dir: project.working_dir.clone(),
             files: project.files.clone(),
-relative_binds: Some(project.relative_binds.clone()),
+            relative_binds: Some(project.relative_binds.clone()),
             text: render(project, Format::Yaml, &[], true)?,
             services: services
                 .filter_map(|(name, service)| Some((name.clone(), ran(service)?)))
@@ -127,9 +127,14 @@ relative_binds: Some(project.relative_binds.clone()),
         project.files.clone_from(&self.files);
         // Releases before 0.3.0 did not record them.
         project.relative_binds = self.relative_binds.clone().unwrap_or_else(|| {
-            let mounts = project.services.values().flat_map(|service| &service.volumes);
+            let mounts = project
+                .services
+                .values()
+                .flat_map(|service| &service.volumes);
             let sources = mounts.filter_map(|mount| mount.source.as_ref().map(PathBuf::from));
-            sources.filter(|path| path.starts_with(&self.working_dir)).collect()
+            sources
+                .filter(|path| path.starts_with(&self.working_dir))
+                .collect()
         });
         for (name, service) in &mut project.services {
             // It ran, so nothing is built.

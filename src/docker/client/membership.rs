@@ -175,7 +175,9 @@ impl Membership for Client {
 
     async fn sync_images(&self) -> Result<()> {
         let ask = Ask::post(Address::new("/orc/v1/cluster/images/sync"));
-        ask.done(&self.connections).await.map_err(crate::client::storage::outdated)
+        ask.done(&self.connections)
+            .await
+            .map_err(crate::client::storage::outdated)
     }
 
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {

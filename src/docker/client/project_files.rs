@@ -33,14 +33,22 @@ impl ProjectFiles for NodeFiles {
     }
 
     async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
-        Ask::put(self.volume(name)).tar(tar).done(&self.client.connections).await
+        Ask::put(self.volume(name))
+            .tar(tar)
+            .done(&self.client.connections)
+            .await
     }
 
     async fn attach_volume(&self, name: &str, request: &Attach) -> Result<()> {
-        Ask::post(self.volume(name)).json(request)?.done(&self.client.connections).await
+        Ask::post(self.volume(name))
+            .json(request)?
+            .done(&self.client.connections)
+            .await
     }
 
     async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
-        Ask::delete(self.volume(name)).read(&self.client.connections).await
+        Ask::delete(self.volume(name))
+            .read(&self.client.connections)
+            .await
     }
 }

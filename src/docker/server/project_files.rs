@@ -10,13 +10,20 @@ use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 
 async fn files(call: &mut Call) -> Result<Arc<dyn ProjectFiles>> {
-    call.membership.project_files(call.query.get("node").unwrap_or_default()).await
+    call.membership
+        .project_files(call.query.get("node").unwrap_or_default())
+        .await
 }
 
 /// `POST /orc/v1/project-files/inspect`
 pub(crate) async fn inspect(mut call: Call) -> Result<Reply> {
     let (path, fingerprint) = (call.json().await?, call.query.flag("fingerprint"));
-    reply::ok(&files(&mut call).await?.inspect_path(path, fingerprint).await?)
+    reply::ok(
+        &files(&mut call)
+            .await?
+            .inspect_path(path, fingerprint)
+            .await?,
+    )
 }
 
 /// `PUT /orc/v1/project-files/volumes/{name}`

@@ -69,15 +69,16 @@ impl ProjectFiles for Engine {
     }
 
     async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
-        let mounts = |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);
+        let mounts =
+            |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);
         let mut containers = self.core.containers.all().into_iter();
         let is_used = containers.any(|cell| cell.record().mounts.iter().any(mounts));
         let (Ok(volume), false) = (self.core.volumes.get(name), is_used) else {
             return Ok(None);
         };
         let core = self.core.clone();
-        let (is_redundant, outdated) = blocking(move || {
-            match volume.labels.get(DIRECTORY).map(Path::new) {
+        let (is_redundant, outdated) =
+            blocking(move || match volume.labels.get(DIRECTORY).map(Path::new) {
                 _ if !volume.owns_data() => Ok((true, None)),
                 Some(path) if path.is_dir() && writer(&core, path).is_none() => {
                     let outdated = copy_back(&volume, path);
@@ -85,9 +86,8 @@ impl ProjectFiles for Engine {
                     Ok((true, Some(outdated.context(what)?)))
                 }
                 _ => Ok((is_disposable(&volume)?, None)),
-            }
-        })
-        .await?;
+            })
+            .await?;
         if is_redundant {
             self.remove_volume(name, false).await?;
         }
@@ -104,9 +104,7 @@ fn fingerprint(path: &Path) -> Option<String> {
 }
 
 fn writer(core: &Core, path: &Path) -> Option<String> {
-    let writes = |mount: &Mount| {
-        matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path))
-    };
+    let writes = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path));
     core.containers.all().into_iter().find_map(|cell| {
         let record = cell.record();
         let is_active = !cell.phase().is_at_rest() && record.sandbox.is_none();
@@ -126,11 +124,14 @@ fn bind(name: &str, path: &Path) -> Result<VolumeSpec> {
         device = path.canonicalize()?;
         device.pop();
     } else {
-        spec.labels.insert(DIRECTORY.into(), path.display().to_string());
+        spec.labels
+            .insert(DIRECTORY.into(), path.display().to_string());
     }
     let device = device.display().to_string();
     let options = [("type", "none"), ("o", "bind"), ("device", &device)];
-    spec.options = options.map(|(key, value)| (key.into(), value.into())).into();
+    spec.options = options
+        .map(|(key, value)| (key.into(), value.into()))
+        .into();
     Ok(spec)
 }
 
@@ -157,7 +158,13 @@ fn copy_back(volume: &Volume, path: &Path) -> Result<PathBuf> {
     let exchange = || -> Result<()> {
         copy::contents(File::open(&volume.mountpoint)?.as_fd(), target.as_fd())?;
         rustix::fs::syncfs(&target)?;
-        Ok(rustix::fs::renameat_with(CWD, &aside, CWD, &path, RenameFlags::EXCHANGE)?)
+        Ok(rustix::fs::renameat_with(
+            CWD,
+            &aside,
+            CWD,
+            &path,
+            RenameFlags::EXCHANGE,
+        )?)
     };
     exchange().inspect_err(|_| drop(fs::remove_dir_all(&aside)))?;
     rustix::fs::syncfs(&target)?;

@@ -14,8 +14,8 @@ use orc_linux::root::Root;
 use orc_linux::userns::{self, IdMaps};
 
 use crate::archive::pipe;
-use crate::pack::{project, tree};
 pub use crate::pack::tree::Named;
+use crate::pack::{project, tree};
 use crate::progress::Silent;
 use crate::unpack::limits::Limits;
 use crate::unpack::stream::{self, Watch};
@@ -64,7 +64,11 @@ pub async fn send_each(
 }
 
 /// Writes a project's file or directory as a tar archive, below the directory `root`.
-pub async fn send_project(source: project::Source, root: PathBuf, out: impl AsyncWrite + Unpin) -> Result<()> {
+pub async fn send_project(
+    source: project::Source,
+    root: PathBuf,
+    out: impl AsyncWrite + Unpin,
+) -> Result<()> {
     pipe::drain(out, move |mut out| source.pack(&root, None, &mut out)).await
 }
 

@@ -18,10 +18,24 @@ use crate::revisions;
 
 /// Moves written paths from the other nodes to this manager, after the project's tasks have ended.
 pub async fn bring_back(session: &dyn Connection, project: &Project) -> Result<()> {
-    let server = Server::observe(session, project, Options { cluster: true, ..Options::default() }).await?;
-    for name in server.volume_names().into_iter().filter(|name| names::is_of(project, name)) {
+    let server = Server::observe(
+        session,
+        project,
+        Options {
+            cluster: true,
+            ..Options::default()
+        },
+    )
+    .await?;
+    for name in server
+        .volume_names()
+        .into_iter()
+        .filter(|name| names::is_of(project, name))
+    {
         let best = server.copies.iter().find(|copy| copy.name == name);
-        if best.is_some_and(|copy| copy.state <= VolumeState::Available && copy.node != server.own_name) {
+        if best.is_some_and(|copy| {
+            copy.state <= VolumeState::Available && copy.node != server.own_name
+        }) {
             let moved = move_volume(&*server.membership, name, &server.own_name).await;
             moved.context(|| format!("move volume {name} to this host"))?;
         }
@@ -31,8 +45,17 @@ pub async fn bring_back(session: &dyn Connection, project: &Project) -> Result<(
 }
 
 async fn release(server: &Server, node: &str, name: &str) -> Result<()> {
-    if let Some(old) = server.membership.project_files(node).await?.release_volume(name).await? {
-        out::note(&format!("Copied volume {name} back to its directory, whose earlier content is now in {}", old.display()));
+    if let Some(old) = server
+        .membership
+        .project_files(node)
+        .await?
+        .release_volume(name)
+        .await?
+    {
+        out::note(&format!(
+            "Copied volume {name} back to its directory, whose earlier content is now in {}",
+            old.display()
+        ));
     }
     Ok(())
 }
@@ -40,10 +63,15 @@ async fn release(server: &Server, node: &str, name: &str) -> Result<()> {
 /// Runs after `up` and `down`, under the project's lock. They have succeeded, so a failure is only a warning.
 pub async fn collect(session: &dyn Connection, project: &Project, cluster: bool) {
     let report = |done: Result<()>, what: &str| match done {
-        Err(error) if error.kind() != Kind::Unsupported => out::warning(&format!("{what}: {error}")),
+        Err(error) if error.kind() != Kind::Unsupported => {
+            out::warning(&format!("{what}: {error}"))
+        }
         _ => {}
     };
-    report(remove_unused(session, project, cluster).await, "unused project files were not removed");
+    report(
+        remove_unused(session, project, cluster).await,
+        "unused project files were not removed",
+    );
     if cluster {
         let synced = async { session.membership().await?.sync_images().await };
         report(synced.await, "an image is on only one node so far");
@@ -51,31 +79,74 @@ pub async fn collect(session: &dyn Connection, project: &Project, cluster: bool)
 }
 
 async fn remove_unused(session: &dyn Connection, project: &Project, cluster: bool) -> Result<()> {
-    let server = Server::observe(session, project, Options { cluster, ..Options::default() }).await?;
+    let server = Server::observe(
+        session,
+        project,
+        Options {
+            cluster,
+            ..Options::default()
+        },
+    )
+    .await?;
     if server.is_local && !cluster {
         return Ok(());
     }
     // Other projects may run this one's builds.
-    let services = if cluster { server.membership.services().await?.list_services().await? } else { Vec::new() };
-    let containers = || services.iter().flat_map(Service::versions).map(|task| &task.container);
-    let mounted = BTreeSet::from_iter(containers().flat_map(|one| &one.mounts).filter_map(local_volume));
+    let services = if cluster {
+        server.membership.services().await?.list_services().await?
+    } else {
+        Vec::new()
+    };
+    let containers = || {
+        services
+            .iter()
+            .flat_map(Service::versions)
+            .map(|task| &task.container)
+    };
+    let mounted = BTreeSet::from_iter(
+        containers()
+            .flat_map(|one| &one.mounts)
+            .filter_map(local_volume),
+    );
     // Another node's record of a directory stays, to say where the data is.
-    let versions = server.copies.iter().filter(|copy| copy.name.contains(FILE_VOLUME) && copy.node_status != "down" && copy.node_status != "removed");
-    let own = server.own_volumes.iter().filter(|own| own.name.contains(FILE_VOLUME) || !own.owns_data());
-    let volumes = versions.map(|copy| (server.key(&copy.node), &copy.name)).chain(own.map(|own| (String::new(), &own.name)));
+    let versions = server.copies.iter().filter(|copy| {
+        copy.name.contains(FILE_VOLUME)
+            && copy.node_status != "down"
+            && copy.node_status != "removed"
+    });
+    let own = server
+        .own_volumes
+        .iter()
+        .filter(|own| own.name.contains(FILE_VOLUME) || !own.owns_data());
+    let volumes = versions
+        .map(|copy| (server.key(&copy.node), &copy.name))
+        .chain(own.map(|own| (String::new(), &own.name)));
     for (node, name) in BTreeSet::from_iter(volumes) {
         if names::is_of(project, name) && !mounted.contains(name.as_str()) {
             release(&server, &node, name).await?;
         }
     }
     let history = revisions::read(session, &project.name).await?;
-    let ran = history.revisions.iter().flat_map(|revision| revision.services.values());
-    let needed = BTreeSet::from_iter(containers().flat_map(images_of).chain(ran.map(|ran| ran.image_id.as_str())));
+    let ran = history
+        .revisions
+        .iter()
+        .flat_map(|revision| revision.services.values());
+    let needed = BTreeSet::from_iter(
+        containers()
+            .flat_map(images_of)
+            .chain(ran.map(|ran| ran.image_id.as_str())),
+    );
     let (host, prefix) = (session.host().await?, names::image_prefix(project));
     for image in host.list_images().await? {
-        let is_old_build = cluster && image.tags.is_empty() && image.digests.is_empty() && image.config.labels.get(labels::PROJECT) == Some(&project.name);
+        let is_old_build = cluster
+            && image.tags.is_empty()
+            && image.digests.is_empty()
+            && image.config.labels.get(labels::PROJECT) == Some(&project.name);
         let files = image.tags.iter().filter(|tag| tag.starts_with(&prefix));
-        for name in files.chain(is_old_build.then_some(&image.id)).filter(|name| !needed.contains(name.as_str())) {
+        for name in files
+            .chain(is_old_build.then_some(&image.id))
+            .filter(|name| !needed.contains(name.as_str()))
+        {
             match host.remove_image(name, false).await {
                 // A container still uses it.
                 Err(error) if matches!(error.kind(), Kind::Conflict | Kind::NotFound) => {}

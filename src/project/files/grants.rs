@@ -13,7 +13,8 @@ use crate::files::mounts::{self, Replacements, Store};
 use crate::files::server::Server;
 
 fn is_small_file(path: &Path) -> bool {
-    path.metadata().is_ok_and(|found| found.is_file() && found.len() <= MAX_GIVEN_FILE as u64)
+    path.metadata()
+        .is_ok_and(|found| found.is_file() && found.len() <= MAX_GIVEN_FILE as u64)
 }
 
 /// Whether the host binds the file, so that it keeps its own owner and mode.
@@ -22,7 +23,11 @@ fn is_plain(grant: &Grant) -> bool {
 }
 
 fn grants(service: &mut Service, is_secret: bool) -> &mut Vec<Grant> {
-    if is_secret { &mut service.secrets } else { &mut service.configs }
+    if is_secret {
+        &mut service.secrets
+    } else {
+        &mut service.configs
+    }
 }
 
 /// The existing files by whether they are secrets, and their keys.
@@ -30,7 +35,10 @@ fn files(project: &Project) -> Vec<(bool, String, PathBuf)> {
     let secrets = project.secrets.iter().map(|entry| (true, entry));
     let all = secrets.chain(project.configs.iter().map(|entry| (false, entry)));
     all.filter_map(|(is_secret, (key, source))| {
-        let path = source.file.clone().filter(|path| !source.external && path.exists())?;
+        let path = source
+            .file
+            .clone()
+            .filter(|path| !source.external && path.exists())?;
         Some((is_secret, key.clone(), path))
     })
     .collect()
@@ -90,18 +98,29 @@ pub(super) fn bind_large(project: &mut Project) -> Result<BTreeSet<PathBuf>> {
 }
 
 /// Gives a service, as secrets, those that its bind mounts show on one host but no image has.
-pub(super) fn restore_secrets(project: &Project, service: &Service, found: &Replacements) -> Service {
+pub(super) fn restore_secrets(
+    project: &Project,
+    service: &Service,
+    found: &Replacements,
+) -> Service {
     let mut new = service.clone();
     for (path, bind) in mounts::binds(project, service) {
         for (rest, source) in secrets_in(project, path) {
             let file = path.join(&rest);
-            let is_left_out = match found.find(&file).or(found.find(path)).map(|(found, _)| &found.store) {
+            let is_left_out = match found
+                .find(&file)
+                .or(found.find(path))
+                .map(|(found, _)| &found.store)
+            {
                 None | Some(Store::Image(_)) => true,
                 Some(Store::Volume { labels, .. }) => !labels.is_empty(),
                 Some(Store::Path) => false,
             };
             let target = mounts::join(&bind.target, &rest);
-            let hides = |other: &ServiceVolume| Path::new(&target).starts_with(&other.target) && other.target.len() > bind.target.len();
+            let hides = |other: &ServiceVolume| {
+                Path::new(&target).starts_with(&other.target)
+                    && other.target.len() > bind.target.len()
+            };
             if is_left_out && !service.volumes.iter().any(hides) {
                 new.volumes.retain(|mount| mount.target != target);
                 new.secrets.push(Grant {
@@ -116,9 +135,17 @@ pub(super) fn restore_secrets(project: &Project, service: &Service, found: &Repl
 }
 
 /// Gives the copies of small files the owner and mode of the originals, and on one host their content.
-pub(super) async fn send_small(project: &mut Project, server: &Server, as_root: bool) -> Result<()> {
+pub(super) async fn send_small(
+    project: &mut Project,
+    server: &Server,
+    as_root: bool,
+) -> Result<()> {
     for (is_secret, key, path) in files(project) {
-        let is_granted = |service: &mut Service| grants(service, is_secret).iter().any(|grant| grant.source == key);
+        let is_granted = |service: &mut Service| {
+            grants(service, is_secret)
+                .iter()
+                .any(|grant| grant.source == key)
+        };
         let on_host = !server.options.cluster;
         if !project.services.values_mut().any(is_granted)
             || on_host && server.inspect("", &path, false).await?.kind.has_content()
@@ -126,11 +153,21 @@ pub(super) async fn send_small(project: &mut Project, server: &Server, as_root: 
             continue;
         }
         let what = || format!("read {}", path.display());
-        let (found, content) = (path.metadata().context(what)?, std::fs::read(&path).context(what)?);
+        let (found, content) = (
+            path.metadata().context(what)?,
+            std::fs::read(&path).context(what)?,
+        );
         let id = |id: u32| Some(if as_root { 0 } else { id }.to_string());
-        let attributes = (id(found.uid()), id(found.gid()), Some(format!("{:o}", found.mode() & 0o777)));
+        let attributes = (
+            id(found.uid()),
+            id(found.gid()),
+            Some(format!("{:o}", found.mode() & 0o777)),
+        );
         for service in project.services.values_mut() {
-            for grant in grants(service, is_secret).iter_mut().filter(|grant| grant.source == key && is_plain(grant)) {
+            for grant in grants(service, is_secret)
+                .iter_mut()
+                .filter(|grant| grant.source == key && is_plain(grant))
+            {
                 (grant.uid, grant.gid, grant.mode) = attributes.clone();
             }
             if on_host && is_granted(service) {
@@ -138,7 +175,11 @@ pub(super) async fn send_small(project: &mut Project, server: &Server, as_root: 
                 mounts::add_version(service, &serde_json::to_vec(&attributes)?);
             }
         }
-        let sources = if is_secret { &mut project.secrets } else { &mut project.configs };
+        let sources = if is_secret {
+            &mut project.secrets
+        } else {
+            &mut project.configs
+        };
         if let Some(source) = sources.get_mut(&key).filter(|_| on_host) {
             source.sent = Some(Content(content));
         }

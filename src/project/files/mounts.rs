@@ -39,7 +39,10 @@ pub(super) struct Replacements {
 }
 
 /// A service's mounts of project files.
-pub(super) fn binds<'p>(project: &'p Project, service: &'p Service) -> impl Iterator<Item = (&'p Path, &'p ServiceVolume)> {
+pub(super) fn binds<'p>(
+    project: &'p Project,
+    service: &'p Service,
+) -> impl Iterator<Item = (&'p Path, &'p ServiceVolume)> {
     let binds = service.volumes.iter().filter(|mount| mount.kind == "bind");
     let sources = binds.filter_map(|mount| Some((Path::new(mount.source.as_ref()?), mount)));
     sources.filter(|(path, _)| project.relative_binds.contains(*path))
@@ -56,10 +59,17 @@ pub(super) fn users<'p>(project: &'p Project, root: &Path) -> Vec<&'p Service> {
 }
 
 /// The paths that get a volume each. An `existing` volume keeps its path when mounts above or below it change.
-pub(super) fn written_roots(project: &Project, mut existing: BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
+pub(super) fn written_roots(
+    project: &Project,
+    mut existing: BTreeSet<PathBuf>,
+) -> BTreeSet<PathBuf> {
     let written = |services: &BTreeMap<String, Service>| -> BTreeSet<PathBuf> {
-        let all = services.values().flat_map(|service| binds(project, service));
-        all.filter(|(_, mount)| !mount.read_only).map(|(path, _)| path.to_owned()).collect()
+        let all = services
+            .values()
+            .flat_map(|service| binds(project, service));
+        all.filter(|(_, mount)| !mount.read_only)
+            .map(|(path, _)| path.to_owned())
+            .collect()
     };
     let (enabled, disabled) = (written(&project.services), written(&project.disabled));
     existing.retain(|root| enabled.union(&disabled).any(|path| overlaps(path, root)));
@@ -74,7 +84,11 @@ pub(super) fn written_roots(project: &Project, mut existing: BTreeSet<PathBuf>) 
 
 /// `base/rest`, without a trailing slash.
 pub(super) fn join(base: impl AsRef<Path>, rest: &Path) -> String {
-    let path: PathBuf = base.as_ref().components().chain(rest.components()).collect();
+    let path: PathBuf = base
+        .as_ref()
+        .components()
+        .chain(rest.components())
+        .collect();
     path.display().to_string()
 }
 
@@ -90,12 +104,17 @@ impl Replacements {
         let mut new = service.clone();
         let mut versions = Vec::new();
         for (path, bind) in binds(project, service) {
-            let own = self.find(path).map(|(found, rest)| (found, rest, path, bind.target.clone()));
-            let is_plain = own.as_ref().is_none_or(|(found, ..)| matches!(found.store, Store::Path));
+            let own = self
+                .find(path)
+                .map(|(found, rest)| (found, rest, path, bind.target.clone()));
+            let is_plain = own
+                .as_ref()
+                .is_none_or(|(found, ..)| matches!(found.store, Store::Path));
             let nested = self.shared.iter().filter_map(|(root, found)| {
                 let target = join(&bind.target, root.strip_prefix(path).ok()?);
                 let hides = |other: &ServiceVolume| {
-                    Path::new(&target).starts_with(&other.target) && other.target.len() > bind.target.len()
+                    Path::new(&target).starts_with(&other.target)
+                        && other.target.len() > bind.target.len()
                 };
                 let is_visible = root != path && !service.volumes.iter().any(hides);
                 is_visible.then_some((found, Path::new(""), root.as_path(), target))
@@ -109,7 +128,10 @@ impl Replacements {
                     read_only: bind.read_only,
                     ..found.mount(project, source, rest)
                 };
-                versions.extend([mount.source.clone().unwrap_or_default(), found.version.clone()]);
+                versions.extend([
+                    mount.source.clone().unwrap_or_default(),
+                    found.version.clone(),
+                ]);
                 new.volumes.retain(|other| other.target != mount.target);
                 new.volumes.push(mount);
             }
@@ -149,5 +171,7 @@ impl Replacement {
 /// Makes a service's containers depend on `content`.
 pub(super) fn add_version(service: &mut Service, content: &[u8]) {
     let label = service.labels.entry(labels::FILES.to_owned()).or_default();
-    *label = Digest::of(&[label.as_bytes(), content].concat()).short().to_owned();
+    *label = Digest::of(&[label.as_bytes(), content].concat())
+        .short()
+        .to_owned();
 }

@@ -12,8 +12,14 @@ pub(super) fn shown(project: &Project, path: &Path) -> String {
     let bases = project.working_dir.ancestors().enumerate();
     let mut rests = bases.filter_map(|(up, base)| Some((up, path.strip_prefix(base).ok()?)));
     let (up, rest) = rests.next().unwrap_or((0, path));
-    let start = if up == 0 { "./".into() } else { "../".repeat(up) };
-    format!("{start}{}", rest.display()).trim_end_matches('/').to_owned()
+    let start = if up == 0 {
+        "./".into()
+    } else {
+        "../".repeat(up)
+    };
+    format!("{start}{}", rest.display())
+        .trim_end_matches('/')
+        .to_owned()
 }
 
 /// What precedes the fingerprint in the names of a project's images.
@@ -28,7 +34,11 @@ pub(super) fn volume(project: &Project, path: &Path) -> String {
 }
 
 pub(super) fn version(project: &Project, path: &Path, fingerprint: &str) -> String {
-    format!("{}{FILE_VOLUME}{}.{fingerprint}", project.name, escaped(project, path))
+    format!(
+        "{}{FILE_VOLUME}{}.{fingerprint}",
+        project.name,
+        escaped(project, path)
+    )
 }
 
 pub(super) fn is_of(project: &Project, volume: &str) -> bool {
@@ -42,12 +52,19 @@ fn escaped(project: &Project, path: &Path) -> String {
         b'.' | b'-' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).into(),
         _ => format!("_{byte:02X}"),
     };
-    shown(project, path).trim_start_matches("./").bytes().map(escape).collect()
+    shown(project, path)
+        .trim_start_matches("./")
+        .bytes()
+        .map(escape)
+        .collect()
 }
 
 /// The inverse of [`volume`].
 pub(super) fn path_of(project: &Project, volume: &str) -> Option<PathBuf> {
-    let text = volume.strip_prefix(&project.name)?.strip_prefix(BIND_VOLUME)?.replace("__", "/");
+    let text = volume
+        .strip_prefix(&project.name)?
+        .strip_prefix(BIND_VOLUME)?
+        .replace("__", "/");
     let mut parts = text.split('_');
     let mut bytes = parts.next()?.as_bytes().to_vec();
     for part in parts {

@@ -18,18 +18,35 @@ use crate::files::server::Server;
 
 /// Whether the tasks of a service cannot all run on one node.
 pub(super) fn needs_several_nodes(service: &Service) -> bool {
-    let placement = service.deploy.as_ref().and_then(|deploy| deploy.placement.as_ref());
-    let limit = placement.and_then(|placement| placement.max_replicas_per_node).filter(|most| *most > 0);
+    let placement = service
+        .deploy
+        .as_ref()
+        .and_then(|deploy| deploy.placement.as_ref());
+    let limit = placement
+        .and_then(|placement| placement.max_replicas_per_node)
+        .filter(|most| *most > 0);
     let mut ports = service.ports.iter();
-    let has_host_port = ports.any(|port| port.mode.as_deref() == Some("host") && port.published.is_some());
-    service.mode().starts_with("global") || has_host_port.then_some(1).or(limit).is_some_and(|most| service.replicas() > most)
+    let has_host_port =
+        ports.any(|port| port.mode.as_deref() == Some("host") && port.published.is_some());
+    service.mode().starts_with("global")
+        || has_host_port
+            .then_some(1)
+            .or(limit)
+            .is_some_and(|most| service.replicas() > most)
 }
 
 /// The volumes that a service mounts, and names for its tasks, which sidecars share.
 fn ties(project: &Project, service: &Service, roots: &BTreeSet<PathBuf>) -> BTreeSet<String> {
-    let keys = service.volumes.iter().filter_map(|mount| mount.source.as_ref());
+    let keys = service
+        .volumes
+        .iter()
+        .filter_map(|mount| mount.source.as_ref());
     let named = keys.filter_map(|key| Some(project.volumes.get(key)?.name.clone()));
-    let roots = roots.iter().filter(|root| users(project, root).iter().any(|user| user.name == service.name));
+    let roots = roots.iter().filter(|root| {
+        users(project, root)
+            .iter()
+            .any(|user| user.name == service.name)
+    });
     let tasks = service.shares_with().chain([service.name.as_str()]);
     named
         .chain(roots.map(|root| names::volume(project, root)))
@@ -51,54 +68,95 @@ pub(super) fn allowed(
     }
     let own = names::volume(project, root);
     let mut group = BTreeSet::from([own.clone()]);
-    let mut rest = Vec::from_iter(project.services.values().map(|service| (service, ties(project, service, roots))));
+    let mut rest = Vec::from_iter(
+        project
+            .services
+            .values()
+            .map(|service| (service, ties(project, service, roots))),
+    );
     let mut constraints = Vec::new();
     while let Some(index) = rest.iter().position(|(_, ties)| !ties.is_disjoint(&group)) {
         let (service, ties) = rest.swap_remove(index);
         group.extend(ties);
-        let placement = service.deploy.iter().filter_map(|deploy| deploy.placement.as_ref());
+        let placement = service
+            .deploy
+            .iter()
+            .filter_map(|deploy| deploy.placement.as_ref());
         constraints.extend(placement.flat_map(|placement| &placement.constraints));
     }
     let mut nodes = Vec::new();
     for node in &server.nodes {
-        let met: Vec<bool> = constraints.iter().map(|text| allows(text, node)).collect::<Result<_>>()?;
-        if node.state == NodeState::Ready && node.spec.availability == Availability::Active && !met.contains(&false) {
+        let met: Vec<bool> = constraints
+            .iter()
+            .map(|text| allows(text, node))
+            .collect::<Result<_>>()?;
+        if node.state == NodeState::Ready
+            && node.spec.availability == Availability::Active
+            && !met.contains(&false)
+        {
             nodes.push(server.key(&node.name));
         }
     }
     let bound = server.copies.iter().filter(|copy| {
-        let is_mounted = copy.services.iter().any(|name| group.contains(&format!("service {name}")));
-        copy.state <= VolumeState::Available && copy.name != own && (is_mounted || group.contains(&copy.name))
+        let is_mounted = copy
+            .services
+            .iter()
+            .any(|name| group.contains(&format!("service {name}")));
+        copy.state <= VolumeState::Available
+            && copy.name != own
+            && (is_mounted || group.contains(&copy.name))
     });
     let planned = group.iter().filter_map(|name| chosen.get(name).cloned());
     let with_data = BTreeSet::from_iter(bound.map(|copy| server.key(&copy.node)).chain(planned));
     if nodes.iter().any(|node| with_data.contains(node)) {
         nodes.retain(|node| with_data.contains(node));
     }
-    nodes.sort_by_key(|node| (chosen.values().filter(|taken| *taken == node).count(), node.clone()));
+    nodes.sort_by_key(|node| {
+        (
+            chosen.values().filter(|taken| *taken == node).count(),
+            node.clone(),
+        )
+    });
     Ok(nodes)
 }
 
 /// The ready nodes that have anything at `path`.
 pub(super) async fn existing(server: &Server, path: &Path) -> Result<BTreeMap<String, PathState>> {
-    let ready = server.nodes.iter().filter(|node| node.state == NodeState::Ready);
-    let nodes = BTreeSet::from_iter(ready.map(|node| server.key(&node.name)).chain([String::new()]));
+    let ready = server
+        .nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Ready);
+    let nodes = BTreeSet::from_iter(
+        ready
+            .map(|node| server.key(&node.name))
+            .chain([String::new()]),
+    );
     let states = try_join_all(nodes.iter().map(|node| server.inspect(node, path, false))).await?;
     let all = nodes.into_iter().zip(states);
-    Ok(all.filter(|(_, state)| state.kind != PathKind::Missing).collect())
+    Ok(all
+        .filter(|(_, state)| state.kind != PathKind::Missing)
+        .collect())
 }
 
 /// The node whose `path` has the project's data. It refuses to choose between different directories.
-pub(super) async fn owner(server: &Server, path: &Path, allowed: &[String]) -> Result<Option<String>> {
+pub(super) async fn owner(
+    server: &Server,
+    path: &Path,
+    allowed: &[String],
+) -> Result<Option<String>> {
     let mut found = existing(server, path).await?;
     found.retain(|_, state| state.kind.has_content());
     if let Some(node) = server.binding_nodes(path).pop_first() {
-        let is_kept = server.is_local || server.inspect(&node, path, false).await?.kind.has_content();
+        let is_kept =
+            server.is_local || server.inspect(&node, path, false).await?.kind.has_content();
         if is_kept {
             return Ok(Some(node));
         }
     }
-    if let Some(own) = found.get("").filter(|own| own.writer.is_some() || own.kind == PathKind::File) {
+    if let Some(own) = found
+        .get("")
+        .filter(|own| own.writer.is_some() || own.kind == PathKind::File)
+    {
         let identity = own.identity;
         found.retain(|_, state| state.identity == identity);
     }

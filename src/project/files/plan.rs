@@ -22,19 +22,35 @@ use crate::files::{grants, names, placement};
 const DATABASES: [&str; 7] = ["db", "db3", "duckdb", "sqlite", "sqlite3", "rdb", "aof"];
 
 /// Rewrites the mounts of project files that the target does not have, and returns what to send for them.
-pub async fn prepare(session: &dyn Connection, project: &mut Project, options: Options) -> Result<Transfer> {
+pub async fn prepare(
+    session: &dyn Connection,
+    project: &mut Project,
+    options: Options,
+) -> Result<Transfer> {
     if project.relative_binds.is_empty() && !grants::exist(project) {
         return Ok(Transfer::default());
     }
     let server = Server::observe(session, project, options).await?;
     let volumes = server.volume_names();
     let is_in_place = server.is_local && !options.cluster;
-    if is_in_place && !volumes.iter().any(|name| names::is_of(project, name)) || !is_supported(&server).await? {
+    if is_in_place && !volumes.iter().any(|name| names::is_of(project, name))
+        || !is_supported(&server).await?
+    {
         return Ok(Transfer::default());
     }
-    let private = if is_in_place { BTreeSet::new() } else { grants::bind_large(project)? };
-    let held = volumes.into_iter().filter(|name| server.holder(name).is_some());
-    let mut roots = mounts::written_roots(project, held.filter_map(|name| names::path_of(project, name)).collect());
+    let private = if is_in_place {
+        BTreeSet::new()
+    } else {
+        grants::bind_large(project)?
+    };
+    let held = volumes
+        .into_iter()
+        .filter(|name| server.holder(name).is_some());
+    let mut roots = mounts::written_roots(
+        project,
+        held.filter_map(|name| names::path_of(project, name))
+            .collect(),
+    );
     roots.extend(private.iter().cloned());
     roots.retain(|root| !mounts::users(project, root).is_empty());
     let info = session.host().await?.info().await?;
@@ -45,12 +61,20 @@ pub async fn prepare(session: &dyn Connection, project: &mut Project, options: O
         roots,
         private,
         chosen: BTreeMap::new(),
-        transfer: Transfer { cluster: options.cluster, ..Transfer::default() },
+        transfer: Transfer {
+            cluster: options.cluster,
+            ..Transfer::default()
+        },
     };
     let found = planner.all().await?;
-    let Planner { transfer, as_root, .. } = planner;
+    let Planner {
+        transfer, as_root, ..
+    } = planner;
     let services = project.services.iter().map(|(name, service)| {
-        (name.clone(), found.apply(project, &grants::restore_secrets(project, service, &found)))
+        (
+            name.clone(),
+            found.apply(project, &grants::restore_secrets(project, service, &found)),
+        )
     });
     project.services = services.collect();
     grants::send_small(project, &server, as_root).await?;
@@ -64,11 +88,16 @@ async fn is_supported(server: &Server) -> Result<bool> {
         // Only a look for data needs an answer from every node.
         _ => return Ok(true),
     };
-    let is_sent = |mount: &Mount| local_volume(mount).is_some_and(is_project_volume) || mounted_image(mount).is_some_and(is_cluster_image);
+    let is_sent = |mount: &Mount| {
+        local_volume(mount).is_some_and(is_project_volume)
+            || mounted_image(mount).is_some_and(is_cluster_image)
+    };
     if server.deployed_mounts().any(is_sent) {
         return Err(error.within("project files need orc 0.3.0 on every node"));
     }
-    out::warning("project files are not sent, because the server or a node runs a release before 0.3.0: bind sources are paths on that host until you upgrade it");
+    out::warning(
+        "project files are not sent, because the server or a node runs a release before 0.3.0: bind sources are paths on that host until you upgrade it",
+    );
     Ok(false)
 }
 
@@ -104,7 +133,11 @@ impl Planner<'_> {
     }
 
     fn sources(&self) -> BTreeSet<PathBuf> {
-        let binds = self.project.services.values().flat_map(|service| mounts::binds(self.project, service));
+        let binds = self
+            .project
+            .services
+            .values()
+            .flat_map(|service| mounts::binds(self.project, service));
         binds.map(|(path, _)| path.to_owned()).collect()
     }
 
@@ -113,7 +146,9 @@ impl Planner<'_> {
         let nested = self.roots.iter().filter(|root| *root != path);
         Source {
             path: path.canonicalize().unwrap_or_else(|_| path.to_owned()),
-            hidden: nested.filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned())).collect(),
+            hidden: nested
+                .filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned()))
+                .collect(),
             as_root: self.as_root,
         }
     }
@@ -122,7 +157,12 @@ impl Planner<'_> {
         let source = self.source(path);
         Replacement {
             store,
-            file: source.path.file_name().filter(|_| is_file).unwrap_or_default().into(),
+            file: source
+                .path
+                .file_name()
+                .filter(|_| is_file)
+                .unwrap_or_default()
+                .into(),
             version: String::new(),
         }
     }
@@ -156,29 +196,49 @@ impl Planner<'_> {
     async fn read_only(&mut self, path: &Path) -> Result<Option<Replacement>> {
         let (server, here) = (self.server, kind(path)?);
         let cluster = server.options.cluster;
-        let there = server.inspect("", path, cluster && !server.is_local).await?;
+        let there = server
+            .inspect("", path, cluster && !server.is_local)
+            .await?;
         if here == PathKind::Missing && !there.kind.has_content() {
             self.check_checkout(path)?;
         }
-        let is_empty = !here.has_content() && self.source(path).hidden.is_empty() && !there.kind.has_content();
+        let is_empty =
+            !here.has_content() && self.source(path).hidden.is_empty() && !there.kind.has_content();
         if [here, there.kind].contains(&PathKind::Special)
             || !cluster && (server.is_local || there.kind.has_content())
             || is_empty && here == PathKind::Missing
         {
             return Ok(Some(self.replacement(path, Store::Path, false)));
         }
-        let whole = Source { hidden: BTreeSet::new(), ..self.source(path) };
-        let differs = !server.is_local && there.kind.has_content() && fingerprint(&whole).await.ok() != there.fingerprint;
+        let whole = Source {
+            hidden: BTreeSet::new(),
+            ..self.source(path)
+        };
+        let differs = !server.is_local
+            && there.kind.has_content()
+            && fingerprint(&whole).await.ok() != there.fingerprint;
         let why = if differs {
             "the server has its own, which differs".to_owned()
         } else {
             match self.image(path).await {
-                Ok(image) => return Ok(image.map(|(name, _)| self.replacement(path, Store::Image(name), here == PathKind::File))),
-                Err(error) if server.is_local && matches!(error.kind(), Kind::Denied | Kind::Exhausted) => error.to_string(),
+                Ok(image) => {
+                    return Ok(image.map(|(name, _)| {
+                        self.replacement(path, Store::Image(name), here == PathKind::File)
+                    }));
+                }
+                Err(error)
+                    if server.is_local
+                        && matches!(error.kind(), Kind::Denied | Kind::Exhausted) =>
+                {
+                    error.to_string()
+                }
                 Err(error) => return Err(error),
             }
         };
-        out::warning(&format!("{} is not sent, so its services run only on the node that has it: {why}", names::shown(self.project, path)));
+        out::warning(&format!(
+            "{} is not sent, so its services run only on the node that has it: {why}",
+            names::shown(self.project, path)
+        ));
         let name = names::volume(self.project, path);
         if server.holder(&name).is_none() {
             self.transfer.volumes.push(self.bind(&name, "", path));
@@ -212,18 +272,30 @@ impl Planner<'_> {
                 version => version?,
             };
         }
-        let copy = if version.is_empty() { name.clone() } else { names::version(project, root, &version) };
+        let copy = if version.is_empty() {
+            name.clone()
+        } else {
+            names::version(project, root, &version)
+        };
         if server.holder(&copy).is_some() {
             name.clone_from(&copy);
         }
-        let is_bind = server.own_volumes.iter().any(|own| own.name == name && !own.owns_data());
-        let is_there = server.is_local || there.has_content() || there == PathKind::Empty && !here.has_content();
+        let is_bind = server
+            .own_volumes
+            .iter()
+            .any(|own| own.name == name && !own.owns_data());
+        let is_there = server.is_local
+            || there.has_content()
+            || there == PathKind::Empty && !here.has_content();
         if !server.options.cluster && is_there && (is_bind || server.holder(&name).is_none()) {
             return Ok(Some(in_place));
         }
         let planned = self.locate(root, name, copy, is_there).await?;
         let store = volume(planned.name.clone());
-        let node = planned.move_to.as_deref().map_or(planned.node.clone(), |node| server.key(node));
+        let node = planned
+            .move_to
+            .as_deref()
+            .map_or(planned.node.clone(), |node| server.key(node));
         let is_shared = server.is_local && node.is_empty() && self.is_bound(&planned, root);
         if version.is_empty() && here.has_content() && !is_shared {
             out::warning(&format!(
@@ -232,51 +304,107 @@ impl Planner<'_> {
                 planned.name
             ));
         } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
-            out::note(&format!("{} is writable, so its services stay on node {}", names::shown(project, root), server.name(&node)));
+            out::note(&format!(
+                "{} is writable, so its services stay on node {}",
+                names::shown(project, root),
+                server.name(&node)
+            ));
         }
-        let is_down = server.nodes.iter().all(|one| one.name != planned.node || one.state != NodeState::Ready);
+        let is_down = server
+            .nodes
+            .iter()
+            .all(|one| one.name != planned.node || one.state != NodeState::Ready);
         if planned.node.is_empty() || !is_down || server.holder(&planned.name).is_none() {
             self.transfer.volumes.push(planned);
         }
         self.chosen.insert(names::volume(project, root), node);
-        Ok(Some(Replacement { version, ..self.replacement(root, store, is_file) }))
+        Ok(Some(Replacement {
+            version,
+            ..self.replacement(root, store, is_file)
+        }))
     }
 
     /// Whether a volume of this node is the path itself.
     fn is_bound(&self, planned: &Placement, root: &Path) -> bool {
         let mut own = self.server.own_volumes.iter();
-        planned.attach.path.is_some() || own.any(|own| own.name == planned.name && root.starts_with(&own.mountpoint))
+        planned.attach.path.is_some()
+            || own.any(|own| own.name == planned.name && root.starts_with(&own.mountpoint))
     }
 
     /// The existing volume `name`, or else a node's own path, or else a new volume `copy` with the client's files.
-    async fn locate(&self, root: &Path, name: String, copy: String, is_there: bool) -> Result<Placement> {
+    async fn locate(
+        &self,
+        root: &Path,
+        name: String,
+        copy: String,
+        is_there: bool,
+    ) -> Result<Placement> {
         let server = self.server;
-        let tying = self.roots.iter().filter(|root| !self.is_per_node(root)).cloned().collect();
+        let tying = self
+            .roots
+            .iter()
+            .filter(|root| !self.is_per_node(root))
+            .cloned()
+            .collect();
         let allowed = placement::allowed(server, self.project, root, &tying, &self.chosen)?;
         // A file's bind cannot be moved, but the client has the same file.
-        let can_copy = |node: &String| server.is_local && node.is_empty() && root.is_file() && !allowed.is_empty() && !allowed.contains(node);
-        if let Some(node) = server.holder(&name).filter(|node| name == copy || !can_copy(node)) {
+        let can_copy = |node: &String| {
+            server.is_local
+                && node.is_empty()
+                && root.is_file()
+                && !allowed.is_empty()
+                && !allowed.contains(node)
+        };
+        if let Some(node) = server
+            .holder(&name)
+            .filter(|node| name == copy || !can_copy(node))
+        {
             return Ok(self.existing(&name, &node, root));
         }
-        let owner = placement::owner(server, root, &allowed).await?.or_else(|| is_there.then(String::new));
+        let owner = placement::owner(server, root, &allowed)
+            .await?
+            .or_else(|| is_there.then(String::new));
         if let Some(node) = owner.filter(|node| !can_copy(node)) {
-            let stays = allowed.contains(&node) || root.is_file() || !server.binding_nodes(root).is_empty();
-            let move_to = allowed.first().filter(|_| !stays).map(|node| server.name(node).to_owned());
-            return Ok(Placement { move_to, ..self.bind(&name, &node, root) });
+            let stays =
+                allowed.contains(&node) || root.is_file() || !server.binding_nodes(root).is_empty();
+            let move_to = allowed
+                .first()
+                .filter(|_| !stays)
+                .map(|node| server.name(node).to_owned());
+            return Ok(Placement {
+                move_to,
+                ..self.bind(&name, &node, root)
+            });
         }
         let node = allowed.first().ok_or_else(|| {
-            Error::conflict(format!("no ready node meets the placement constraints of all services that mount {}", names::shown(self.project, root)))
+            Error::conflict(format!(
+                "no ready node meets the placement constraints of all services that mount {}",
+                names::shown(self.project, root)
+            ))
         })?;
         // Unreadable or oversized files are reported before anything changes.
         let source = self.source(root);
         fingerprint(&source).await?;
-        Ok(Placement { seed: Some(source), ..self.existing(&copy, node, root) })
+        Ok(Placement {
+            seed: Some(source),
+            ..self.existing(&copy, node, root)
+        })
     }
 
     fn existing(&self, name: &str, node: &str, root: &Path) -> Placement {
-        let mut planned = Placement { name: name.to_owned(), node: node.to_owned(), ..Placement::default() };
-        for path in self.sources().iter().filter(|path| *path != root && self.may_create(path)) {
-            if let Ok(rest) = path.strip_prefix(root) && kind(path).is_ok_and(|kind| !kind.has_content()) {
+        let mut planned = Placement {
+            name: name.to_owned(),
+            node: node.to_owned(),
+            ..Placement::default()
+        };
+        for path in self
+            .sources()
+            .iter()
+            .filter(|path| *path != root && self.may_create(path))
+        {
+            if let Ok(rest) = path.strip_prefix(root)
+                && kind(path).is_ok_and(|kind| !kind.has_content())
+            {
                 planned.attach.directories.push(rest.display().to_string());
             }
         }
@@ -291,18 +419,29 @@ impl Planner<'_> {
 
     /// Whether one host would create the missing source.
     fn may_create(&self, path: &Path) -> bool {
-        let mut binds = self.project.services.values().flat_map(|service| mounts::binds(self.project, service));
+        let mut binds = self
+            .project
+            .services
+            .values()
+            .flat_map(|service| mounts::binds(self.project, service));
         binds.all(|(source, mount)| source != path || orc_compose::creates_source(mount))
     }
 
     /// Whether a local change replaces the server's copy.
     fn is_versioned(&self, root: &Path) -> bool {
-        let is_database = root.extension().is_some_and(|end| DATABASES.iter().any(|known| end.eq_ignore_ascii_case(known)));
+        let is_database = root.extension().is_some_and(|end| {
+            DATABASES
+                .iter()
+                .any(|known| end.eq_ignore_ascii_case(known))
+        });
         self.private.contains(root) || root.is_file() && !is_database
     }
 
     fn deployed_seed(&self, volume: &str) -> Option<String> {
-        let mut mounts = self.server.deployed_mounts().filter(|mount| local_volume(mount) == Some(volume));
+        let mut mounts = self
+            .server
+            .deployed_mounts()
+            .filter(|mount| local_volume(mount) == Some(volume));
         mounts.find_map(mounted_image).map(str::to_owned)
     }
 
@@ -312,8 +451,12 @@ impl Planner<'_> {
         }
         let users = mounts::users(self.project, root);
         let has_replicas = users.iter().any(|service| service.replicas() > 1);
-        let is_spread = self.server.binding_nodes(root).len() > 1 || self.deployed_seed(&names::volume(self.project, root)).is_some();
-        users.into_iter().any(placement::needs_several_nodes) || has_replicas && (is_spread || self.is_versioned(root))
+        let is_spread = self.server.binding_nodes(root).len() > 1
+            || self
+                .deployed_seed(&names::volume(self.project, root))
+                .is_some();
+        users.into_iter().any(placement::needs_several_nodes)
+            || has_replicas && (is_spread || self.is_versioned(root))
     }
 
     /// Every node fills a volume of its own from an image, unless it has the directory already.
@@ -341,10 +484,17 @@ impl Planner<'_> {
             seed
         };
         let labels = [(SEED.into(), seed), (PER_NODE.into(), "true".into())].into();
-        Ok(Some(self.replacement(root, Store::Volume { name, labels }, root.is_file())))
+        Ok(Some(self.replacement(
+            root,
+            Store::Volume { name, labels },
+            root.is_file(),
+        )))
     }
 }
 
 fn volume(name: String) -> Store {
-    Store::Volume { name, labels: BTreeMap::new() }
+    Store::Volume {
+        name,
+        labels: BTreeMap::new(),
+    }
 }

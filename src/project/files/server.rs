@@ -39,9 +39,22 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn observe(session: &dyn Connection, project: &Project, options: Options) -> Result<Self> {
-        let here = project.working_dir.metadata().ok().map(|found| (found.dev(), found.ino()));
-        let is_local = match session.storage().await?.directory_identity(&project.working_dir).await {
+    pub(super) async fn observe(
+        session: &dyn Connection,
+        project: &Project,
+        options: Options,
+    ) -> Result<Self> {
+        let here = project
+            .working_dir
+            .metadata()
+            .ok()
+            .map(|found| (found.dev(), found.ino()));
+        let is_local = match session
+            .storage()
+            .await?
+            .directory_identity(&project.working_dir)
+            .await
+        {
             // Release 0.1.0 had no remote clients.
             Err(error) if error.kind() == Kind::Unsupported => true,
             there => here.is_some() && there? == here,
@@ -58,7 +71,9 @@ impl Server {
             services: Vec::new(),
             tasks: Vec::new(),
         };
-        if options.cluster && let LocalState::Active(own) = membership.state().await? {
+        if options.cluster
+            && let LocalState::Active(own) = membership.state().await?
+        {
             server.own_name = own.name;
             server.nodes = membership.nodes().await?;
             server.services = services::list(&*membership, &project.name).await?;
@@ -82,15 +97,24 @@ impl Server {
         if key.is_empty() { &self.own_name } else { key }
     }
 
-    pub(super) async fn inspect(&self, node: &str, path: &Path, fingerprint: bool) -> Result<PathState> {
+    pub(super) async fn inspect(
+        &self,
+        node: &str,
+        path: &Path,
+        fingerprint: bool,
+    ) -> Result<PathState> {
         let files = self.membership.project_files(node).await?;
         let place = if node.is_empty() { "the server" } else { node };
-        files.inspect_path(path.to_owned(), fingerprint).await.context(|| format!("look for {} on {place}", path.display()))
+        files
+            .inspect_path(path.to_owned(), fingerprint)
+            .await
+            .context(|| format!("look for {} on {place}", path.display()))
     }
 
     pub(super) fn volume_names(&self) -> BTreeSet<&str> {
         let own = self.own_volumes.iter().map(|volume| volume.name.as_str());
-        own.chain(self.copies.iter().map(|copy| copy.name.as_str())).collect()
+        own.chain(self.copies.iter().map(|copy| copy.name.as_str()))
+            .collect()
     }
 
     /// The node with a volume's data.
@@ -98,16 +122,27 @@ impl Server {
         let copies = Vec::from_iter(self.copies.iter().filter(|copy| copy.name == volume));
         if copies.is_empty() {
             // The node may not have reported it yet.
-            return self.own_volumes.iter().any(|own| own.name == volume).then(String::new);
+            return self
+                .own_volumes
+                .iter()
+                .any(|own| own.name == volume)
+                .then(String::new);
         }
         let counts = |copy: &&ClusterVolume| {
-            copy.state != VolumeState::Obsolete && (!self.options.allow_empty || copy.node_status == "ready")
+            copy.state != VolumeState::Obsolete
+                && (!self.options.allow_empty || copy.node_status == "ready")
         };
-        copies.into_iter().find(counts).map(|copy| self.key(&copy.node))
+        copies
+            .into_iter()
+            .find(counts)
+            .map(|copy| self.key(&copy.node))
     }
 
     pub(super) fn deployed_mounts(&self) -> impl Iterator<Item = &Mount> {
-        let tasks = self.services.iter().flat_map(|service| service.spec.containers());
+        let tasks = self
+            .services
+            .iter()
+            .flat_map(|service| service.spec.containers());
         tasks.flat_map(|task| &task.container.mounts)
     }
 
@@ -116,7 +151,10 @@ impl Server {
         let writes = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path));
         let tasks = self.tasks.iter().filter(|task| {
             task.desired == TaskState::Running
-                && self.services.iter().any(|service| service.id == task.service)
+                && self
+                    .services
+                    .iter()
+                    .any(|service| service.id == task.service)
                 && task.spec.container.mounts.iter().any(writes)
         });
         let nodes = tasks.filter_map(|task| self.nodes.iter().find(|node| node.id == task.node));

@@ -58,7 +58,9 @@ impl Transfer {
     /// Creates the volumes of written paths. It may copy data, so the other target's writers must have stopped.
     pub async fn place(&self, session: &dyn Connection) -> Result<()> {
         for volume in &self.volumes {
-            let placed = volume.create(&*session.membership().await?, self.cluster).await;
+            let placed = volume
+                .create(&*session.membership().await?, self.cluster)
+                .await;
             placed.context(|| format!("prepare volume {}", volume.name))?;
         }
         Ok(())
@@ -67,7 +69,9 @@ impl Transfer {
 
 pub(super) async fn fingerprint(source: &Source) -> Result<String> {
     let copy = source.clone();
-    blocking(move || copy.fingerprint()).await.context(|| format!("read {}", source.path.display()))
+    blocking(move || copy.fingerprint())
+        .await
+        .context(|| format!("read {}", source.path.display()))
 }
 
 fn archive(source: &Source, root: &str) -> Stream<Bytes> {
@@ -82,7 +86,10 @@ async fn upload(host: &dyn Host, name: &str, source: &Source) -> Result<()> {
         Err(error) if error.kind() == Kind::NotFound => {}
         // The cluster could remove a mere copy before a service needs it again.
         Ok(image) if image.tags.contains(&copy_tag(&image.id)) => {
-            return host.remove_image(&copy_tag(&image.id), false).await.map(drop);
+            return host
+                .remove_image(&copy_tag(&image.id), false)
+                .await
+                .map(drop);
         }
         found => return found.map(drop),
     }
@@ -98,7 +105,9 @@ async fn upload(host: &dyn Host, name: &str, source: &Source) -> Result<()> {
     let id = id.ok_or_else(|| Error::unavailable("the daemon closed the connection"))?;
     if !name.ends_with(&fingerprint(source).await?) {
         host.remove_image(&id, false).await?;
-        return Err(Error::conflict("it changed during the deployment: try again"));
+        return Err(Error::conflict(
+            "it changed during the deployment: try again",
+        ));
     }
     host.tag_image(&id, name).await
 }
@@ -112,13 +121,20 @@ impl Placement {
         files.attach_volume(&self.name, &self.attach).await?;
         if cluster {
             let recorded = tokio::time::timeout(REPORT_TIMEOUT, self.recorded(membership)).await;
-            recorded.map_err(|_| Error::timeout(format!("its node did not report it within {}s", REPORT_TIMEOUT.as_secs())))??;
+            recorded.map_err(|_| {
+                Error::timeout(format!(
+                    "its node did not report it within {}s",
+                    REPORT_TIMEOUT.as_secs()
+                ))
+            })??;
         }
         let Some((node, path)) = self.move_to.as_ref().zip(self.attach.path.clone()) else {
             return Ok(());
         };
         let moved = match files.inspect_path(path, false).await?.writer {
-            Some(writer) => Err(Error::conflict(format!("container {writer} writes to it: stop it first"))),
+            Some(writer) => Err(Error::conflict(format!(
+                "container {writer} writes to it: stop it first"
+            ))),
             None => move_volume(membership, &self.name, node).await,
         };
         if moved.is_err() {
@@ -135,7 +151,12 @@ impl Placement {
             _ => self.node.clone(),
         };
         let volumes = membership.volumes().await?;
-        while !volumes.cluster_volumes().await?.iter().any(|copy| copy.name == self.name && copy.node == node) {
+        while !volumes
+            .cluster_volumes()
+            .await?
+            .iter()
+            .any(|copy| copy.name == self.name && copy.node == node)
+        {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())

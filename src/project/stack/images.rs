@@ -1,8 +1,7 @@
-//! By which names the nodes of a cluster find the images of a project.
+//! The names by which the nodes of a cluster find the images of a project.
 //!
-//! An image that is built here gets a name with its id, so that a new build is a new name, and the tasks of
-//! its service are replaced; other nodes fetch it from the one that has it. What comes from a registry is
-//! pinned to what the name means there now, as Docker does it.
+//! `orc up` deploys exactly the image that this host would run ([`exact`]). `stack deploy` tags a build
+//! with its ID, and resolves other names on their registry, as Docker does ([`names`]).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +11,9 @@ use orc_base::{Context, Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_host::Host;
+use orc_host::image::Image;
 use orc_host::swarm::{STACK_IMAGE, Service as Running};
+use orc_spec::reference::Reference;
 use orc_ui::out;
 
 /// How many digits of an id are part of a name.
@@ -49,6 +50,57 @@ pub async fn names(
     }));
     let all: Result<Vec<Option<(String, String)>>> = all.await.into_iter().collect();
     Ok(all?.into_iter().flatten().collect())
+}
+
+/// The ID or registry digest of each service's image. It changes nothing. For an image that this host
+/// lacks, a service keeps what it runs.
+pub async fn exact(host: &dyn Host, project: &Project, running: &[Running]) -> Result<BTreeMap<String, String>> {
+    let mut all = BTreeMap::new();
+    for service in project.services.values().filter(|one| one.provider.is_none()) {
+        let name = service.image_name(&project.name);
+        let before = deployed(project, service, running);
+        let exact = match host.inspect_image(&name).await {
+            // Pushing the image is no reason to replace the tasks.
+            Ok(image) if before.as_ref() == Some(&image.id) => before,
+            Ok(image) => Some(exact_name(&name, &image)),
+            Err(error) if error.kind() == Kind::NotFound => before,
+            Err(error) => return Err(error),
+        };
+        all.extend(exact.map(|exact| (service.name.clone(), exact)));
+    }
+    Ok(all)
+}
+
+/// Replaces the names of the images that services mount, like [`exact`].
+pub async fn pin_mounts(host: &dyn Host, project: &mut Project) -> Result<()> {
+    let mounts = project.services.values_mut().flat_map(|service| &mut service.volumes);
+    let names = mounts.filter(|mount| mount.kind == "image").filter_map(|mount| mount.source.as_mut());
+    for name in names.filter(|name| !orc_host::project_files::is_cluster_image(name)) {
+        match host.inspect_image(name).await {
+            Err(error) if error.kind() == Kind::NotFound => {}
+            image => *name = exact_name(name, &image?),
+        }
+    }
+    Ok(())
+}
+
+/// A digest lets each node pull its own platform. Only the ID identifies what was not pulled by this name.
+fn exact_name(name: &str, image: &Image) -> String {
+    if name.contains('@') {
+        return name.to_owned();
+    }
+    let repository = |text: &str| Reference::parse(text).ok().map(|name| name.familiar_name());
+    let pulled = image.digests.iter().find(|digest| image.pulled.is_some() && repository(digest) == repository(name));
+    let digest = pulled.and_then(|digest| digest.split_once('@'));
+    digest.map_or_else(|| image.id.clone(), |(_, digest)| format!("{name}@{digest}"))
+}
+
+/// The image that a service runs, if the file still names the same one.
+fn deployed(project: &Project, service: &Service, running: &[Running]) -> Option<String> {
+    let own = format!("{}_{}", project.name, service.name);
+    let spec = &running.iter().find(|one| one.spec.name == own)?.spec;
+    let is_same = spec.labels.get(STACK_IMAGE) == Some(&service.image_name(&project.name));
+    is_same.then(|| spec.task.container.image.clone())
 }
 
 /// Gives what was built a name of its own.
@@ -99,16 +151,7 @@ async fn pinned(
     running: &[Running],
 ) -> Result<Option<String>> {
     let image = service.image_name(&project.name);
-    let own = format!("{}_{}", project.name, service.name);
-    let before = running.iter().find(|one| {
-        one.spec.name == own
-            && one
-                .spec
-                .labels
-                .get(STACK_IMAGE)
-                .is_some_and(|named| *named == image)
-    });
-    let before = before.map(|one| one.spec.task.container.image.clone());
+    let before = deployed(project, service, running);
     if resolve == Resolve::Never || image.contains('@') {
         return Ok(None);
     }

@@ -14,7 +14,9 @@ const POLICY: &str = "IfNotPresent";
 pub(crate) fn mounts(extras: &Extras) -> Vec<Mount> {
     let containers = std::iter::once(extras).chain(&extras.beside);
     let lists = containers.filter_map(|extras| extras.container.get("mounts").cloned());
-    lists.flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default()).collect()
+    lists
+        .flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default())
+        .collect()
 }
 
 /// Fetches the images of `mounts`.
@@ -32,7 +34,14 @@ pub(crate) async fn fetch(images: &Images, mounts: &[Mount]) -> Result<()> {
 pub(crate) async fn seed(host: &dyn Host, container: &str, mounts: &[Mount]) -> Result<()> {
     let name = format!("{container}-seed");
     for mut mount in mounts.iter().cloned() {
-        let Mount::Volume { labels, target, no_copy, subpath, .. } = &mut mount else {
+        let Mount::Volume {
+            labels,
+            target,
+            no_copy,
+            subpath,
+            ..
+        } = &mut mount
+        else {
             continue;
         };
         let Some(image) = labels.get(SEED).cloned() else {
@@ -49,12 +58,14 @@ pub(crate) async fn seed(host: &dyn Host, container: &str, mounts: &[Mount]) -> 
         match host.create_container(Some(&name), &spec).await {
             // An interrupted start left it, possibly for another volume.
             Err(error) if error.kind() == Kind::Conflict => {
-                host.remove_container(&name, RemoveOptions::default()).await?;
+                host.remove_container(&name, RemoveOptions::default())
+                    .await?;
                 host.create_container(Some(&name), &spec).await?
             }
             created => created?,
         };
-        host.remove_container(&name, RemoveOptions::default()).await?;
+        host.remove_container(&name, RemoveOptions::default())
+            .await?;
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use orc_kube::{ListOptions, Scope};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::agent::images::source::{Others, Source, sources};
+use crate::agent::images::source::{Others, Source, id_of_digest, sources};
 use crate::agent::parts::Parts;
 
 /// Transfers at the same time, at most.
@@ -139,6 +139,14 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
             Err(error) => errors.push(error),
         }
     }
+    // Without the registry, another node's copy will do. An archive has no digest, so it goes by its ID.
+    if let Some(id) = id_of_digest(name, &others).filter(|_| asked.policy != "Always") {
+        let by_id = Asked { name: id.clone(), ..asked.clone() };
+        match Box::pin(bring(parts, &by_id)).await {
+            Ok(got) => return Ok(got),
+            Err(error) => errors.push(error),
+        }
+    }
     Err(Error::all(errors)
         .err()
         .unwrap_or_else(|| Error::not_found(format!("image {name} not found"))))
@@ -158,7 +166,10 @@ async fn others(parts: &Parts) -> Others {
         let mut conditions = node.list(&["status", "conditions"]).iter();
         conditions.any(|one| one["type"] == "Ready" && one["status"] == "Unknown")
     };
-    let others = list.items.iter().filter(|node| node.name() != parts.node && !is_down(node));
+    let others = list
+        .items
+        .iter()
+        .filter(|node| node.name() != parts.node && !is_down(node));
     let mut others: Others = others
         .map(|node| {
             let images = node.list(&["status", "images"]).iter();

@@ -64,6 +64,14 @@ pub(crate) fn sources(
     }
 }
 
+/// The ID of the image that another node pulled by the digest in `wanted`.
+pub(crate) fn id_of_digest<'a>(wanted: &str, others: &'a Others) -> Option<&'a String> {
+    let digest = &wanted[wanted.find('@')?..];
+    let mut images = others.iter().flat_map(|(_, images)| images);
+    let names = images.find(|names| names.iter().any(|name| name.ends_with(digest)))?;
+    names.iter().find(|name| name.starts_with("sha256:"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

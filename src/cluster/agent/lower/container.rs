@@ -102,6 +102,10 @@ pub(crate) fn container(
         (spec.healthcheck, spec.last_words) = (None, None);
         (spec.oom_score_adj, spec.resources.cpu_shares) = (None, None);
     }
+    if spec.image.contains('@') && placed.image.digests.is_empty() {
+        // It came from another node, without its digest.
+        spec.image.clone_from(&placed.image.id);
+    }
     security::confine(wish, unit, &placed.image.config, &mut spec)?;
     let env = variables
         .iter()
