@@ -28,6 +28,9 @@ pub async fn run(
     detach: bool,
     quiet_pull: bool,
 ) -> Outcome {
+    let (project, warnings) = crate::files::on_host(work, &Default::default()).await?;
+    out::warnings(&warnings);
+    let work = &work.with(&project);
     let slug = slug();
     let plan = async || one_off(work.project, &work.look().await?, service, options, &slug);
     let (mut one_off, mut lock) = (plan().await?, None);

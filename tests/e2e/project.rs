@@ -50,6 +50,8 @@ transcripts! {
     files: host, cluster;
     images: host, cluster;
     remote_files: cluster;
+    copies: cluster;
+    directories: cluster;
     schedule: host, cluster;
     canary: host, cluster;
     recovery: host;

@@ -11,22 +11,23 @@ use orc_host::swarm::volumes::{VolumeState, local_volume};
 use orc_ui::out;
 
 use crate::connection::Connection;
-use crate::files::names;
+use crate::execute::Work;
 use crate::files::server::{Options, Server};
 use crate::files::transfer::move_volume;
+use crate::files::{grants, names};
+use crate::location::Location;
 use crate::revisions;
 
 /// Moves written paths from the other nodes to this manager, after the project's tasks have ended.
 pub async fn bring_back(session: &dyn Connection, project: &Project) -> Result<()> {
-    let server = Server::observe(
-        session,
+    move_here(
+        &Server::observe(session, project, Options::CLUSTER).await?,
         project,
-        Options {
-            cluster: true,
-            ..Options::default()
-        },
     )
-    .await?;
+    .await
+}
+
+pub(super) async fn move_here(server: &Server, project: &Project) -> Result<()> {
     for name in server
         .volume_names()
         .into_iter()
@@ -39,7 +40,7 @@ pub async fn bring_back(session: &dyn Connection, project: &Project) -> Result<(
             let moved = move_volume(&*server.membership, name, &server.own_name).await;
             moved.context(|| format!("move volume {name} to this host"))?;
         }
-        release(&server, "", name).await?;
+        release(server, "", name).await?;
     }
     Ok(())
 }
@@ -61,7 +62,15 @@ async fn release(server: &Server, node: &str, name: &str) -> Result<()> {
 }
 
 /// Runs after `up` and `down`, under the project's lock. They have succeeded, so a failure is only a warning.
-pub async fn collect(session: &dyn Connection, project: &Project, cluster: bool) {
+pub async fn collect(work: &Work<'_>) {
+    let (session, cluster) = (work.session, work.target.location() == Location::Cluster);
+    if !cluster
+        && work.project.relative_binds.is_empty()
+        && !work.project.files.is_empty()
+        && !grants::exist(work.project)
+    {
+        return;
+    }
     let report = |done: Result<()>, what: &str| match done {
         Err(error) if error.kind() != Kind::Unsupported => {
             out::warning(&format!("{what}: {error}"))
@@ -69,7 +78,7 @@ pub async fn collect(session: &dyn Connection, project: &Project, cluster: bool)
         _ => {}
     };
     report(
-        remove_unused(session, project, cluster).await,
+        remove_unused(work, cluster).await,
         "unused project files were not removed",
     );
     if cluster {
@@ -78,7 +87,8 @@ pub async fn collect(session: &dyn Connection, project: &Project, cluster: bool)
     }
 }
 
-async fn remove_unused(session: &dyn Connection, project: &Project, cluster: bool) -> Result<()> {
+async fn remove_unused(work: &Work<'_>, cluster: bool) -> Result<()> {
+    let (session, project) = (work.session, work.project);
     let server = Server::observe(
         session,
         project,
@@ -88,9 +98,6 @@ async fn remove_unused(session: &dyn Connection, project: &Project, cluster: boo
         },
     )
     .await?;
-    if server.is_local && !cluster {
-        return Ok(());
-    }
     // Other projects may run this one's builds.
     let services = if cluster {
         server.membership.services().await?.list_services().await?
@@ -126,7 +133,7 @@ async fn remove_unused(session: &dyn Connection, project: &Project, cluster: boo
             release(&server, &node, name).await?;
         }
     }
-    let history = revisions::read(session, &project.name).await?;
+    let history = revisions::read(work).await?;
     let ran = history
         .revisions
         .iter()

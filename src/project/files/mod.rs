@@ -4,12 +4,13 @@
 //! read becomes an image that is named after its content, and what is written becomes a volume.
 //!
 //! ```ignore
-//! let transfer = files::prepare(connection, &mut project, Options::default()).await?;
+//! let transfer = files::prepare(connection, &mut project, &wanted, Location::Cluster).await?;
 //! transfer.upload(connection).await?;
 //! transfer.place(connection).await?; // after the other target's writers have stopped
 //! ```
 
 mod cleanup;
+mod deploy;
 mod grants;
 mod mounts;
 mod names;
@@ -19,6 +20,6 @@ mod server;
 mod transfer;
 
 pub use cleanup::{bring_back, collect};
+pub(crate) use deploy::{on_host, record_locations, watch_rules};
 pub use plan::prepare;
-pub use server::Options;
 pub use transfer::Transfer;

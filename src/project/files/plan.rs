@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
+use orc_compose::plan::Up;
+use orc_compose::stack::sidecars::with_company;
 use orc_host::container::Mount;
 use orc_host::project_files::{PathKind, SEED, is_cluster_image, is_project_volume, mounted_image};
 use orc_host::swarm::NodeState;
@@ -17,6 +19,7 @@ use crate::files::mounts::{self, Replacement, Replacements, Store};
 use crate::files::server::{Options, Server};
 use crate::files::transfer::{Placement, Transfer, fingerprint};
 use crate::files::{grants, names, placement};
+use crate::location::Location;
 
 /// Writable files with these extensions are data, which a local change never replaces.
 const DATABASES: [&str; 7] = ["db", "db3", "duckdb", "sqlite", "sqlite3", "rdb", "aof"];
@@ -25,8 +28,13 @@ const DATABASES: [&str; 7] = ["db", "db3", "duckdb", "sqlite", "sqlite3", "rdb",
 pub async fn prepare(
     session: &dyn Connection,
     project: &mut Project,
-    options: Options,
+    wanted: &Up,
+    location: Location,
 ) -> Result<Transfer> {
+    let options = Options {
+        cluster: location == Location::Cluster,
+        allow_empty: wanted.allow_empty_volumes,
+    };
     if project.relative_binds.is_empty() && !grants::exist(project) {
         return Ok(Transfer::default());
     }
@@ -57,6 +65,12 @@ pub async fn prepare(
     let mut planner = Planner {
         project,
         server: &server,
+        scale: &wanted.scale,
+        selected: if options.cluster {
+            with_company(project, &wanted.services)?
+        } else {
+            project.services.keys().cloned().collect()
+        },
         as_root: info.security.iter().any(|name| name == "rootless"),
         roots,
         private,
@@ -104,6 +118,9 @@ async fn is_supported(server: &Server) -> Result<bool> {
 struct Planner<'a> {
     project: &'a Project,
     server: &'a Server,
+    scale: &'a BTreeMap<String, u64>,
+    /// Only the read-only files of these services are needed.
+    selected: BTreeSet<String>,
     as_root: bool,
     /// The paths that get a volume.
     roots: BTreeSet<PathBuf>,
@@ -123,7 +140,9 @@ impl Planner<'_> {
             }
         }
         for path in self.sources() {
-            if !self.roots.iter().any(|root| path.starts_with(root))
+            let users = mounts::users(self.project, &path);
+            if users.iter().any(|user| self.selected.contains(&user.name))
+                && !self.roots.iter().any(|root| path.starts_with(root))
                 && let Some(replacement) = self.read_only(&path).await?
             {
                 found.read_only.insert(path, replacement);
@@ -235,7 +254,7 @@ impl Planner<'_> {
                 Err(error) => return Err(error),
             }
         };
-        out::warning(&format!(
+        self.transfer.warnings.push(format!(
             "{} is not sent, so its services run only on the node that has it: {why}",
             names::shown(self.project, path)
         ));
@@ -298,13 +317,13 @@ impl Planner<'_> {
             .map_or(planned.node.clone(), |node| server.key(node));
         let is_shared = server.is_local && node.is_empty() && self.is_bound(&planned, root);
         if version.is_empty() && here.has_content() && !is_shared {
-            out::warning(&format!(
+            self.transfer.warnings.push(format!(
                 "{} is writable, so its data stays in volume {} and local changes are not sent: mount it with `:ro` to send them",
                 names::shown(project, root),
                 planned.name
             ));
         } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
-            out::note(&format!(
+            self.transfer.warnings.push(format!(
                 "{} is writable, so its services stay on node {}",
                 names::shown(project, root),
                 server.name(&node)
@@ -450,7 +469,13 @@ impl Planner<'_> {
             return false;
         }
         let users = mounts::users(self.project, root);
-        let has_replicas = users.iter().any(|service| service.replicas() > 1);
+        let has_replicas = users.iter().any(|service| {
+            self.scale
+                .get(&service.name)
+                .copied()
+                .unwrap_or(service.replicas())
+                > 1
+        });
         let is_spread = self.server.binding_nodes(root).len() > 1
             || self
                 .deployed_seed(&names::volume(self.project, root))
@@ -476,7 +501,7 @@ impl Planner<'_> {
                         self.transfer.volumes.push(self.bind(&name, &node, root));
                     }
                 }
-                out::warning(&format!(
+                self.transfer.warnings.push(format!(
                     "{} is writable and its services need several nodes, so each node keeps its own copy",
                     names::shown(self.project, root)
                 ));

@@ -18,11 +18,18 @@ use crate::stack::services;
 
 /// Where a project is to run.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Options {
+pub(super) struct Options {
     /// On the daemon's cluster, which need not exist yet.
-    pub cluster: bool,
+    pub(super) cluster: bool,
     /// Data on a node that is not ready is seeded again.
-    pub allow_empty: bool,
+    pub(super) allow_empty: bool,
+}
+
+impl Options {
+    pub(super) const CLUSTER: Self = Self {
+        cluster: true,
+        allow_empty: false,
+    };
 }
 
 pub(super) struct Server {

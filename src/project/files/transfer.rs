@@ -28,6 +28,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Default)]
 #[must_use]
 pub struct Transfer {
+    /// Where the target differs from a host that has the files.
+    pub warnings: Vec<String>,
     pub(super) cluster: bool,
     pub(super) images: BTreeMap<String, Source>,
     pub(super) volumes: Vec<Placement>,
@@ -113,7 +115,7 @@ async fn upload(host: &dyn Host, name: &str, source: &Source) -> Result<()> {
 }
 
 impl Placement {
-    async fn create(&self, membership: &dyn Membership, cluster: bool) -> Result<()> {
+    pub(super) async fn create(&self, membership: &dyn Membership, cluster: bool) -> Result<()> {
         let files = membership.project_files(&self.node).await?;
         if let Some(source) = &self.seed {
             files.seed_volume(&self.name, archive(source, ".")).await?;

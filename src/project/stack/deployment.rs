@@ -95,7 +95,19 @@ pub(super) async fn desired(
     running: &[Service],
 ) -> Result<Stack> {
     let (project, host) = (work.project, &work.host);
-    let images = images::names(&**host, project, request.resolve, running).await?;
+    let images = match request.semantics {
+        Semantics::Compose => images::exact(&**host, project, running).await?,
+        Semantics::Swarm => {
+            images::names(
+                &**host,
+                project,
+                request.resolve,
+                running,
+                !work.options.dry_run,
+            )
+            .await?
+        }
+    };
     let given = Given {
         contents: &contents(project)?,
         images: &images,

@@ -38,12 +38,13 @@ pub async fn names(
     project: &Project,
     resolve: Resolve,
     running: &[Running],
+    tag: bool,
 ) -> Result<BTreeMap<String, String>> {
     let services = project.services.values();
     let services = services.filter(|service| service.provider.is_none());
     let all = join_all(services.map(async |service| {
         let name = match service.build.is_some() {
-            true => Some(built(host, project, service).await?),
+            true => Some(built(host, project, service, tag).await?),
             false => pinned(host, project, service, resolve, running).await?,
         };
         Ok(name.map(|name| (service.name.clone(), name)))
@@ -54,9 +55,17 @@ pub async fn names(
 
 /// The ID or registry digest of each service's image. It changes nothing. For an image that this host
 /// lacks, a service keeps what it runs.
-pub async fn exact(host: &dyn Host, project: &Project, running: &[Running]) -> Result<BTreeMap<String, String>> {
+pub async fn exact(
+    host: &dyn Host,
+    project: &Project,
+    running: &[Running],
+) -> Result<BTreeMap<String, String>> {
     let mut all = BTreeMap::new();
-    for service in project.services.values().filter(|one| one.provider.is_none()) {
+    for service in project
+        .services
+        .values()
+        .filter(|one| one.provider.is_none())
+    {
         let name = service.image_name(&project.name);
         let before = deployed(project, service, running);
         let exact = match host.inspect_image(&name).await {
@@ -73,8 +82,13 @@ pub async fn exact(host: &dyn Host, project: &Project, running: &[Running]) -> R
 
 /// Replaces the names of the images that services mount, like [`exact`].
 pub async fn pin_mounts(host: &dyn Host, project: &mut Project) -> Result<()> {
-    let mounts = project.services.values_mut().flat_map(|service| &mut service.volumes);
-    let names = mounts.filter(|mount| mount.kind == "image").filter_map(|mount| mount.source.as_mut());
+    let mounts = project
+        .services
+        .values_mut()
+        .flat_map(|service| &mut service.volumes);
+    let names = mounts
+        .filter(|mount| mount.kind == "image")
+        .filter_map(|mount| mount.source.as_mut());
     for name in names.filter(|name| !orc_host::project_files::is_cluster_image(name)) {
         match host.inspect_image(name).await {
             Err(error) if error.kind() == Kind::NotFound => {}
@@ -90,9 +104,15 @@ fn exact_name(name: &str, image: &Image) -> String {
         return name.to_owned();
     }
     let repository = |text: &str| Reference::parse(text).ok().map(|name| name.familiar_name());
-    let pulled = image.digests.iter().find(|digest| image.pulled.is_some() && repository(digest) == repository(name));
+    let pulled = image
+        .digests
+        .iter()
+        .find(|digest| image.pulled.is_some() && repository(digest) == repository(name));
     let digest = pulled.and_then(|digest| digest.split_once('@'));
-    digest.map_or_else(|| image.id.clone(), |(_, digest)| format!("{name}@{digest}"))
+    digest.map_or_else(
+        || image.id.clone(),
+        |(_, digest)| format!("{name}@{digest}"),
+    )
 }
 
 /// The image that a service runs, if the file still names the same one.
@@ -104,12 +124,14 @@ fn deployed(project: &Project, service: &Service, running: &[Running]) -> Option
 }
 
 /// Gives what was built a name of its own.
-async fn built(host: &dyn Host, project: &Project, service: &Service) -> Result<String> {
+async fn built(host: &dyn Host, project: &Project, service: &Service, tag: bool) -> Result<String> {
     let image = service.image_name(&project.name);
     let found = host.inspect_image(&image).await;
     let found = found.context(|| format!("service {}: inspect the built image", service.name))?;
     let name = own_name(&image, &found.id);
-    host.tag_image(&found.id, &name).await?;
+    if tag {
+        host.tag_image(&found.id, &name).await?;
+    }
     Ok(name)
 }
 

@@ -22,8 +22,9 @@ use orc_spec::reference;
 use orc_ui::out;
 
 use crate::execute::Work;
+use crate::files;
 use crate::stack::deployment::{self, DeployRequest};
-use crate::stack::images::Resolve;
+use crate::stack::images::{self, Resolve};
 use crate::stack::routes;
 
 /// Whether the daemon is in a cluster.
@@ -135,6 +136,10 @@ pub(crate) async fn prepare(
             .await?;
     }
     let scope = wanted.scope(work.project)?;
+    let mut sent = work.project.clone();
+    let transfer = files::prepare(work.session, &mut sent, wanted, work.target.location()).await?;
+    images::pin_mounts(&*work.host, &mut sent).await?;
+    let sent = narrow(&sent, wanted)?;
     let project = narrow(work.project, wanted)?;
     let (work, deployed) = (&work.with(&project), deployed(work).await?);
     let request = DeployRequest {
@@ -148,7 +153,8 @@ pub(crate) async fn prepare(
         allow_empty_volumes: wanted.allow_empty_volumes,
         drop_pins: wanted.recreate == Recreate::Force,
     };
-    let mut stack = deployment::desired(work, &request, &deployed.services).await?;
+    let mut stack = deployment::desired(&work.with(&sent), &request, &deployed.services).await?;
+    stack.warnings.extend(transfer.warnings.iter().cloned());
     if wanted.no_deps {
         let is_selected = |name: &str| scope.contains(deployed.key(name));
         stack.services.retain(|spec| {
@@ -157,6 +163,7 @@ pub(crate) async fn prepare(
     }
     let mut stack = edit(stack)?;
     if !dry_run {
+        transfer.upload(work.session).await?;
         connect::ensure(&*work.session.membership().await?).await?;
     }
     if has_cluster(work).await? {
@@ -166,6 +173,7 @@ pub(crate) async fn prepare(
         keep_unchanged(work, &request, &mut stack, &deployed).await?;
     }
     if !dry_run {
+        transfer.place(work.session).await?;
         deployment::provision(work, &request, &mut stack, &deployed.services).await?;
     }
     Ok((project, stack, deployed))
@@ -203,7 +211,9 @@ async fn keep_unchanged(
         semantics: Semantics::Swarm,
         ..request.clone()
     };
-    let Ok(mut earlier) = deployment::desired(work, &request, &deployed.services).await else {
+    let mut preview = work.clone();
+    preview.options.dry_run = true;
+    let Ok(mut earlier) = deployment::desired(&preview, &request, &deployed.services).await else {
         return Ok(());
     };
     deploy::resolve(&mut earlier, &*work.services().await?, false).await?;
@@ -242,7 +252,7 @@ async fn keep_unchanged(
 
 fn was_misread(project: &Project, spec: &ServiceSpec) -> bool {
     let mut mounts = spec.containers().flat_map(|task| &task.container.mounts);
-    mounts.any(|mount| matches!(mount, Mount::Bind { source, .. } if source.starts_with(&project.working_dir)))
+    mounts.any(|mount| matches!(mount, Mount::Bind { source, .. } if project.relative_binds.contains(source)))
         || serde_json::to_string(&spec.task).is_ok_and(|text| text.contains("$$"))
 }
 
@@ -259,6 +269,7 @@ pub(crate) async fn finish(work: &Work<'_>, wanted: &Up) -> Result<()> {
             "cannot remove unused secrets and configs: {error}"
         ));
     }
+    files::collect(work).await;
     if wanted.start {
         let (scope, deployed) = (wanted.scope(work.project)?, deployed(work).await?);
         let specs = deployed

@@ -52,6 +52,9 @@ pub(crate) async fn finish_down(work: &Work<'_>, options: &Down) -> Result<()> {
             volumes::remove(&*work.session.membership().await?, project).await?;
         }
     }
+    if has_cluster(work).await? {
+        crate::files::collect(work).await;
+    }
     if options.images.is_some() {
         images::forget(&*work.host, project, &[]).await?;
         let local = plan(project, &work.look().await?, &Goal::Down(options.clone()))?;

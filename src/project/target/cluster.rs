@@ -57,6 +57,7 @@ impl Target for ClusterTarget {
             Goal::Provide(wanted) => release::plan_providers(work, wanted, seen).await,
             Goal::Up(wanted) => release::plan(work, wanted, seen).await,
             Goal::Down(options) => {
+                crate::files::record_locations(work).await?;
                 let providers = local()?.filter(release::runs_provider);
                 Ok(lifecycle::down(project, &deployed(work).await?, options)?.then(providers))
             }

@@ -32,7 +32,10 @@ pub async fn up(
     let work = work.with(&project);
     let (wanted, seen) = work.renewing(wanted, yes).await?;
     match attachment {
-        Some(attachment) => {
+        Some(mut attachment) => {
+            if let Some(watch) = &mut attachment.watch {
+                watch.add_sent_files(&work, &wanted).await?;
+            }
             target
                 .foreground(&work, wanted, seen, lock, attachment)
                 .await
@@ -83,11 +86,12 @@ pub async fn watch(
     requested: Option<Location>,
     wanted: Up,
     no_up: bool,
-    watch: Watch,
+    mut watch: Watch,
     rebuilds: Rebuilds,
 ) -> Outcome {
     let (project, lock) = acquire(work, requested.filter(|_| !no_up), &wanted).await?;
     let work = work.with(&project);
+    watch.add_sent_files(&work, &wanted).await?;
     or_interrupted(async {
         if !no_up {
             let (wanted, seen) = work

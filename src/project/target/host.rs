@@ -24,7 +24,7 @@ use crate::watch::host::OnHost;
 use crate::watch::runner::{Runner, Watch};
 use crate::watch::stage::Rebuilds;
 use crate::watch::switch::Switch;
-use crate::{logs, one_off};
+use crate::{files, logs, one_off};
 
 pub(super) struct HostTarget;
 
@@ -41,14 +41,26 @@ impl Target for HostTarget {
     }
 
     async fn plan(&self, work: &Work<'_>, goal: &Goal, seen: &Observed) -> Result<Plan> {
-        plan::plan(work.project, seen, goal)
+        let (Goal::Up(wanted) | Goal::Provide(wanted)) = goal else {
+            return plan::plan(work.project, seen, goal);
+        };
+        let (project, warnings) = files::on_host(work, wanted).await?;
+        let mut plan = plan::plan(&project, seen, goal)?;
+        plan.warnings.extend(warnings);
+        Ok(plan)
     }
 
     async fn preview(&self, work: &Work<'_>, wanted: &Up, seen: &Observed) -> Result<Plan> {
-        plan::preview(work.project, seen, wanted)
+        let (project, warnings) = files::on_host(work, wanted).await?;
+        let mut plan = plan::preview(&project, seen, wanted)?;
+        plan.warnings.extend(warnings);
+        Ok(plan)
     }
 
     async fn finish(&self, work: &Work<'_>, goal: &Goal) -> Result<()> {
+        if matches!(goal, Goal::Up(_) | Goal::Down(_)) {
+            files::collect(work).await;
+        }
         if matches!(goal, Goal::Up(wanted) if wanted.start) {
             ufw::warn_project(&*work.host, &work.project.name).await;
         }

@@ -13,7 +13,7 @@ use orc_host::stream::Stream;
 use orc_host::swarm::{Membership, TaskState};
 
 use crate::execute::Work;
-use crate::stack::{images, services};
+use crate::stack::services;
 use crate::watch::stage::{Rebuilds, Replica, Stage, with_followers};
 
 /// Between two looks for new tasks.
@@ -37,14 +37,6 @@ impl<'a> OnCluster<'a> {
             up,
             prune: rebuilds.prune,
         }
-    }
-
-    /// The images that the project's services are to run.
-    async fn images(&self) -> Result<Vec<String>> {
-        let membership = self.work.session.membership().await?;
-        let services = services::list(&*membership, &self.work.project.name).await?;
-        let services = services.into_iter();
-        Ok(services.map(|one| one.spec.task.container.image).collect())
     }
 }
 
@@ -84,7 +76,6 @@ impl Stage for OnCluster<'_> {
             ..Build::default()
         });
         work.reach(&build, "build").await?;
-        let before = self.images().await?;
         let up = Up {
             services: services.iter().cloned().collect(),
             scale: self.up.scale.clone(),
@@ -98,14 +89,10 @@ impl Stage for OnCluster<'_> {
             .await?
             .filter(|action| action.verb() != "wait");
         work.carry_out(&plan, "up").await?;
-        let after = self.images().await?;
         if self.prune {
-            // An update that fails goes back to those before it.
-            let kept = [&before[..], &after[..]].concat();
-            // What is still used goes the next time.
-            let _ = images::forget(&*work.host, self.work.project, &kept).await;
+            crate::files::collect(work).await;
         }
-        Ok(before != after)
+        Ok(!plan.is_empty())
     }
 
     async fn restart(&self, services: &BTreeSet<String>) -> Result<()> {

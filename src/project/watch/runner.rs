@@ -33,6 +33,20 @@ pub struct Watch {
 }
 
 impl Watch {
+    /// Also watches the project files of which containers see only copies.
+    pub(crate) async fn add_sent_files(
+        &mut self,
+        work: &Work<'_>,
+        wanted: &orc_compose::plan::Up,
+    ) -> Result<()> {
+        let rules = crate::files::watch_rules(work, wanted).await?;
+        if !rules.is_empty() {
+            self.rules.extend(rules);
+            self.listener = listen(&self.rules)?;
+        }
+        Ok(())
+    }
+
     /// Begins to watch for `services` and what they need, or for all; says which rules do nothing.
     pub fn begin(project: &Project, services: &[String]) -> Result<Self> {
         let rules = rules_of(project, services)?;
