@@ -252,3 +252,22 @@ impl History {
             .find(|one| one.services.get(service).is_some_and(is_it))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_revision_remembers_which_binds_were_relative() {
+        let stored = include_str!("../../../tests/fixtures/optional-members/revision.json");
+        let mut revision: Revision = serde_json::from_str(stored).unwrap();
+        for expected in ["/srv/shared", "/srv/shop/absolute"] {
+            let project = revision.project("shop", &BTreeMap::new(), &Observed::default());
+            assert_eq!(
+                project.unwrap().relative_binds,
+                [PathBuf::from(expected)].into()
+            );
+            revision.relative_binds = None;
+        }
+    }
+}

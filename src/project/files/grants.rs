@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result};
 use orc_compose::model::Project;
+use orc_compose::model::resources::FileSource;
 use orc_compose::model::service::{Grant, Service, ServiceVolume};
 use orc_host::container::{Content, MAX_GIVEN_FILE};
 
@@ -185,4 +186,33 @@ pub(super) async fn send_small(
         }
     }
     Ok(())
+}
+
+/// A cluster has no empty secrets, so they become configs.
+pub(super) fn replace_empty_secrets(project: &mut Project) {
+    for (is_secret, key, path) in files(project) {
+        if !is_secret || !path.metadata().is_ok_and(|found| found.len() == 0) {
+            continue;
+        }
+        let config = format!("empty-secret-{key}");
+        let source = project.secrets.remove(&key).unwrap_or_default();
+        project.configs.insert(
+            config.clone(),
+            FileSource {
+                name: None,
+                ..source
+            },
+        );
+        for service in project.services.values_mut() {
+            let taken = service.secrets.extract_if(.., |grant| grant.source == key);
+            service.configs.extend(taken.map(|grant| Grant {
+                source: config.clone(),
+                target: Some(mounts::join(
+                    "/run/secrets",
+                    Path::new(grant.target.as_ref().unwrap_or(&key)),
+                )),
+                ..grant
+            }));
+        }
+    }
 }

@@ -92,6 +92,9 @@ pub async fn prepare(
     });
     project.services = services.collect();
     grants::send_small(project, &server, as_root).await?;
+    if options.cluster {
+        grants::replace_empty_secrets(project);
+    }
     Ok(transfer)
 }
 

@@ -141,7 +141,10 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
     }
     // Without the registry, another node's copy will do. An archive has no digest, so it goes by its ID.
     if let Some(id) = id_of_digest(name, &others).filter(|_| asked.policy != "Always") {
-        let by_id = Asked { name: id.clone(), ..asked.clone() };
+        let by_id = Asked {
+            name: id.clone(),
+            ..asked.clone()
+        };
         match Box::pin(bring(parts, &by_id)).await {
             Ok(got) => return Ok(got),
             Err(error) => errors.push(error),
