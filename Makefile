@@ -157,18 +157,22 @@ CYCLES ?= 300
 soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
 	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
 
-# The previous release. Building it needs the repository's history.
+# The releases 0.1.0 and 0.2.0, and the one that `bench` compares with. Building them needs the repository's history.
+RELEASES = 82b3be8 d4f267e2
 PREVIOUS = 82b3be8
-ORC_PREVIOUS = target/previous/$(PREVIOUS)/target/debug/orc
 
-target/previous/$(PREVIOUS)/target/%/orc:
-	mkdir -p target/previous/$(PREVIOUS)
-	git archive --output target/previous/$(PREVIOUS).tar $(PREVIOUS)
-	tar --extract --file target/previous/$(PREVIOUS).tar --directory target/previous/$(PREVIOUS)
-	cd target/previous/$(PREVIOUS) && $(CARGO) build --locked --bin orc --target-dir target --profile $(subst debug,dev,$*)
+# The stem is COMMIT/target/PROFILE.
+target/previous/%/orc: COMMIT = $(firstword $(subst /, ,$*))
+target/previous/%/orc:
+	mkdir -p target/previous/$(COMMIT)
+	git archive --output target/previous/$(COMMIT).tar $(COMMIT)
+	tar --extract --file target/previous/$(COMMIT).tar --directory target/previous/$(COMMIT)
+	cd target/previous/$(COMMIT) && $(CARGO) build --locked --bin orc --target-dir target --profile $(subst debug,dev,$(notdir $*))
 
-upgrade: deps-test images $(ORC_PREVIOUS) ## Upgrades a host and a three-manager lab from the previous release, under load
-	ORC_PREVIOUS=$(abspath $(ORC_PREVIOUS)) $(E2E) --include-ignored e2e::upgrade
+upgrade: deps-test images $(RELEASES:%=target/previous/%/target/debug/orc) ## Upgrades a host and two labs from each earlier release, under load
+	for release in $(RELEASES); do \
+		ORC_PREVIOUS=$(CURDIR)/target/previous/$$release/target/debug/orc $(E2E) --include-ignored e2e::upgrade || exit; \
+	done
 
 sim: ## The cluster's store and controllers under faults, in simulated time, from more seeds than `test` tries
 	SIM_SEEDS=50 $(CARGO) test -p orc-cluster --lib --profile ci --locked tests::sim::converges

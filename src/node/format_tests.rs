@@ -67,11 +67,22 @@ async fn open(options: Options, identity: &Arc<Identity>) -> (RaftStore, Swarm) 
 #[tokio::test]
 async fn released_store_and_backup_open() {
     fixtures::assert_round_trip::<Record>("records/member.json");
-    let identity = Identity::load(&fixtures::path("records"), None, Arc::new(SystemClock));
+    for release in fixtures::RELEASES {
+        open_release(release).await;
+    }
+}
+
+async fn open_release(release: &str) {
+    let fixture = |name: &str| format!("{release}/{name}");
+    let identity = Identity::load(
+        &fixtures::path(&fixture("records")),
+        None,
+        Arc::new(SystemClock),
+    );
     let identity = identity.unwrap().unwrap();
     let record = identity.record();
     let directory = tempfile::tempdir().unwrap();
-    fixtures::extract("cluster.tar.gz", directory.path());
+    fixtures::extract(&fixture("cluster.tar.gz"), directory.path());
     let path = |name| directory.path().join(name);
     let cluster = record.welcome.store.parse().unwrap();
     let options = |name| Options::new(record.number().unwrap(), cluster, path(name));
@@ -80,13 +91,13 @@ async fn released_store_and_backup_open() {
     let service = json!(swarm.inspect_service("api").await.unwrap());
     assert_preserved(
         "service",
-        &documents("api/service.json")[0]["OrcService"],
+        &documents(&fixture("api/service.json"))[0]["OrcService"],
         &service,
     );
     let task = json!(swarm.list_tasks().await.unwrap()[0]);
     assert_preserved(
         "task",
-        &documents("api/task-list.json")[0][0]["OrcTask"],
+        &documents(&fixture("api/task-list.json"))[0][0]["OrcTask"],
         &task,
     );
     store.stop().await.unwrap();

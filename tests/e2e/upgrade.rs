@@ -1,4 +1,4 @@
-//! A daemon takes over the data root, the containers and the cluster of the previous release.
+//! A daemon takes over the data root, the containers and the cluster of the earlier releases.
 
 use serde_json::Value;
 
@@ -6,9 +6,9 @@ use crate::fixtures::{self, assert_preserved, documents};
 use crate::support::lab::Lab;
 use crate::support::session::replay;
 
-fn released_host(test: &str) -> Lab {
+fn released_host(test: &str, release: &str) -> Lab {
     let lab = Lab::new(test);
-    fixtures::extract("data-root.tar.gz", lab.path());
+    fixtures::extract(&format!("{release}/data-root.tar.gz"), lab.path());
     lab
 }
 
@@ -25,7 +25,11 @@ fn get(lab: &Lab, path: &str) -> Value {
 
 #[test]
 fn released_data_root_opens_whole() {
-    let lab = released_host("upgrade");
+    fixtures::RELEASES.into_iter().for_each(open_data_root);
+}
+
+fn open_data_root(release: &str) {
+    let lab = released_host("upgrade", release);
     lab.orc_line("system check").ok();
     for (fixture, path) in [
         ("api/container.json", "containers/web/json"),
@@ -33,9 +37,12 @@ fn released_data_root_opens_whole() {
         ("api/network.json", "networks/back"),
         ("api/volume-list.json", "volumes"),
     ] {
-        let mut recorded = documents(fixture).remove(0);
-        // The release named its binary log here; the path is now set only for a JSON-lines file.
-        if let Some(log_path) = recorded.get_mut("LogPath") {
+        let mut recorded = documents(&format!("{release}/{fixture}")).remove(0);
+        // Release 0.1.0 named its binary log here; the path is now set only for a JSON-lines file.
+        if let Some(log_path) = recorded
+            .get_mut("LogPath")
+            .filter(|_| release == fixtures::RELEASES[0])
+        {
             *log_path = "".into();
         }
         assert_preserved(fixture, &recorded, &get(&lab, path));
@@ -66,11 +73,59 @@ fn released_data_root_opens_whole() {
 
 #[test]
 fn released_build_cache_export_is_used() {
-    let lab = released_host("upgrade-cache");
-    let script =
-        "rm -r data; orc build --progress plain --cache-from type=local,src=$PWD/cache shop 2>&1";
-    let progress = lab.sh(lab.path(), script).ok();
-    assert_eq!(progress.matches("CACHED").count(), 2, "{progress}");
+    for release in fixtures::RELEASES {
+        let lab = released_host("upgrade-cache", release);
+        let script = "rm -r data; orc build --progress plain --cache-from type=local,src=$PWD/cache shop 2>&1";
+        let progress = lab.sh(lab.path(), script).ok();
+        assert_eq!(progress.matches("CACHED").count(), 2, "{progress}");
+    }
+}
+
+#[test]
+fn released_routes_are_read() {
+    let lab = Lab::new("upgrade-routes");
+    let record = fixtures::path("d4f267e2/records/routes.json");
+    lab.script(&format!(
+        "install -D {} data/ingress/routes.json; orc ps",
+        record.display()
+    ));
+    let recorded = documents("d4f267e2/api/project-routes.json").remove(0);
+    assert_preserved(
+        "routes",
+        &recorded,
+        &get(&lab, "orc/v1/compose/site/routes"),
+    );
+    lab.script("orc compose -p site down --remove-orphans");
+}
+
+/// Replays transcripts of `tests/e2e`. A paragraph that starts with `# From 0.1.0:` or `# From 0.2.0:`
+/// applies only to that release.
+fn replay_upgrade(lab: &Lab, directory: &str, names: &[&str]) {
+    let previous = std::env::var("ORC_PREVIOUS").expect("ORC_PREVIOUS");
+    // Both print the same version.
+    let is_first = lab.host([&previous, "volume", "move", "--help"]).code != 0;
+    let other = if is_first {
+        "# From 0.2.0:"
+    } else {
+        "# From 0.1.0:"
+    };
+    let texts = names.iter().map(|name| {
+        let text = std::fs::read_to_string(format!("{}/tests/e2e/{name}.txt", crate::REPOSITORY))
+            .expect(name);
+        text.split_inclusive("\n\n")
+            .filter(|paragraph| !paragraph.starts_with(other))
+            .collect()
+    });
+    let mut shell = lab.command(["bash"]);
+    shell.env(
+        "BUSYBOX",
+        format!("{}/target/images/busybox.tar", crate::REPOSITORY),
+    );
+    replay(
+        &mut shell,
+        lab.path().join(directory),
+        &Vec::from_iter(texts),
+    );
 }
 
 #[test]
@@ -80,28 +135,21 @@ fn containers_and_cluster_survive_a_live_upgrade() {
     let lab = Lab::new("upgrade-live");
     lab.host([&previous, "ps"]).ok();
     lab.import("busybox", "example/busybox:1");
-    let session = [include_str!("upgrade.txt").to_owned()];
-    replay(
-        &mut lab.command(["bash"]),
-        lab.path().join("shop"),
-        &session,
-    );
+    replay_upgrade(&lab, "shop", &["upgrade"]);
 }
 
 #[test]
 #[ignore = "run `make upgrade`"]
 fn three_managers_are_upgraded_one_by_one_under_load() {
     let lab = Lab::new("upgrade-lab");
-    let busybox = concat!(env!("CARGO_MANIFEST_DIR"), "/target/images/busybox.tar");
-    let session = [
-        include_str!("cluster/promises/lab.txt"),
-        include_str!("upgrade_lab.txt"),
-    ];
-    replay(
-        lab.command(["bash"]).env("BUSYBOX", busybox),
-        lab.path().join("work"),
-        &session.map(str::to_owned),
-    );
+    replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_lab"]);
+}
+
+#[test]
+#[ignore = "run `make upgrade`"]
+fn anonymous_volumes_and_duplicate_projects_survive_an_upgrade() {
+    let lab = Lab::new("upgrade-data");
+    replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_data"]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod fixtures;
 use fixtures::assert_round_trip;
 use orc_host::image_build::BuildSpec;
 use orc_host::swarm::LocalState;
+use orc_host::swarm::volumes::{ClusterVolume, Prepare, Prepared};
 
 use crate::wire::{
     build, cluster, container, disk, exec, image, message, network, service, volume,
@@ -43,4 +44,11 @@ fn released_responses_decode() {
     assert_round_trip::<cluster::Node>("api/node.json");
     assert_round_trip::<service::Service>("api/service.json");
     assert_round_trip::<Vec<service::Task>>("api/task-list.json");
+}
+
+#[test]
+fn released_volume_calls_decode() {
+    assert_round_trip::<Prepare>("../d4f267e2/api/volumes-prepare.json");
+    assert_round_trip::<Prepared>("../d4f267e2/api/volumes-prepared.json");
+    assert_round_trip::<Vec<ClusterVolume>>("../d4f267e2/api/cluster-volumes.json");
 }
