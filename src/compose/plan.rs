@@ -121,6 +121,8 @@ pub struct Up {
     pub back: bool,
     /// Start services without their data if its node is unavailable.
     pub allow_empty_volumes: bool,
+    /// On a cluster, moves volumes away from a node where their services cannot run.
+    pub move_volumes: bool,
 }
 
 impl Up {
@@ -157,6 +159,7 @@ impl Default for Up {
             renew_volumes: BTreeSet::new(),
             back: false,
             allow_empty_volumes: false,
+            move_volumes: false,
         }
     }
 }
@@ -663,6 +666,16 @@ impl Plan {
     /// The steps; each comes after those it waits for.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
+    }
+
+    /// The steps that act on a cluster.
+    pub fn cluster_actions(&mut self) -> impl Iterator<Item = &mut cluster_action::ClusterAction> {
+        self.operations
+            .iter_mut()
+            .filter_map(|step| match &mut step.action {
+                Action::Cluster(action) => Some(&mut **action),
+                _ => None,
+            })
     }
 
     /// The names of containers that the plan starts, in order.

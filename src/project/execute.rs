@@ -27,10 +27,10 @@ use orc_ui::prompt;
 use orc_ui::{out, terminal};
 
 use crate::connection::Connection;
-use crate::dry_run;
 use crate::location::{self, Copies, Location};
 use crate::options::RunOptions;
 use crate::programs::{self, OfThisMachine};
+use crate::{dry_run, journal};
 
 /// Where a project runs: all that Compose commands do differently on a host and on a cluster.
 #[async_trait(?Send)]
@@ -158,7 +158,11 @@ impl Work<'_> {
 
     /// Looks at the machine.
     pub async fn look(&self) -> Result<Observed> {
-        let mut seen = self.target.observe(self).await?;
+        let (mut seen, inherited) = tokio::try_join!(
+            self.target.observe(self),
+            journal::read(self.session, &self.project.name)
+        )?;
+        seen.inherited = inherited;
         programs::look(self.project, &mut seen).await;
         Ok(seen)
     }

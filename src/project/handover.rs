@@ -1,16 +1,235 @@
 //! Moves a project between the host and the cluster.
+//!
+//! ```text
+//! build and check ─▶ stop ─▶ journal ─▶ remove ─▶ move volumes ─▶ up
+//! ```
+//!
+//! Nothing is created on the destination until nothing is left on the source. So whenever the client is
+//! killed or the host reboots, there is at most one copy, and the next `up` completes it. After an error
+//! or Ctrl-C, the same steps run in the opposite direction.
 
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_apply::connect;
+use orc_base::failpoint::failpoint;
 use orc_base::{Error, Result};
-use orc_compose::plan::Up;
+use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_compose::model::Project;
+use orc_compose::plan::{BuildPolicy, Down, Goal, Plan, Recreate, Stop, Up};
+use orc_compose::stack::deploy::stack_of;
+use orc_host::container::Container;
+use orc_ui::out;
 
 use crate::execute::Work;
+use crate::location::Location;
+use crate::stack::removal::until_gone;
+use crate::{journal, names, revisions, rollback, up};
 
-/// Moves the project from `from` to `to`. The caller holds its lock.
-pub(crate) async fn hand_over(from: &Work<'_>, to: &Work<'_>, _wanted: &Up) -> Result<()> {
-    Err(Error::conflict(format!(
-        "project {} runs on {}: remove it there with `orc down` before you start it on {}",
-        from.project.name,
-        from.target.location(),
-        to.target.location()
-    )))
+/// Moves the project from `from` to `to`, and brings it up there. If an earlier release left it in
+/// `both` places, the copy on `to` keeps its own data. The caller holds the project's lock.
+pub async fn hand_over(from: &Work<'_>, to: &Work<'_>, wanted: Up, both: bool) -> Outcome {
+    let (name, source) = (&to.project.name, from.target.location());
+    let containers = from.target.containers(from, &[]).await?;
+    check_scope(from, &wanted, &containers)?;
+    let lenient = both || wanted.allow_empty_volumes;
+    volumes::check(from, lenient).await?;
+    let (wanted, plan) = rehearse(to, wanted).await?;
+    if to.options.dry_run {
+        let removal = from.with(&whole(from.project)).plan(&down(&wanted)).await?;
+        to.carry_out(&removal.then(plan), "up").await?;
+        return Ok(OK);
+    }
+    // This fails with a daemon that is too old for a handover.
+    journal::write(to.session, name, &journal::read(to.session, name).await?).await?;
+    connect::ensure(&*to.session.membership().await?).await?;
+    let previous = last_revision(from).await;
+    out::note(&format!(
+        "Moving project {name} from {source} to {}",
+        source.other()
+    ));
+    let mut has_left = false;
+    let moved = or_interrupted(async {
+        leave(from, &wanted).await?;
+        has_left = true;
+        volumes::fetch(to, lenient).await?;
+        failpoint("handover", "moved");
+        let wanted = Up {
+            move_volumes: !both,
+            ..wanted.clone()
+        };
+        up::in_background(to, wanted, to.look().await?).await?;
+        Ok(OK)
+    });
+    let Err(Failure { code, error }) = moved.await else {
+        return Ok(OK);
+    };
+    if both || containers.is_empty() {
+        return Err(Failure { code, error });
+    }
+    out::note(&format!("Returning project {name} to {source}"));
+    let returned = or_interrupted(async {
+        if has_left {
+            leave(to, &wanted).await?;
+            volumes::fetch(from, lenient).await?;
+        }
+        restore(&from.with(&previous), &containers).await?;
+        Ok(OK)
+    });
+    let state = match returned.await {
+        Ok(_) => format!("project {name} is back on {source}"),
+        Err(failure) => format!(
+            "project {name} has its data, but was not restarted ({}): run `orc up {}`",
+            failure
+                .error
+                .map_or("interrupted".into(), |error| error.to_string()),
+            source.flag()
+        ),
+    };
+    let cause = error.unwrap_or_else(|| Error::unavailable("the handover was interrupted"));
+    let error = Some(Error::new(cause.kind(), format!("{cause}\n{state}")));
+    Err(Failure { code, error })
+}
+
+/// Refuses if the handover would stop something that it does not start again.
+fn check_scope(from: &Work<'_>, wanted: &Up, containers: &[Container]) -> Result<()> {
+    let (project, scope) = (from.project, wanted.scope(from.project)?);
+    let mut problems = BTreeSet::new();
+    for container in containers.iter().filter(|one| one.state.is_active()) {
+        let service = names::service(container);
+        problems.insert(match project.service(service) {
+            _ if names::is_one_off(container) => format!("one-off container {} is running: wait for it or stop it", container.name),
+            Some(_) if !scope.contains(service) => format!("service {service} is running but not selected: name it, enable its profile with `--profile`, or stop it"),
+            None if !wanted.remove_orphans => format!("service {service} is running but not in the Compose file: add `--remove-orphans`"),
+            _ => continue,
+        });
+    }
+    let context = format!("project {} can only move as a whole", project.name);
+    Error::all(problems.into_iter().map(Error::conflict)).map_err(|error| error.within(context))
+}
+
+/// Builds and pulls, and plans `up` as if the source were gone, so that errors come before anything stops.
+async fn rehearse(to: &Work<'_>, wanted: Up) -> Result<(Up, Plan)> {
+    let images =
+        orc_compose::plan::images(to.project, &to.look().await?, &wanted, &BTreeSet::new())?;
+    to.carry_out(&images, "up").await?;
+    let wanted = Up {
+        refreshed: true,
+        build: BuildPolicy::Missing,
+        pull: None,
+        ..wanted
+    };
+    let mut seen = to.look().await?;
+    seen.networks
+        .retain(|_, network| stack_of(&network.spec.labels) != Some(&to.project.name));
+    for copy in volumes::all(to).await? {
+        if to
+            .project
+            .volumes
+            .values()
+            .any(|volume| volume.external && volume.name == copy.name)
+        {
+            seen.volumes.entry(copy.name).or_default();
+        }
+    }
+    let mut dry = to.clone();
+    dry.options.dry_run = true;
+    let plan = dry
+        .target
+        .plan(&dry, &Goal::Up(wanted.clone()), &seen)
+        .await?;
+    Ok((wanted, plan))
+}
+
+/// The project as `stop` and `down` see it by name: with all that is deployed. Its providers stay up.
+fn whole(project: &Project) -> Project {
+    let mut project = project.clone();
+    project.files.clear();
+    project.services.append(&mut project.disabled);
+    for service in project.services.values_mut() {
+        service.provider = None;
+    }
+    project
+}
+
+fn down(wanted: &Up) -> Goal {
+    Goal::Down(Down {
+        remove_orphans: true,
+        timeout: wanted.timeout,
+        ..Down::default()
+    })
+}
+
+/// Removes the project from a target, except for its data. It fails if a writer may still be running.
+async fn leave(work: &Work<'_>, wanted: &Up) -> Result<()> {
+    let project = whole(work.project);
+    let work = &work.with(&project);
+    let stop = Goal::Stop(Stop {
+        services: Vec::new(),
+        timeout: wanted.timeout,
+    });
+    let is_cluster = work.target.location() == Location::Cluster;
+    if is_cluster {
+        crate::files::record_locations(work).await?;
+    }
+    work.reach(&stop, "stop").await?;
+    volumes::record(work).await?;
+    failpoint("handover", "stopped");
+    work.carry_out(&work.plan(&down(wanted)).await?, "down")
+        .await?;
+    failpoint("handover", "removed");
+    if is_cluster {
+        until_gone(&project.name, &*work.host).await?;
+        work.finish(&down(wanted)).await?;
+    }
+    Ok(())
+}
+
+/// The project as it was last deployed; without a usable revision, as the files have it.
+async fn last_revision(work: &Work<'_>) -> Project {
+    if let Ok(history) = revisions::read(work).await
+        && let Some(revision) = history.revisions.last()
+        && let Ok(mut project) = rollback::as_it_was(work, revision).await
+    {
+        project.provided.clone_from(&work.project.provided);
+        return project;
+    }
+    work.project.clone()
+}
+
+/// Creates the services of `containers` again, and starts those that were running.
+async fn restore(work: &Work<'_>, containers: &[Container]) -> Result<()> {
+    let (mut scale, mut running) = (BTreeMap::new(), BTreeSet::new());
+    for container in containers.iter().filter(|one| !names::is_one_off(one)) {
+        let Some(service) = work.project.service(names::service(container)) else {
+            continue;
+        };
+        *scale.entry(service.name.clone()).or_default() += 1;
+        if container.state.is_active() {
+            running.insert(service.name.clone());
+        }
+    }
+    let existing = Vec::from_iter(scale.keys().cloned());
+    for (services, start) in [(existing, false), (Vec::from_iter(running), true)] {
+        if services.is_empty() {
+            continue;
+        }
+        let wanted = Up {
+            services,
+            start,
+            scale: scale.clone(),
+            recreate: Recreate::Never,
+            recreate_dependencies: Recreate::Never,
+            // A migration need not run again, but a cluster's tasks would wait for it.
+            no_deps: work.target.location() == Location::Host,
+            move_volumes: true,
+            ..Up::default()
+        };
+        work.reach(&Goal::Up(wanted), "up").await?;
+    }
+    journal::forget(work.session, &work.project.name, |service| {
+        scale.contains_key(service)
+    })
+    .await
 }

@@ -19,6 +19,7 @@ pub mod follow;
 pub mod foreground;
 mod handover;
 mod hook_output;
+mod journal;
 pub mod kubernetes;
 pub mod location;
 pub mod logs;

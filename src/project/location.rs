@@ -3,13 +3,18 @@
 use std::fmt;
 
 use orc_base::{Error, Kind, Result};
+use orc_compose::model::Project;
+use orc_compose::stack::deploy::stack_of;
+use orc_compose::stack::volumes::has_generated_name;
 use orc_compose::state::labels;
 use orc_host::container::ContainerFilter;
-use orc_host::swarm::LocalState;
+use orc_host::project_files::is_project_volume;
+use orc_host::swarm::volumes::VolumeState;
+use orc_host::swarm::{LocalNode, LocalState, STACK};
 
 use crate::connection::Connection;
-use crate::names;
 use crate::stack::services;
+use crate::{journal, names};
 
 /// Where a project runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,18 +81,103 @@ pub async fn find(session: &dyn Connection, project: &str) -> Result<Copies> {
     let on_host = containers
         .iter()
         .any(|one| one.spec.sandbox.is_none() && !names::is_one_off(one));
-    let on_cluster = is_manager(session).await?
+    let is_manager = is_manager(session).await?;
+    let on_cluster = is_manager
         && match services::list(&*session.membership().await?, project).await {
             // A project of the host does not depend on the cluster's quorum.
             Err(_) if on_host => false,
             listed => !listed?.is_empty(),
         };
     Ok(match (on_host, on_cluster) {
+        (false, false) if is_manager && is_left_on_cluster(session, project).await? => {
+            Copies::Only(Location::Cluster)
+        }
         (false, false) => Copies::None,
         (true, false) => Copies::Only(Location::Host),
         (false, true) => Copies::Only(Location::Cluster),
         (true, true) => Copies::Both,
     })
+}
+
+/// This daemon's node. `Unavailable` unless it takes part in a cluster.
+pub(crate) async fn own_node(session: &dyn Connection) -> Result<LocalNode> {
+    match session.membership().await?.state().await? {
+        LocalState::Active(node) => Ok(node),
+        LocalState::Error { error, .. } => Err(Error::unavailable(error)),
+        LocalState::Inactive => Err(Error::unavailable("this host is not in a cluster")),
+    }
+}
+
+/// Whether a project without services still has overlay networks, or data that only another node has.
+/// On this host it would start with empty volumes.
+async fn is_left_on_cluster(session: &dyn Connection, project: &str) -> Result<bool> {
+    let membership = session.membership().await?;
+    let networks = membership.services().await?.list_networks().await?;
+    if networks
+        .iter()
+        .any(|network| stack_of(&network.spec.labels) == Some(project))
+    {
+        return Ok(true);
+    }
+    let mut copies = match membership.volumes().await?.cluster_volumes().await {
+        Err(error) if error.kind() == Kind::Unsupported => return Ok(false),
+        copies => copies?,
+    };
+    let (own, inherited) = (
+        own_node(session).await?.name,
+        journal::read(session, project).await?,
+    );
+    copies.retain(|copy| {
+        let is_needed = if has_generated_name(&copy.name) {
+            inherited
+                .values()
+                .flatten()
+                .any(|replica| replica.has(&copy.name))
+        } else if copy.project.is_empty() {
+            // Restored from a backup. The host fetches project directories by itself.
+            copy.name.starts_with(&format!("{project}_")) && !is_project_volume(&copy.name)
+        } else {
+            copy.project == project
+        };
+        is_needed && copy.state == VolumeState::Bound
+    });
+    let is_here = |name: &str| {
+        copies
+            .iter()
+            .any(|copy| copy.name == name && copy.node == own)
+    };
+    Ok(copies.iter().any(|copy| !is_here(&copy.name)))
+}
+
+/// Refuses a project of the cluster on a node that cannot list services. Such a node sees its own tasks,
+/// and finds overlay networks by name.
+pub(crate) async fn check_worker(session: &dyn Connection, project: &Project) -> Result<()> {
+    let state = session.membership().await?.state().await;
+    if !matches!(
+        state,
+        Ok(LocalState::Error { .. }
+            | LocalState::Active(LocalNode {
+                is_manager: false,
+                ..
+            }))
+    ) {
+        return Ok(());
+    }
+    let (host, name) = (session.host().await?, project.name.as_str());
+    let mut is_deployed = !host
+        .list_containers(&ContainerFilter::labelled(STACK, name))
+        .await?
+        .is_empty();
+    for network in project.networks.values() {
+        let found = host.inspect_network(&network.name).await;
+        is_deployed |= found.is_ok_and(|found| stack_of(&found.spec.labels) == Some(name));
+    }
+    if is_deployed {
+        return Err(Error::conflict(format!(
+            "project {name} runs on the cluster, which this node cannot manage: run the command on a manager, or choose another project name with `-p`"
+        )));
+    }
+    Ok(())
 }
 
 /// The error for a command that is meant for `wanted`, while the project runs in the other place.

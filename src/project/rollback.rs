@@ -11,7 +11,7 @@ use crate::options::environment;
 use crate::{providers, revisions};
 
 /// The project as it was at `revision`, with the images that ran then.
-async fn as_it_was(work: &Work<'_>, revision: &Revision) -> Result<Project> {
+pub(crate) async fn as_it_was(work: &Work<'_>, revision: &Revision) -> Result<Project> {
     revision.project(
         &work.project.name,
         &environment(),

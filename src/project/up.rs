@@ -6,6 +6,7 @@ use orc_compose::plan::{Goal, Up};
 use orc_compose::state::observe::Observed;
 
 use crate::execute::Work;
+use crate::journal;
 use crate::revisions;
 use crate::rollback::take_back;
 
@@ -46,6 +47,16 @@ async fn update(work: &Work<'_>, goal: &Goal, seen: &Observed) -> Result<()> {
     let outcome = work.outcome(&plan, "up").await;
     if let Err(failure) = outcome.done {
         return Err(take_back(work, &outcome.back, failure).await);
+    }
+    if let Goal::Up(wanted) = goal
+        && !seen.inherited.is_empty()
+        && !work.options.dry_run
+    {
+        let scope = wanted.scope(work.project)?;
+        journal::forget(work.session, &work.project.name, |service| {
+            scope.contains(service)
+        })
+        .await?;
     }
     // With an empty plan, the daemon may have finished the update of a client that was lost.
     if !work.options.dry_run {

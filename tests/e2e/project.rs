@@ -14,7 +14,9 @@ fn transcript(name: &str) -> String {
 fn play(lab: &Lab, target: &str, name: &str) {
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", crate::REPOSITORY).env("TARGET", target);
-    let texts = [transcript("prelude"), transcript(name)];
+    let common = name.starts_with("handover").then_some("handover_prelude");
+    let names = ["prelude"].into_iter().chain(common).chain([name]);
+    let texts = Vec::from_iter(names.map(transcript));
     replay(&mut shell, lab.path().join("work"), &texts);
 }
 
@@ -46,7 +48,9 @@ transcripts! {
     names: host, cluster;
     drain: cluster;
     data: host, cluster;
+    placement: cluster;
     handover: cluster;
+    handover_interrupted: cluster;
     files: host, cluster;
     images: host, cluster;
     remote_files: cluster;

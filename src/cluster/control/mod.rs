@@ -35,7 +35,7 @@ mod names;
 pub(crate) mod pods;
 mod revisions;
 mod rollout;
-mod slots;
+pub(crate) mod slots;
 
 #[cfg(test)]
 pub(crate) use deployment::bounds_of;

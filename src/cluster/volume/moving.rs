@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::failpoint::failpoint;
-use orc_base::{Context, Error, Result, Time};
+use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::stream::Stream;
 use orc_host::swarm::volumes::{MoveEvent, VolumeState};
@@ -27,6 +27,7 @@ use crate::control::pods;
 use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::{Assignments, Demand, Refusal, why};
+use crate::swarm::commit::commit;
 use crate::volume::inventory::is_outdated;
 use crate::volume::mounts::{self, Sharing, service};
 use crate::volume::record::{self, Move, NodeStatus, PROJECT, Phase, Record};
@@ -74,6 +75,12 @@ async fn run(
             .wait(RECORDS, TURN_TIMEOUT, "another move of the volume", is_idle)
             .await?;
     }
+    if release_reservation(cluster, volume).await? {
+        let _ = events.send(MoveEvent::Progress(format!(
+            "Volume {volume} has no data yet"
+        )));
+        return Ok(());
+    }
     let id = id::random();
     let plan = cluster
         .change(TASKS, |cache, now| begin(cache, volume, to, &id, now))
@@ -100,6 +107,27 @@ async fn run(
         let _ = mover.release().await;
     }
     moved
+}
+
+/// Drops the record of a volume that was assigned to a node for tasks that never ran. Returns whether it did.
+async fn release_reservation(cluster: &Cluster, volume: &str) -> Result<bool> {
+    let cache = cluster.read(TASKS).await?;
+    let [copy] = Record::named(&cache, volume)[..] else {
+        return Ok(false);
+    };
+    let is_needed = cache
+        .pods
+        .all()
+        .any(|pod| pods::is_active(pod) && mounts::is_user(&cache, pod, volume));
+    if is_needed || copy.is_reported() || !copy.node_status(&cache).is_reachable() {
+        return Ok(false);
+    }
+    match (cluster.connect)(copy.node).inspect_volume(volume).await {
+        Err(error) if error.kind() == Kind::NotFound => commit(&*cluster.objects, &[copy.delete()])
+            .await
+            .map(|_| true),
+        _ => Ok(false),
+    }
 }
 
 /// What is moved.

@@ -226,7 +226,10 @@ fn reserve<'w>(
     let spreads = is_compose
         && !specs()
             .flat_map(ServiceSpec::mounts)
-            .any(|mount| matches!(mount, Mount::Bind { .. }));
+            .any(|mount| match mount {
+                Mount::Volume { options, .. } => options.contains_key("device"),
+                mount => matches!(mount, Mount::Bind { .. }),
+            });
     let has = |node: &Node, such: &dyn Fn(&Record<'_>) -> bool| {
         existing
             .iter()

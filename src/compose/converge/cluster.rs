@@ -8,6 +8,7 @@ use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::stop::StopOptions;
 use orc_host::stream::STOP_TIMEOUT;
+use orc_host::swarm::volumes::ClusterVolumes;
 use orc_host::swarm::{ServiceSpec, Services, TaskState};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -35,6 +36,7 @@ const UPDATE_ATTEMPTS: usize = 5;
 /// The cluster on which a project's plan is executed.
 pub struct Cluster {
     services: Arc<dyn Services>,
+    volumes: Arc<dyn ClusterVolumes>,
     project: String,
     /// The last snapshot and when it was requested. Concurrent waits share it.
     snapshot: Mutex<Option<(Instant, Arc<Deployed>)>>,
@@ -44,9 +46,14 @@ type Report<'a> = &'a (dyn Fn(Phase) + Sync);
 
 impl Cluster {
     /// Makes no request.
-    pub fn new(services: Arc<dyn Services>, project: &str) -> Self {
+    pub fn new(
+        services: Arc<dyn Services>,
+        volumes: Arc<dyn ClusterVolumes>,
+        project: &str,
+    ) -> Self {
         Self {
             services,
+            volumes,
             project: project.to_owned(),
             snapshot: Mutex::default(),
         }
@@ -87,6 +94,12 @@ impl Cluster {
                 stopped => return stopped,
             },
             ClusterAction::Remove(name) => return super::gone(services.remove_service(name).await),
+            ClusterAction::RemoveVolume(name) => {
+                match self.volumes.remove_cluster_volume(name, false).await {
+                    Err(error) if error.kind() == Kind::NotFound => return Ok(()),
+                    removed => removed?,
+                }
+            }
             ClusterAction::Wait(wait) => return self.wait(host, wait, report).await,
         };
         warnings.into_iter().map(Phase::Warning).for_each(report);

@@ -3,9 +3,13 @@
 use std::collections::BTreeMap;
 
 use orc_host::container::{Container, ContainerSpec, Mount, MountKind, NetworkMode};
+use orc_host::swarm::slot_volumes::attach;
+use orc_host::swarm::volumes::local_volume;
 
+use crate::plan::{Action, Plan};
 use crate::state::labels;
 use crate::state::observe::Observed;
+use crate::state::replicas::Replica;
 
 /// Mounts the anonymous volumes of `old` by name in `spec`, where nothing else is mounted: those the
 /// service asks for without a name, and those the image asked for.
@@ -45,6 +49,34 @@ pub(crate) fn carry_over(old: &Container, spec: &mut ContainerSpec, observed: &O
                 driver: String::new(),
                 options: BTreeMap::new(),
             }),
+        }
+    }
+}
+
+/// Gives a new container of `service`, which is `PROJECT_SERVICE`, the first volumes from a handover
+/// that no existing or planned container has.
+pub(crate) fn inherit(service: &str, spec: &mut ContainerSpec, observed: &Observed, plan: &Plan) {
+    let is_taken = |replica: &Replica| {
+        let points = observed
+            .containers
+            .iter()
+            .flat_map(|container| &container.mounts);
+        let planned = plan
+            .operations()
+            .iter()
+            .flat_map(|step| match &step.action {
+                Action::CreateContainer { spec, .. } => spec.mounts.as_slice(),
+                _ => &[],
+            });
+        let existing = points.filter_map(|point| point.name.as_deref());
+        existing
+            .chain(planned.filter_map(local_volume))
+            .any(|name| replica.has(name))
+    };
+    let mut replicas = observed.inherited.get(service).into_iter().flatten();
+    if let Some(replica) = replicas.find(|replica| !is_taken(replica)) {
+        for (target, volume) in &replica.volumes {
+            attach(&mut spec.mounts, target, volume);
         }
     }
 }

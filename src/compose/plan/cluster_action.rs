@@ -34,6 +34,8 @@ pub enum ClusterAction {
     },
     /// Removes a service.
     Remove(String),
+    /// Removes a volume from all nodes.
+    RemoveVolume(String),
     /// Waits until all replicas of a service are up to date and in some state.
     Wait(ServiceWait),
 }
@@ -58,6 +60,7 @@ pub struct ServiceWait {
 impl ClusterAction {
     fn object(&self) -> (&'static str, &str) {
         match self {
+            Self::RemoveVolume(name) => ("Volume", name),
             Self::CreateNetwork(spec) => ("Network", &spec.name),
             Self::CreateSource(SourceKind::Secret, spec) => ("Secret", &spec.name),
             Self::CreateSource(SourceKind::Config, spec) => ("Config", &spec.name),
@@ -86,7 +89,7 @@ impl ClusterAction {
             Self::RollBack(_) => ("rollback", ("Rolling back", "Rollback started")),
             Self::Start(_) => ("start", ("Starting", "Scheduled")),
             Self::Stop { .. } => ("stop", ("Stopping", "Stopped")),
-            Self::Remove(_) => ("remove", ("Removing", "Removed")),
+            Self::Remove(_) | Self::RemoveVolume(_) => ("remove", ("Removing", "Removed")),
             Self::Wait(wait) => (
                 "wait",
                 ("Waiting", wait.until.map_or("Started", Until::label)),

@@ -14,7 +14,7 @@ use crate::lower::{self, Circumstances};
 use crate::model::Project;
 use crate::model::service::{Condition, Service};
 use crate::plan::builds::Builds;
-use crate::plan::carry::{carried, carry_over};
+use crate::plan::carry::{carried, carry_over, inherit};
 use crate::plan::compare::{self, divergence, has_completed, is_so_far};
 use crate::plan::initial::{Before, Initial};
 use crate::plan::refuse::{self, Refusals};
@@ -375,6 +375,9 @@ impl<'a> Planner<'a> {
         )?;
         if let Some(old) = old.filter(|_| !self.options.renew_anonymous_volumes) {
             carry_over(old, &mut spec, self.observed);
+        } else if !self.options.renew_anonymous_volumes {
+            let service = format!("{}_{}", self.project.name, service.name);
+            inherit(&service, &mut spec, self.observed, &self.plan);
         }
         if let Some(config) = service.shared_config.clone() {
             let first =

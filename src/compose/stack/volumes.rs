@@ -5,48 +5,167 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orc_base::{Id, Result};
 use orc_host::container::{Container, Mount};
 use orc_host::swarm::slot_volumes::{
     FROM_FILE, FROM_IMAGE, SlotVolumes, attach, normalize, origin, position,
 };
+use orc_host::swarm::volumes::ClusterVolume;
 use orc_host::swarm::{STACK, ServiceMode, ServiceSpec, TaskSpec};
-use serde::{Deserialize, Serialize};
 
 use crate::model::Project;
+use crate::plan::cluster_action::ClusterAction;
+use crate::plan::resources::uses_volume;
 use crate::plan::rolling::obstacle;
+use crate::plan::{Action, Down, Plan};
 use crate::stack::model::Stack;
+use crate::state::deployed::Deployed;
 use crate::state::labels;
-use crate::state::observe::{Observed, number};
+use crate::state::observe::{Observed, is_one_off, label, number};
+use crate::state::replicas::Replica;
 
-/// The existing anonymous volumes of one container or task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replica {
-    /// Its container number or slot.
-    pub number: u64,
-    /// The ID of its node.
-    pub node: String,
-    /// The volumes' names by mount point.
-    pub volumes: BTreeMap<String, String>,
-}
-
-/// Replicas by the name that their service has on the cluster.
-pub type Replicas = BTreeMap<String, Vec<Replica>>;
-
-impl Replica {
-    /// Of a container of a project on one host.
-    pub fn of(container: &Container, observed: &Observed, node: &str) -> Self {
+/// The anonymous volumes of a project's containers on one host, which is the cluster's `node`.
+pub fn of_host(project: &str, observed: &Observed, node: &str) -> Vec<(String, Replica)> {
+    let replica = |container: &Container| {
         let anonymous = container.mounts.iter().filter_map(|point| {
             let volume = observed.volumes.get(point.name.as_ref()?)?;
             volume
                 .anonymous
                 .then(|| (point.target.clone(), volume.name.clone()))
         });
-        Self {
+        let replica = Replica {
             number: number(container),
             node: node.to_owned(),
             volumes: anonymous.collect(),
+        };
+        Some((
+            format!("{project}_{}", label(container, labels::SERVICE)?),
+            replica,
+        ))
+    };
+    observed
+        .containers
+        .iter()
+        .filter(|one| !is_one_off(one))
+        .filter_map(replica)
+        .collect()
+}
+
+/// The anonymous volumes of a project on the cluster. Of a global service, those of `node`.
+pub fn of_cluster(
+    deployed: &Deployed,
+    copies: &[ClusterVolume],
+    node: &str,
+) -> Vec<(String, Replica)> {
+    let mut found: BTreeMap<(&String, u64), BTreeMap<String, String>> = BTreeMap::new();
+    for spec in deployed.services.iter().map(|service| &service.spec) {
+        for mount in &spec.task.container.mounts {
+            let Some(volumes) = SlotVolumes::of(mount) else {
+                continue;
+            };
+            for copy in copies {
+                let number = volumes.key_of(&copy.name).and_then(|key| {
+                    if key == node {
+                        Some(1)
+                    } else {
+                        key.parse().ok()
+                    }
+                });
+                if let Some(number) = number {
+                    found
+                        .entry((&spec.name, number))
+                        .or_default()
+                        .insert(normalize(mount.target()), copy.name.clone());
+                }
+            }
         }
     }
+    let replicas = found.into_iter().map(|((service, number), volumes)| {
+        let node = node.to_owned();
+        (
+            service.clone(),
+            Replica {
+                number,
+                node,
+                volumes,
+            },
+        )
+    });
+    replicas.collect()
+}
+
+/// Whether a volume has a name that the engine or [`assign`] generates.
+pub fn has_generated_name(volume: &str) -> bool {
+    let is_hex = |text: &str, length| {
+        text.len() == length && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    is_hex(volume, 64)
+        || volume
+            .rsplit('-')
+            .nth(1)
+            .is_some_and(|token| is_hex(token, Id::SHORT))
+}
+
+/// Ends a plan with the removal of the anonymous volumes that its services no longer have.
+pub fn remove_replaced(plan: &mut Plan, deployed: &Deployed, copies: &[ClusterVolume]) {
+    let slots = |spec: &ServiceSpec| Vec::from_iter(spec.mounts().filter_map(SlotVolumes::of));
+    let (mut old, mut kept) = (Vec::new(), Vec::new());
+    for action in plan.cluster_actions() {
+        let name = match &*action {
+            ClusterAction::Remove(name) => name,
+            ClusterAction::Create(spec) | ClusterAction::Update(spec) => {
+                kept.extend(slots(spec));
+                &spec.name
+            }
+            ClusterAction::Stop { spec, .. } => {
+                old.extend(slots(spec));
+                continue;
+            }
+            _ => continue,
+        };
+        old.extend(
+            deployed
+                .service(name)
+                .into_iter()
+                .flat_map(|service| slots(&service.spec)),
+        );
+    }
+    let among =
+        |all: &[SlotVolumes], name: &str| all.iter().any(|volumes| volumes.key_of(name).is_some());
+    let after = Vec::from_iter(0..plan.operations().len());
+    for name in BTreeSet::from_iter(copies.iter().map(|copy| &copy.name)) {
+        if among(&old, name) && !among(&kept, name) {
+            let action = Action::Cluster(Box::new(ClusterAction::RemoveVolume(name.clone())));
+            plan.add(None, action, "anonymous volume", after.clone());
+        }
+    }
+}
+
+/// Whether `down -v` removes a volume of the cluster. As on one host, a named volume stays unless the
+/// files give it to one of the selected services.
+pub fn goes_down(project: &Project, options: &Down, copy: &ClusterVolume) -> Result<bool> {
+    let is_named = |name: &str| match name.split_once("{{") {
+        Some((prefix, _)) => copy.project == project.name && copy.name.starts_with(prefix),
+        None => name == copy.name,
+    };
+    let declared = project
+        .volumes
+        .iter()
+        .filter(|(_, volume)| is_named(&volume.name));
+    Ok(
+        match declared.max_by_key(|(_, volume)| volume.name == copy.name) {
+            Some((key, volume)) => {
+                !volume.external
+                    && (options.all_resources
+                        || uses_volume(project, &project.select(&options.services)?, key))
+            }
+            None => {
+                copy.project == project.name
+                    && options.services.is_empty()
+                    && (project.files.is_empty() || has_generated_name(&copy.name))
+            }
+        },
+    )
 }
 
 /// The containers of a service's tasks, each with the name of its own service.
@@ -143,7 +262,7 @@ pub fn assign(spec: &mut ServiceSpec, name: &str, known: &Known<'_>, token: impl
 }
 
 /// Which task gets which replica's volumes. Of two replicas with one number, the first counts.
-pub fn by_key(replicas: &[Replica], mode: ServiceMode) -> BTreeMap<String, &Replica> {
+fn by_key(replicas: &[Replica], mode: ServiceMode) -> BTreeMap<String, &Replica> {
     let replicas = replicas.iter().rev();
     let numbered: BTreeMap<u64, &Replica> = replicas
         .clone()

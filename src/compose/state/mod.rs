@@ -6,4 +6,5 @@ pub(crate) mod digest;
 pub mod history;
 pub mod labels;
 pub mod observe;
+pub mod replicas;
 pub mod task_containers;

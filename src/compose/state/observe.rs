@@ -18,6 +18,7 @@ use crate::model::Project;
 use crate::model::service::{Condition, Dependency, Service};
 use crate::provider::call::Program;
 use crate::state::labels;
+use crate::state::replicas::Replicas;
 
 /// What there was when somebody looked.
 #[derive(Debug, Clone, Default)]
@@ -35,6 +36,8 @@ pub struct Observed {
     pub programs: BTreeMap<String, Program>,
     /// The services that have routes.
     pub routes: BTreeMap<String, RoutedService>,
+    /// The anonymous volumes that a handover has left for the next containers.
+    pub inherited: Replicas,
     /// When somebody looked.
     pub at: Time,
     index: BTreeMap<String, usize>,
@@ -72,6 +75,7 @@ impl Observed {
             images,
             programs: BTreeMap::new(),
             routes: BTreeMap::new(),
+            inherited: Replicas::new(),
             at: Time::EPOCH,
             index,
         }

@@ -17,7 +17,7 @@ mod names;
 mod placement;
 mod plan;
 mod server;
-mod transfer;
+pub(crate) mod transfer;
 
 pub use cleanup::{bring_back, collect};
 pub(crate) use deploy::{on_host, record_locations, watch_rules};

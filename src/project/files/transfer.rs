@@ -165,7 +165,7 @@ impl Placement {
     }
 }
 
-pub(super) async fn move_volume(membership: &dyn Membership, name: &str, node: &str) -> Result<()> {
+pub(crate) async fn move_volume(membership: &dyn Membership, name: &str, node: &str) -> Result<()> {
     out::note(&format!("Moving volume {name} to node {node}"));
     let mut events = membership.volumes().await?.move_volume(name, node).await?;
     while let Some(event) = events.try_next().await? {

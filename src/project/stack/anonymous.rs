@@ -1,68 +1,165 @@
 //! Finds the anonymous volumes that a service needs, and those that its tasks already have.
 
 use std::mem::discriminant;
+use std::slice;
 
 use orc_base::{Error, Id, Kind, Result};
-use orc_compose::stack::volumes::{self, Known, Replica, Replicas, containers};
+use orc_compose::plan::cluster_action::ClusterAction;
+use orc_compose::plan::{Goal, Plan, Recreate, Up};
+use orc_compose::stack::model::Stack;
+use orc_compose::stack::volumes::{self, Known, containers};
+use orc_compose::state::deployed::Deployed;
+use orc_compose::state::replicas::{Replica, Replicas};
 use orc_host::Host;
-use orc_host::swarm::{LocalState, Service, ServiceSpec, Services, TaskState, slot_volumes};
+use orc_host::swarm::{Service, ServiceMode, ServiceSpec, TaskState, slot_volumes};
+use orc_ui::out;
 
-use crate::connection::Connection;
+use crate::execute::Work;
+use crate::stack::volumes::prepare;
 
-/// Names the anonymous volumes of the services; with `renew`, new ones. It changes nothing:
-/// [`crate::stack::volumes::prepare`] adopts the existing volumes.
-pub async fn assign(
-    session: &dyn Connection,
-    specs: &mut [ServiceSpec],
-    renew: bool,
+/// Names the anonymous volumes of the services that `up` deploys. It changes nothing: [`prepare`]
+/// adopts the existing ones.
+pub(crate) async fn assign_all(
+    work: &Work<'_>,
+    wanted: &Up,
+    stack: &mut Stack,
+    deployed: &Deployed,
+    inherited: &Replicas,
 ) -> Result<()> {
-    assign_from(session, specs, renew, &Replicas::new()).await
+    for spec in &mut stack.services {
+        // Not for the job of `run`, nor for an unchanged service of an earlier release.
+        if !spec.is_compose() || work.project.service(deployed.key(&spec.name)).is_none() {
+            continue;
+        }
+        let renews = |name: &str| {
+            let is_selected = wanted.services.is_empty()
+                || wanted.services.iter().any(|key| key == deployed.key(name));
+            let recreate = if is_selected {
+                wanted.recreate
+            } else {
+                wanted.recreate_dependencies
+            };
+            wanted.renew_anonymous_volumes && recreate == Recreate::Force
+        };
+        assign(&*work.host, spec, deployed, inherited, renews).await?;
+    }
+    volumes::keep_single_writers(work.project, stack);
+    Ok(())
 }
 
-/// Like [`assign`]. Services that are not deployed yet get the volumes of `handed_over`.
-pub(crate) async fn assign_from(
-    session: &dyn Connection,
-    specs: &mut [ServiceSpec],
-    renew: bool,
-    handed_over: &Replicas,
+/// Adds to a plan what anonymous volumes need: services of an earlier release adopt theirs before their
+/// tasks are replaced, and `-v` and `-V` remove them.
+pub(crate) async fn amend(
+    work: &Work<'_>,
+    goal: &Goal,
+    deployed: &Deployed,
+    plan: &mut Plan,
 ) -> Result<()> {
-    let (host, membership) = (session.host().await?, session.membership().await?);
-    let running = if renew || matches!(membership.state().await?, LocalState::Inactive) {
-        Vec::new()
-    } else {
-        membership.services().await?.list_services().await?
+    let membership = work.session.membership().await?;
+    let removed = Vec::from_iter(plan.removed().map(str::to_owned));
+    let removes_volumes = match goal {
+        Goal::Up(wanted) => wanted.renew_anonymous_volumes,
+        Goal::Down(options) => options.volumes,
+        Goal::Remove(options) => options.volumes,
+        _ => false,
     };
-    for spec in specs {
-        for (name, task) in containers(&spec.clone()) {
-            let image = match host.inspect_image(&task.container.image).await {
-                Err(error) if error.kind() == Kind::NotFound => None,
-                image => Some(image?),
-            };
-            let mut known = Known::default();
-            known.image.extend(
-                image
-                    .iter()
-                    .flat_map(|image| &image.config.volumes)
-                    .cloned(),
-            );
-            if let Some(service) = running.iter().find(|service| service.spec.name == *name) {
-                let deployed = &service.spec.task.container;
+    for action in plan.cluster_actions() {
+        let stops = matches!(action, ClusterAction::Stop { .. });
+        let (ClusterAction::Update(spec)
+        | ClusterAction::Start(spec)
+        | ClusterAction::Stop { spec, .. }) = action
+        else {
+            continue;
+        };
+        let restarts = deployed
+            .service(&spec.name)
+            .is_some_and(|old| old.spec.task.force_update != spec.task.force_update);
+        let is_removed = removed.contains(&spec.name);
+        // The volumes of an image that this manager lacks are found only in the tasks.
+        let may_lose = if spec.is_compose() {
+            stops && !spec.mode.is_job()
+        } else {
+            stops || restarts
+        };
+        if !may_lose || is_removed && !removes_volumes || work.options.dry_run {
+            continue;
+        }
+        let adopted = async {
+            let before = spec.clone();
+            assign(&*work.host, spec, deployed, &Replicas::new(), |_| false).await?;
+            if *spec == before {
+                Ok(())
+            } else {
+                retain(work, spec).await
+            }
+        };
+        match adopted.await {
+            Err(error) if is_removed => out::warning(&error.to_string()),
+            adopted => adopted?,
+        }
+    }
+    if removes_volumes && !deployed.services.is_empty() {
+        match membership.volumes().await?.cluster_volumes().await {
+            // Release 0.1.0 removes them with their tasks.
+            Err(error) if error.kind() == Kind::Unsupported => {}
+            copies => volumes::remove_replaced(plan, deployed, &copies?),
+        }
+    }
+    Ok(())
+}
+
+/// Makes the cluster keep the existing anonymous volumes that `spec` names, without placing any others.
+pub(crate) async fn retain(work: &Work<'_>, spec: &ServiceSpec) -> Result<()> {
+    let spec = ServiceSpec {
+        mode: ServiceMode::Replicated(0),
+        ..spec.clone()
+    };
+    prepare(
+        &*work.session.membership().await?,
+        slice::from_ref(&spec),
+        false,
+    )
+    .await
+    .map(drop)
+}
+
+/// Names the anonymous volumes of one service. A container that it `renews` gets new ones.
+async fn assign(
+    host: &dyn Host,
+    spec: &mut ServiceSpec,
+    deployed: &Deployed,
+    inherited: &Replicas,
+    renews: impl Fn(&str) -> bool,
+) -> Result<()> {
+    for (name, task) in containers(&spec.clone()) {
+        let image = match host.inspect_image(&task.container.image).await {
+            Err(error) if error.kind() == Kind::NotFound => None,
+            image => Some(image?),
+        };
+        let mut known = Known::default();
+        known.image.extend(
+            image
+                .iter()
+                .flat_map(|image| &image.config.volumes)
+                .cloned(),
+        );
+        match deployed.service(name) {
+            _ if renews(name) => {}
+            Some(service) => {
                 if discriminant(&service.spec.mode) == discriminant(&spec.mode) {
-                    known.deployed = &deployed.mounts;
+                    known.deployed = &service.spec.task.container.mounts;
                 }
                 let has_new = known
                     .targets(&task.container.mounts)
                     .values()
                     .any(Option::is_none);
                 if has_new || image.is_none() || !service.spec.is_compose() {
-                    known.existing =
-                        of_tasks(&*host, &*membership.services().await?, service, has_new).await?;
+                    known.existing = of_tasks(host, deployed, service, has_new).await?;
                 }
-            } else if !renew {
-                known.existing = handed_over.get(name).cloned().unwrap_or_default();
             }
-            volumes::assign(spec, name, &known, || Id::random().short().to_owned());
+            None => known.existing = inherited.get(name).cloned().unwrap_or_default(),
         }
+        volumes::assign(spec, name, &known, || Id::random().short().to_owned());
     }
     Ok(())
 }
@@ -71,11 +168,11 @@ pub(crate) async fn assign_from(
 /// cannot be inspected is an error.
 async fn of_tasks(
     host: &dyn Host,
-    cluster: &dyn Services,
+    deployed: &Deployed,
     service: &Service,
     expected: bool,
 ) -> Result<Vec<Replica>> {
-    let mut tasks = cluster.list_tasks().await?;
+    let mut tasks = Vec::from_iter(&deployed.tasks);
     tasks.retain(|task| task.service == service.id && !task.container.is_empty());
     tasks.sort_by_key(|task| task.desired == TaskState::Shutdown);
     let mut replicas = Vec::new();
@@ -83,7 +180,7 @@ async fn of_tasks(
         match host.inspect_container(&task.container).await {
             Ok(container) => replicas.push(Replica {
                 number: task.slot,
-                node: task.node,
+                node: task.node.clone(),
                 volumes: slot_volumes::of_container(&container),
             }),
             Err(error) if expected && task.desired != TaskState::Shutdown => {

@@ -1,6 +1,6 @@
 //! Projects and services on a cluster: deployment, images, volumes, logs and convergence.
 
-pub mod anonymous;
+pub(crate) mod anonymous;
 pub mod converge;
 pub mod credentials;
 pub mod deployment;

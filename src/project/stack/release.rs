@@ -25,7 +25,7 @@ use crate::execute::Work;
 use crate::files;
 use crate::stack::deployment::{self, DeployRequest};
 use crate::stack::images::{self, Resolve};
-use crate::stack::routes;
+use crate::stack::{anonymous, routes, volumes};
 
 /// Whether the daemon is in a cluster.
 pub(crate) async fn has_cluster(work: &Work<'_>) -> Result<bool> {
@@ -172,8 +172,12 @@ pub(crate) async fn prepare(
     if wanted.recreate != Recreate::Force {
         keep_unchanged(work, &request, &mut stack, &deployed).await?;
     }
+    anonymous::assign_all(work, wanted, &mut stack, &deployed, &seen.inherited).await?;
     if !dry_run {
         transfer.place(work.session).await?;
+        if wanted.move_volumes {
+            volumes::relocate(&*work.session.membership().await?, &stack.services).await?;
+        }
         deployment::provision(work, &request, &mut stack, &deployed.services).await?;
     }
     Ok((project, stack, deployed))

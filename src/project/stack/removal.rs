@@ -48,9 +48,9 @@ pub(crate) async fn finish_down(work: &Work<'_>, options: &Down) -> Result<()> {
         if options.volumes || options.images.is_some() {
             until_gone(&project.name, &*work.host).await?;
         }
-        if options.volumes {
-            volumes::remove(&*work.session.membership().await?, project).await?;
-        }
+    }
+    if options.volumes && has_cluster(work).await? {
+        volumes::remove(&*work.session.membership().await?, project, options).await?;
     }
     if has_cluster(work).await? {
         crate::files::collect(work).await;

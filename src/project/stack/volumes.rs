@@ -3,11 +3,15 @@
 use futures_util::future::join_all;
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
+use orc_compose::plan::Down;
 use orc_compose::stack::pins::has_local_volume;
+use orc_compose::stack::volumes::goes_down;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::volumes::Prepare;
 use orc_host::swarm::{Membership, ServiceSpec};
 use orc_ui::out;
+
+use crate::files::transfer::move_volume;
 
 /// Prints the warnings. Returns whether the scheduler needs constraints to keep services with their data.
 pub async fn prepare(
@@ -48,6 +52,24 @@ pub async fn prepare(
     }
 }
 
+/// Moves the volumes that are on a node where their services cannot run.
+pub(crate) async fn relocate(membership: &dyn Membership, services: &[ServiceSpec]) -> Result<()> {
+    let request = Prepare {
+        services: services.to_vec(),
+        allow_empty: false,
+    };
+    for (volume, node) in membership
+        .volumes()
+        .await?
+        .prepare_volumes(&request)
+        .await?
+        .moves
+    {
+        move_volume(membership, &volume, &node).await?;
+    }
+    Ok(())
+}
+
 fn adopts(spec: &ServiceSpec) -> bool {
     spec.mounts()
         .filter_map(SlotVolumes::of)
@@ -55,22 +77,21 @@ fn adopts(spec: &ServiceSpec) -> bool {
 }
 
 /// Removes a project's volumes from all nodes. The error lists those that are left.
-pub async fn remove(membership: &dyn Membership, project: &Project) -> Result<()> {
+pub async fn remove(membership: &dyn Membership, project: &Project, options: &Down) -> Result<()> {
     let cluster = membership.volumes().await?;
-    let mut copies = match cluster.cluster_volumes().await {
+    let all = match cluster.cluster_volumes().await {
         Err(error) if error.kind() == Kind::Unsupported => {
             out::warning(&format!("volumes on other nodes are not removed: {error}"));
             return Ok(());
         }
         copies => copies?,
     };
-    copies.retain(|copy| {
-        let declared = project
-            .volumes
-            .values()
-            .find(|volume| volume.name == copy.name);
-        declared.map_or(copy.project == project.name, |volume| !volume.external)
-    });
+    let mut copies = Vec::new();
+    for copy in all {
+        if goes_down(project, options, &copy)? {
+            copies.push(copy);
+        }
+    }
     copies.dedup_by(|a, b| a.name == b.name);
     let removals = copies
         .iter()
@@ -83,6 +104,10 @@ pub async fn remove(membership: &dyn Membership, project: &Project) -> Result<()
             }
             Ok(warnings) => warnings.iter().for_each(|text| out::warning(text)),
             Err(error) if error.kind() == Kind::NotFound => {}
+            // As on one host, another service may still use it.
+            Err(error) if error.kind() == Kind::Conflict && !options.services.is_empty() => {
+                out::warning(&error.to_string())
+            }
             Err(error) => errors.push(error),
         }
     }

@@ -22,7 +22,7 @@ use orc_ui::prefix::Prefixes;
 use crate::execute::{ProjectLock, Target, Work};
 use crate::location::Location;
 use crate::stack::release::{self, deployed};
-use crate::stack::{events, follow, job, removal};
+use crate::stack::{anonymous, events, follow, job, removal};
 use crate::target::attached::{Attached, Attachment};
 use crate::watch::cluster::OnCluster;
 use crate::watch::runner::{Runner, Watch};
@@ -51,7 +51,7 @@ impl Target for ClusterTarget {
         let project = work.project;
         // The steps of providers and images run here, as they do for a project on the host.
         let local = || plan::plan(project, seen, goal);
-        match goal {
+        let mut plan = match goal {
             Goal::Pull(_) | Goal::Build(_) => local(),
             Goal::Refresh(wanted) => release::plan_images(work, wanted, seen).await,
             Goal::Provide(wanted) => release::plan_providers(work, wanted, seen).await,
@@ -68,7 +68,11 @@ impl Target for ClusterTarget {
             Goal::Restart(options) => lifecycle::restart(project, &deployed(work).await?, options),
             Goal::Kill(options) => lifecycle::kill(project, &deployed(work).await?, options),
             Goal::Remove(options) => lifecycle::remove(project, &deployed(work).await?, options),
+        }?;
+        if plan.cluster_actions().next().is_some() {
+            anonymous::amend(work, goal, &deployed(work).await?, &mut plan).await?;
         }
+        Ok(plan)
     }
 
     async fn preview(&self, work: &Work<'_>, wanted: &Up, seen: &Observed) -> Result<Plan> {
@@ -83,6 +87,7 @@ impl Target for ClusterTarget {
     async fn cluster(&self, work: &Work<'_>) -> Result<Option<Cluster>> {
         Ok(Some(Cluster::new(
             work.services().await?,
+            work.session.membership().await?.volumes().await?,
             &work.project.name,
         )))
     }

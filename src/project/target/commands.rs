@@ -9,18 +9,18 @@ use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{Down, Goal, Up};
 
 use crate::execute::{ProjectLock, Work};
-use crate::location::{self, Location};
+use crate::location::{self, Copies, Location};
 use crate::target::attached::Attachment;
 use crate::target::select::implementation;
 use crate::watch::runner::Watch;
 use crate::watch::stage::Rebuilds;
-use crate::{handover, providers, up};
+use crate::{handover, journal, providers, up};
 
 /// `up`: in the background unless there is an `attachment`. `yes` answers all prompts.
 pub async fn up(
     work: &Work<'_>,
     requested: Option<Location>,
-    wanted: Up,
+    mut wanted: Up,
     yes: bool,
     attachment: Option<Attachment>,
 ) -> Outcome {
@@ -28,7 +28,11 @@ pub async fn up(
     if let Some(attachment) = &attachment {
         target.check(&attachment.options)?;
     }
-    let (project, lock) = acquire(work, requested, &wanted).await?;
+    let (project, lock, moved) =
+        acquire(work, requested, &mut wanted, attachment.is_some()).await?;
+    if moved && attachment.is_none() {
+        return Ok(OK);
+    }
     let work = work.with(&project);
     let (wanted, seen) = work.renewing(wanted, yes).await?;
     match attachment {
@@ -44,29 +48,38 @@ pub async fn up(
     }
 }
 
-/// Locks the project, runs its providers, and moves it to the target if that was `requested`.
+/// Locks the project, runs its providers, and moves it to the target if that was `requested`. The last
+/// result says whether it did; `wanted` is then what an `attached` command has left to do.
 async fn acquire<'a>(
     work: &Work<'a>,
     requested: Option<Location>,
-    wanted: &Up,
-) -> Result<(Cow<'a, Project>, ProjectLock), Failure> {
+    wanted: &mut Up,
+    attached: bool,
+) -> Result<(Cow<'a, Project>, ProjectLock, bool), Failure> {
     let lock = work.lock_anywhere().await?;
-    if !work.runs_elsewhere().await? {
-        return Ok((providers::provide(work, wanted, "up").await?, lock));
+    let (name, location) = (&work.project.name, work.target.location());
+    let copies = location::find(work.session, name).await?;
+    let both = copies == Copies::Both && requested.is_some();
+    if !both && copies != Copies::Only(location.other()) {
+        return Ok((providers::provide(work, wanted, "up").await?, lock, false));
     }
-    let location = work.target.location();
     if requested.is_none() {
-        return Err(location::elsewhere(&work.project.name, location).into());
+        return Err(location::elsewhere(name, location).into());
     }
     let source = Work {
         target: implementation(location.other()),
         ..work.clone()
     };
     let project = providers::provide(&source, wanted, "up").await?;
-    if !work.options.dry_run {
-        handover::hand_over(&source.with(&project), &work.with(&project), wanted).await?;
-    }
-    Ok((project, lock))
+    let first = Up {
+        // In the foreground, the host attaches to containers before it starts them.
+        start: wanted.start && !(attached && location == Location::Host),
+        ..wanted.clone()
+    };
+    handover::hand_over(&source.with(&project), &work.with(&project), first, both).await?;
+    (wanted.recreate, wanted.recreate_dependencies) = Default::default();
+    wanted.renew_anonymous_volumes = false;
+    Ok((project, lock, true))
 }
 
 /// `create` and `scale`, which record no revision.
@@ -84,12 +97,12 @@ pub async fn converge(work: &Work<'_>, wanted: Up, yes: bool, verb: &str) -> Out
 pub async fn watch(
     work: &Work<'_>,
     requested: Option<Location>,
-    wanted: Up,
+    mut wanted: Up,
     no_up: bool,
     mut watch: Watch,
     rebuilds: Rebuilds,
 ) -> Outcome {
-    let (project, lock) = acquire(work, requested.filter(|_| !no_up), &wanted).await?;
+    let (project, lock, _) = acquire(work, requested.filter(|_| !no_up), &mut wanted, true).await?;
     let work = work.with(&project);
     watch.add_sent_files(&work, &wanted).await?;
     or_interrupted(async {
@@ -137,6 +150,14 @@ pub async fn down(work: &Work<'_>, requested: Option<Location>, options: Down) -
         .into());
     }
     let _lock = work.lock().await?;
+    let named = options.services.clone();
     work.reach(&Goal::Down(options), "down").await?;
+    if !work.options.dry_run {
+        let is_down = |service: &str| {
+            named.iter().any(|name| name == service)
+                || named.is_empty() && !work.project.disabled.contains_key(service)
+        };
+        journal::forget(work.session, &work.project.name, is_down).await?;
+    }
     Ok(OK)
 }

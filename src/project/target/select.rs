@@ -49,7 +49,10 @@ pub async fn open<'a>(
 ) -> Result<Work<'a>> {
     let name = &project.name;
     let location = match location::find(session, name).await? {
-        Copies::None => requested.unwrap_or(Location::Host),
+        Copies::None => {
+            location::check_worker(session, project).await?;
+            requested.unwrap_or(Location::Host)
+        }
         Copies::Only(found) => {
             let is_implied = requested.unwrap_or(Location::Host) == found;
             if !is_implied && !matches!(options.progress, Mode::Quiet | Mode::Json) {

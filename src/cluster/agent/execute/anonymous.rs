@@ -12,6 +12,7 @@ use orc_host::swarm::slot_volumes::{self, attach, origin};
 use orc_swarm::keys::SERVICE;
 
 use crate::agent::execute::run::Job;
+use crate::control::slots;
 
 /// The label of a task's container whose anonymous volumes are removed with it.
 const DISPOSABLE: &str = "orc.dev/disposable-volumes";
@@ -34,7 +35,11 @@ pub(super) async fn inherit(
 ) -> Result<()> {
     let has_any =
         !image.config.volumes.is_empty() || spec.mounts.iter().any(|mount| origin(mount).is_some());
-    if !has_any || !is_task(spec) {
+    // The next deployment adopts a `VOLUME` that the last one did not know of.
+    let is_compose_slot = job.wish().is_some_and(|wish| {
+        slots::of(&wish.pod) > 0 && wish.extras().is_ok_and(|extras| extras.compose.is_some())
+    });
+    if !has_any || is_compose_slot || !is_task(spec) {
         return Ok(());
     }
     for attempt in job

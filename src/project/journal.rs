@@ -1,0 +1,78 @@
+//! The anonymous volumes that a handover has taken from one target and not yet given to the other.
+//!
+//! Only a container or a service says whose such a volume is. So the daemon keeps that in a journal from
+//! before the old ones are removed until the new ones exist, and every plan consults it.
+
+use orc_base::{Context, Kind, Result};
+use orc_compose::state::replicas::Replicas;
+use serde_json::{Value, json};
+
+use crate::connection::Connection;
+
+const REPLICAS: &str = "replicas";
+
+/// Empty if there is none, or if the daemon cannot have one.
+pub(crate) async fn read(session: &dyn Connection, project: &str) -> Result<Replicas> {
+    let Ok(name) = project.parse() else {
+        return Ok(Replicas::new());
+    };
+    match session.storage().await?.handover(&name).await {
+        Err(error) if error.kind() == Kind::Unsupported => Ok(Replicas::new()),
+        stored => stored
+            .and_then(decode)
+            .context(|| format!("read the handover journal of project {project}")),
+    }
+}
+
+fn decode(mut stored: Value) -> Result<Replicas> {
+    let replicas = stored
+        .get_mut(REPLICAS)
+        .map(|replicas| serde_json::from_value(replicas.take()));
+    Ok(replicas.transpose()?.unwrap_or_default())
+}
+
+/// `Unsupported` with a daemon before 0.3.0.
+pub(crate) async fn write(
+    session: &dyn Connection,
+    project: &str,
+    replicas: &Replicas,
+) -> Result<()> {
+    let stored = if replicas.is_empty() {
+        Value::Null
+    } else {
+        json!({ REPLICAS: replicas })
+    };
+    let written = session
+        .storage()
+        .await?
+        .set_handover(&project.parse()?, stored)
+        .await;
+    written.context(|| format!("write the handover journal of project {project}"))
+}
+
+/// Drops the entries of the services for which `is_done` holds.
+pub(crate) async fn forget(
+    session: &dyn Connection,
+    project: &str,
+    is_done: impl Fn(&str) -> bool,
+) -> Result<()> {
+    let mut replicas = read(session, project).await?;
+    let (count, prefix) = (replicas.len(), format!("{project}_"));
+    replicas.retain(|name, _| !name.strip_prefix(&prefix).is_some_and(&is_done));
+    if replicas.len() == count {
+        Ok(())
+    } else {
+        write(session, project, &replicas).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_stored_format_is_read() {
+        let record = include_str!("../../tests/fixtures/handover-1/shop.json");
+        let replicas = super::decode(record.lines().next().unwrap().parse().unwrap()).unwrap();
+        assert_eq!(replicas["shop_db"][0].number, 1);
+        assert_eq!(replicas["shop_db"][0].volumes["/data"].len(), 64);
+    }
+}
