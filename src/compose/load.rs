@@ -12,6 +12,7 @@ pub(crate) mod dotenv;
 pub(crate) mod effective;
 pub(crate) mod environment;
 pub(crate) mod extends;
+pub(crate) mod extensions;
 pub mod files;
 pub(crate) mod foreign;
 pub(crate) mod interpolate;
@@ -172,6 +173,7 @@ fn read(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
     let mistakes = &mut reader.ledger.mistakes;
     if !(options.no_interpolate || options.no_normalize) {
         findings.extend(values::check(&tree, options.defer_checks, mistakes)?);
+        extensions::check(&tree, &selection.enabled, mistakes, &mut reader.warnings)?;
     }
     validate::shapes(&tree, mistakes)?;
     if !options.no_consistency {

@@ -8,6 +8,7 @@ pub mod develop;
 pub mod provider;
 mod read;
 pub mod resources;
+pub mod schedule;
 pub mod service;
 pub mod update;
 

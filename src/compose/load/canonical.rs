@@ -10,6 +10,7 @@ use orc_base::{Kind, Result, spelling, units, words};
 use orc_spec::git::is_remote_context;
 
 use crate::load::context::LoadContext;
+use crate::load::extensions;
 use crate::spec::{Bare, Field, Paths, Shape, find, is_extension};
 use crate::spec::{command, short};
 use crate::yaml::node::{Entry, Map, Mark, Node, Span, Trail, Value};
@@ -246,7 +247,9 @@ impl Rules<'_> {
                     drop_blank_items(&mut entry.node, field);
                     entry.node = self.inside(entry.node, &field.shape, &trail.key(&key))?;
                 }
-                None if is_extension(&key) => {}
+                None if is_extension(&key) => self
+                    .warnings
+                    .extend(extensions::unknown(&key, &entry, trail)),
                 None => {
                     let error = unknown(&key, &entry, fields, trail);
                     self.ledger.mistakes.add(&entry.key, error)?;

@@ -1,13 +1,16 @@
 //! A service and its parts. Names of keys are the specification's.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
+use orc_host::ingress::settings::RouteSettings;
 use serde::Deserialize;
 
 use crate::model::develop::Develop;
 use crate::model::provider::{ModelUse, Provider};
 use crate::model::read::{bytes, duration};
+use crate::model::schedule::ScheduleSettings;
 use crate::model::update::UpdateConfig;
 
 /// One service. Names of keys are the specification's.
@@ -17,12 +20,15 @@ pub struct Service {
     /// Its key in the file.
     #[serde(skip)]
     pub name: String,
-    /// Checked when it is deployed to a cluster.
+    /// The settings of its autoscaler on a cluster.
     #[serde(rename = "x-orc-autoscale")]
     pub autoscale: Option<serde_json::Value>,
-    /// Checked when it is planned or deployed.
+    /// Its HTTP routes.
     #[serde(rename = "x-orc-route")]
     pub route: Option<serde_json::Value>,
+    /// When it runs, if not all the time.
+    #[serde(rename = "x-orc-schedule")]
+    pub schedule: Option<ScheduleSettings>,
     /// Digest of what the file says about its containers: docker compose's.
     #[serde(skip)]
     pub hash: String,
@@ -248,7 +254,30 @@ impl Service {
 
     /// Whether its containers are to end, and not to run again when they have ended well.
     pub fn is_job(&self) -> bool {
-        self.mode().ends_with("-job")
+        self.mode().ends_with("-job") || self.schedule.is_some()
+    }
+
+    /// Its routes, which were validated when it was loaded.
+    pub(crate) fn routes(&self) -> impl Iterator<Item = RouteSettings> {
+        self.route
+            .iter()
+            .flat_map(RouteSettings::parse_all)
+            .flatten()
+    }
+
+    /// Whether a new version has to pass as a canary.
+    pub(crate) fn has_canary(&self) -> bool {
+        self.routes().any(|route| route.canary.is_some())
+    }
+
+    /// Its `ipv4_address` and `ipv6_address`, each with the key of the network.
+    pub(crate) fn static_addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+        self.networks.iter().flat_map(|(key, network)| {
+            let texts = network
+                .iter()
+                .flat_map(|one| one.ipv4_address.iter().chain(&one.ipv6_address));
+            texts.filter_map(move |text| Some((key.as_str(), text.parse().ok()?)))
+        })
     }
 
     /// What stands between the parts of names that are made for it.

@@ -343,6 +343,12 @@ impl<'a> Trail<'a> {
         }
     }
 
+    /// Whether it leads to `services.NAME`.
+    pub(crate) fn is_service(&self) -> bool {
+        self.parent
+            .is_some_and(|parent| parent.to_string() == "services")
+    }
+
     pub(crate) fn is_root(&self) -> bool {
         matches!(self.step, Step::Root)
     }

@@ -1,0 +1,306 @@
+//! Validates orc's own extension keys, `x-orc-*`, while their positions are known.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use orc_base::schedule::Schedule;
+use orc_base::{Result, spelling};
+use orc_host::ingress::settings::{Breaker, Canary, Fallback, RateLimit, RouteSettings, Tls};
+use orc_host::swarm::autoscale::{self, Autoscale};
+use serde::de::{self, DeserializeOwned, Visitor};
+
+use crate::load::diagnostics::Diagnostics;
+use crate::model::schedule::ScheduleSettings;
+use crate::output::render::json;
+use crate::yaml::node::{Entry, Map, Node, Span, Trail};
+
+const PREFIX: &str = "x-orc-";
+const AUTOSCALE: &str = "x-orc-autoscale";
+const LINT: &str = "x-orc-lint";
+const ROUTE: &str = "x-orc-route";
+const SCHEDULE: &str = "x-orc-schedule";
+const KEYS: [&str; 4] = [AUTOSCALE, LINT, ROUTE, SCHEDULE];
+
+/// The warning for a key that looks like one of orc's, but has no effect in the mapping at `parent`.
+pub(crate) fn unknown(key: &str, entry: &Entry, parent: &Trail<'_>) -> Option<String> {
+    let hint = if KEYS.contains(&key) {
+        if parent.is_service() || (key == LINT && parent.is_root()) {
+            return None;
+        }
+        "it belongs directly under a service".to_owned()
+    } else if key.replace('_', "-").starts_with(PREFIX) {
+        suggestion(key, &KEYS)
+    } else {
+        return None;
+    };
+    Some(parent.sentence(&entry.key, format!("`{key}` is ignored: {hint}")))
+}
+
+fn suggestion(word: &str, known: &[&str]) -> String {
+    match spelling::nearest(word, known.iter().copied()) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None => format!("use one of {}", known.join(", ")),
+    }
+}
+
+/// Checks the values in the `enabled` services of an interpolated and normalized tree.
+pub(crate) fn check(
+    tree: &Node,
+    enabled: &BTreeSet<String>,
+    errors: &mut Diagnostics,
+    warnings: &mut BTreeSet<String>,
+) -> Result<()> {
+    let mut checker = Checker {
+        tree,
+        errors,
+        warnings,
+    };
+    checker.lint(tree, &Trail::ROOT);
+    let section = Trail::ROOT.key("services");
+    for name in enabled {
+        if let Some(service) = tree.at(&["services", name]) {
+            checker.service(service, &section.key(name))?;
+        }
+    }
+    Ok(())
+}
+
+struct Checker<'a> {
+    tree: &'a Node,
+    errors: &'a mut Diagnostics,
+    warnings: &'a mut BTreeSet<String>,
+}
+
+/// A key without a value counts as absent.
+fn value<'a>(node: &'a Node, path: &[&str]) -> Option<&'a Node> {
+ node.at(path).filter(|node| !node.is_null())
+}
+
+fn entries(node: Option<&Node>) -> impl Iterator<Item = (&String, &Entry)> {
+    node.and_then(Node::map).into_iter().flat_map(Map::iter)
+}
+
+impl Checker<'_> {
+    fn service(&mut self, service: &Node, trail: &Trail<'_>) -> Result<()> {
+        self.lint(service, trail);
+        if let Some(node) = value(service, &[ROUTE]) {
+            let trail = trail.key(ROUTE);
+            match node.list() {
+                Some(routes) => {
+                    for (index, route) in routes.iter().enumerate() {
+                        self.route(route, &trail.index(index))?;
+                    }
+                }
+                None => self.route(node, &trail)?,
+            }
+        }
+        if let Some(node) = value(service, &[AUTOSCALE]) {
+            self.autoscale(node, &trail.key(AUTOSCALE))?;
+        }
+        if let Some(node) = value(service, &[SCHEDULE]) {
+            self.schedule(node, &trail.key(SCHEDULE))?;
+            self.scheduled_service(service, trail)?;
+        }
+        for (name, entry) in entries(service.get("depends_on")) {
+            if value(self.tree, &["services", name, SCHEDULE]).is_some() {
+                let text = format!("cannot depend on {name}, which runs only on its schedule");
+                self.errors
+                    .note(&trail.key("depends_on"), &entry.key, text)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports unknown keys, and returns whether there is none.
+    fn keys(&mut self, node: Option<&Node>, trail: &Trail<'_>, known: &[&str]) -> Result<bool> {
+        let mut is_valid = true;
+        for (key, entry) in entries(node).filter(|(key, _)| !known.contains(&key.as_str())) {
+            let text = format!(
+                "additional properties '{key}' not allowed: {}",
+                suggestion(key, known)
+            );
+            self.errors.note(trail, &entry.key, text)?;
+            is_valid = false;
+        }
+        Ok(is_valid)
+    }
+
+    /// Reports an error at the value whose path it starts with, or else at `node`.
+    fn error(&mut self, node: &Node, trail: &Trail<'_>, error: impl Display) -> Result<()> {
+        let text = error.to_string();
+        let path: Vec<&str> = text
+            .split(':')
+            .take(1)
+            .flat_map(|path| path.split('.'))
+            .collect();
+        self.errors
+            .note(trail, &node.at(&path).unwrap_or(node).span, &text)
+    }
+
+    fn warn(&mut self, trail: &Trail<'_>, span: &Span, text: impl Display) {
+        self.warnings.insert(trail.sentence(span, text));
+    }
+
+    /// `compose lint` checks the names of the rules.
+    fn lint(&mut self, parent: &Node, trail: &Trail<'_>) {
+        for (key, entry) in entries(parent.get(LINT)).filter(|(key, _)| *key != "ignore") {
+            self.warn(
+                &trail.key(LINT),
+                &entry.key,
+                format!("`{key}` is ignored: did you mean `ignore`?"),
+            );
+        }
+    }
+
+    fn route(&mut self, node: &Node, trail: &Trail<'_>) -> Result<()> {
+        let mut is_valid = self.keys(Some(node), trail, fields::<RouteSettings>())?;
+        for (key, known) in [
+            ("breaker", fields::<Breaker>()),
+            ("canary", fields::<Canary>()),
+            ("fallback", fields::<Fallback>()),
+            ("rate_limit", fields::<RateLimit>()),
+            ("tls", &["secret"]),
+        ] {
+            is_valid &= self.keys(node.get(key), &trail.key(key), known)?;
+        }
+        let routes = match RouteSettings::parse_all(&vec![json(node)].into()) {
+            Ok(routes) => routes,
+            Err(error) if is_valid => return self.error(node, trail, error),
+            Err(_) => return Ok(()),
+        };
+        for route in &routes {
+            for name in route.services() {
+                self.reference(node, trail, "service", name)?;
+            }
+            if let Some(Tls::Secret(name)) = &route.tls {
+                self.reference(node, trail, "secret", name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn reference(&mut self, node: &Node, trail: &Trail<'_>, kind: &str, name: &str) -> Result<()> {
+        let known: Vec<&str> = entries(self.tree.get(&format!("{kind}s")))
+            .map(|(key, _)| key.as_str())
+            .collect();
+        if known.contains(&name) {
+            return Ok(());
+        }
+        let hint = spelling::nearest(name, known).map(|near| format!(": did you mean `{near}`?"));
+        self.error(
+            node,
+            trail,
+            format!("no such {kind}: {name}{}", hint.unwrap_or_default()),
+        )
+    }
+
+    fn autoscale(&mut self, node: &Node, trail: &Trail<'_>) -> Result<()> {
+        if node.map().is_none() {
+            return self.error(node, trail, "must be a mapping, such as {max: 5}");
+        }
+        let labels = entries(Some(node)).map(|(key, entry)| {
+            (
+                format!("{}{key}", autoscale::PREFIX),
+                entry.node.scalar().unwrap_or_default(),
+            )
+        });
+        if self.keys(
+            Some(node),
+            trail,
+            &["min", "max", "cpu", "memory", "requests"],
+        )? && let Err(error) = Autoscale::of(&labels.collect())
+        {
+            return self.error(node, trail, error);
+        }
+        Ok(())
+    }
+
+    fn schedule(&mut self, node: &Node, trail: &Trail<'_>) -> Result<()> {
+        if !self.keys(Some(node), trail, &["cron", "timezone"])? {
+            return Ok(());
+        }
+        let Ok(settings) = serde_json::from_value::<ScheduleSettings>(json(node)) else {
+            return self.error(
+                node,
+                trail,
+                r#"expected "0 3 * * *", or {cron: "0 3 * * *", timezone: Europe/Berlin}"#,
+            );
+        };
+        if let Err(error) = Schedule::parse("@daily", node.get("timezone").and_then(Node::text)) {
+            return self.error(
+                node,
+                trail,
+                format!("timezone: {error}: use a name such as Europe/Berlin"),
+            );
+        }
+        if let Err(error) = settings.label().parse::<Schedule>() {
+            return self.error(
+                node,
+                trail,
+                format!(
+                    "cron: {error}: use MINUTE HOUR DAY MONTH WEEKDAY, `@daily` or `@every 10m`"
+                ),
+            );
+        }
+        Ok(())
+    }
+
+    /// The attributes that need a running container, or a client at each start.
+    fn scheduled_service(&mut self, service: &Node, trail: &Trail<'_>) -> Result<()> {
+        let conflict = format!("cannot be combined with {SCHEDULE}");
+        for key in [ROUTE, AUTOSCALE, "provider", "pre_start", "post_start"] {
+            if let Some(node) = value(service, &[key])
+                .filter(|node| !matches!(node.list(), Some([])))
+            {
+                self.error(node, &trail.key(key), &conflict)?;
+            }
+        }
+        if let Some(mode) = service.at(&["deploy", "mode"])
+            && matches!(mode.text(), Some("global" | "global-job"))
+        {
+            self.error(mode, &trail.key("deploy.mode"), &conflict)?;
+        }
+        if let Some(policy) = service.get("restart")
+            && matches!(policy.text(), Some("always" | "unless-stopped"))
+        {
+            self.warn(
+                &trail.key("restart"),
+                &policy.span,
+                "ignored: a scheduled service can only restart `on-failure`",
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The keys of a struct, which its derived `Deserialize` passes to the deserializer.
+fn fields<T: DeserializeOwned>() -> &'static [&'static str] {
+    struct Fields(&'static [&'static str]);
+
+    impl<'de> de::Deserializer<'de> for &mut Fields {
+        type Error = de::value::Error;
+
+        fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Self::Error> {
+            Err(de::Error::custom("no value"))
+        }
+
+        fn deserialize_struct<V: Visitor<'de>>(
+            self,
+            _: &'static str,
+            fields: &'static [&'static str],
+            visitor: V,
+        ) -> Result<V::Value, Self::Error> {
+            self.0 = fields;
+            self.deserialize_any(visitor)
+        }
+
+        serde::forward_to_deserialize_any! {
+            bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf option unit unit_struct
+            newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+        }
+    }
+
+    let mut fields = Fields(&[]);
+    let _ = T::deserialize(&mut fields);
+    fields.0
+}
