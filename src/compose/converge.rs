@@ -21,7 +21,7 @@ use futures_util::stream::FuturesUnordered;
 use orc_base::failpoint::failpoint;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
-use orc_host::container::{ContainerSpec, RemoveOptions};
+use orc_host::container::{ContainerSpec, RemoveOptions, SCHEDULE_LABEL};
 use orc_host::image::Progress;
 use orc_host::image_build::{BuildEvent, BuildRequest};
 use orc_host::stop::StopOptions;
@@ -402,6 +402,7 @@ impl<'a> Step<'a> {
                 let spec = late_labels::complete(host, spec, self.world.shared).await;
                 let made = host.create_container(Some(name), &spec).await;
                 let made = made.map_err(naming("create", name))?;
+                check_schedule(host, name, &spec).await?;
                 for warning in made.warnings {
                     self.tell("Warning", Phase::Warning(warning));
                 }
@@ -576,6 +577,19 @@ async fn with_image<'s>(host: &dyn Host, spec: &'s ContainerSpec) -> Cow<'s, Con
         spec.labels.insert(labels::IMAGE.into(), image.id);
     }
     Cow::Owned(spec)
+}
+
+/// Removes a scheduled container from a daemon without schedules, which would run it at once and never again.
+async fn check_schedule(host: &dyn Host, name: &str, spec: &ContainerSpec) -> Result<()> {
+    if !spec.labels.contains_key(SCHEDULE_LABEL)
+        || host.inspect_container(name).await?.details.is_scheduled
+    {
+        return Ok(());
+    }
+    undo::remove(host, name).await;
+    Err(Error::unsupported(format!(
+        "{name}: x-orc-schedule needs a daemon of orc 0.3.0 or later"
+    )))
 }
 
 /// Adds what was done to which thing, unless the cause names the thing already.

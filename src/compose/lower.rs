@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 use orc_host::container::{
-    ContainerSpec, LATE_BINDS_LABEL, LogConfig, NamespaceMode, NetworkMode, RestartPolicy,
-    RestartTiming, Ulimit,
+    ContainerSpec, LATE_BINDS_LABEL, LogConfig, NamespaceMode, NetworkMode,
+    RESERVED_ADDRESSES_LABEL, RestartPolicy, RestartTiming, SCHEDULE_LABEL, Ulimit,
 };
 use orc_host::image::Healthcheck;
 use orc_host::isolation::SecurityModules;
@@ -239,6 +239,15 @@ pub(crate) fn volume(project: &Project, key: &str, volume: &Volume) -> VolumeSpe
 /// What `deploy.restart_policy` means on one machine, or the restart policy of the service without
 /// one.
 pub(crate) fn restart(service: &Service) -> Result<RestartPolicy> {
+    Ok(match declared_restart(service)? {
+        RestartPolicy::Always | RestartPolicy::UnlessStopped if service.schedule.is_some() => {
+            RestartPolicy::No
+        }
+        policy => policy,
+    })
+}
+
+fn declared_restart(service: &Service) -> Result<RestartPolicy> {
     let Some(policy) = deploy_restart(service) else {
         return orc_spec::restart::parse(service.restart.as_deref().unwrap_or("no"));
     };
@@ -290,6 +299,8 @@ fn container_labels(
     let depends_on: Vec<_> = service
         .depends_on
         .iter()
+        // A scheduled run waits for all that the label names.
+        .filter(|(_, dependency)| dependency.required || service.schedule.is_none())
         .map(|(name, dependency)| {
             format!(
                 "{name}:{}:{}",
@@ -319,6 +330,20 @@ fn container_labels(
         (labels::DEPENDS_ON.into(), depends_on.join(",")),
         (labels::VERSION.into(), env!("CARGO_PKG_VERSION").into()),
     ]);
+    if let Some(schedule) = &service.schedule {
+        all.insert(SCHEDULE_LABEL.into(), schedule.label());
+    }
+    let reserved: Vec<String> = project
+        .services
+        .values()
+        .chain(project.disabled.values())
+        .flat_map(Service::static_addresses)
+        .filter(|(network, _)| service.networks.contains_key(*network))
+        .map(|(_, address)| address.to_string())
+        .collect();
+    if !reserved.is_empty() {
+        all.insert(RESERVED_ADDRESSES_LABEL.into(), reserved.join(","));
+    }
     if let Some(id) = at.image_id {
         all.insert(labels::IMAGE.into(), id.into());
     }

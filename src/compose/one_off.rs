@@ -166,6 +166,7 @@ pub fn one_off(
         service,
         &with_project_volumes(project, service, options),
     );
+    spec.labels.remove(orc_host::container::SCHEDULE_LABEL);
     spec.labels.remove(labels::CONTAINER_NUMBER);
     spec.labels.insert(labels::ONE_OFF.into(), "True".into());
     spec.labels.insert(labels::SLUG.into(), slug.into());

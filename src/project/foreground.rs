@@ -304,7 +304,7 @@ impl<'a> Foreground<'a> {
         let to_start: BTreeSet<&str> = plan.started().collect();
         let mut ended = None;
         for container in self.containers().await? {
-            if to_start.contains(container.name.as_str()) {
+            if to_start.contains(container.name.as_str()) && !container.details.is_scheduled {
                 ended = follower.started(&container).await?.or(ended);
             }
         }

@@ -115,7 +115,9 @@ impl Pods {
 /// pods, and clients that have seen the last task complete expect the service to agree.
 pub(crate) async fn counted_groups(objects: &dyn Objects) -> Result<Vec<Group>> {
     let groups = read::groups(objects).await?;
-    let is_unfinished = |service: &Service| service.spec.mode.is_job() && service.wanted > 0;
+    let is_unfinished = |service: &Service| {
+        service.spec.mode.is_job() && !service.spec.is_scheduled() && service.wanted > 0
+    };
     if !groups.iter().any(|group| is_unfinished(&group.service)) {
         return Ok(groups);
     }

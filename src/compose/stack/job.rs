@@ -51,6 +51,7 @@ impl Job {
         if !self.options.service_ports {
             job.ports.clear();
         }
+        job.labels.remove(orc_host::container::SCHEDULE_LABEL);
         job.task.hooks = Hooks::default();
         job.task.beside.clear();
         // Whoever runs a command sees by himself how it does.

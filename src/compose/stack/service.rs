@@ -82,6 +82,12 @@ pub(super) fn service(
         }
         labels.insert(ROUTE.to_owned(), routes.to_string());
     }
+    if let Some(schedule) = &service.schedule {
+        labels.insert(
+            orc_host::container::SCHEDULE_LABEL.to_owned(),
+            schedule.label(),
+        );
+    }
     labels.insert(STACK.to_owned(), project.name.clone());
     labels.insert(STACK_IMAGE.to_owned(), named);
     if stack.semantics == Semantics::Compose {

@@ -33,6 +33,9 @@ pub enum Until {
 
 /// How far a service is. Pure.
 pub fn progress(service: &Service, tasks: &[Task], until: Until) -> Progress {
+    if service.spec.is_scheduled() {
+        return Progress::There;
+    }
     let own: Vec<&Task> = tasks
         .iter()
         .filter(|task| task.service == service.id && task.is_current)

@@ -283,6 +283,16 @@ impl Builder<'_> {
                 _ => continue,
             };
         }
+        if let Some(schedule) = &service.schedule {
+            let (cron, zone) = schedule.parts();
+            workload["kind"] = "CronJob".into();
+            workload["spec"] = json!({
+                "schedule": cron,
+                "timeZone": zone.unwrap_or("Etc/UTC"),
+                "concurrencyPolicy": "Forbid",
+                "jobTemplate": { "spec": workload["spec"].take() },
+            });
+        }
         Object::from_value(workload)
     }
 }

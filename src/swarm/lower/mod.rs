@@ -14,6 +14,7 @@ mod mounts;
 pub mod placement;
 pub mod ports;
 mod routes;
+mod schedule;
 pub mod strategy;
 mod template;
 pub mod warnings;
@@ -54,6 +55,7 @@ pub fn lower(spec: &ServiceSpec, me: &Identity, known: &References) -> Result<Lo
     let mut workload = workload(spec, me, &template);
     let mut objects = services(spec, me, known, &mut notes)?;
     routes::annotate(spec, known, &mut workload, &mut objects[0])?;
+    schedule::annotate(spec, &mut workload)?;
     objects.insert(0, workload);
     Ok(Lowered {
         objects,

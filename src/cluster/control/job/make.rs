@@ -118,7 +118,7 @@ fn create(
 }
 
 /// A pod of the job; of an index, which has failed so often.
-fn pod(view: &View<'_>, name: &str, index: Option<(i32, i32)>) -> Action {
+pub(super) fn pod(view: &View<'_>, name: &str, index: Option<(i32, i32)>) -> Action {
     let target = Ref::to::<Pod>(&view.me.namespace, name);
     let owner = reference(view.me, view.job);
     let prefix = format!("{}-", view.me.name);

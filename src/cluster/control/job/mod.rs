@@ -12,6 +12,7 @@ mod count;
 mod indexes;
 mod make;
 mod policy;
+mod scheduled;
 mod view;
 
 use std::time::Duration;
@@ -97,6 +98,9 @@ impl Controller for Jobs {
         let view = View::new(cache, me, job, spec, now);
         if job.is_leaving() {
             view.let_all_go(&mut decision);
+        } else if let Some(schedule) = scheduled::schedule(job) {
+            view.let_all_go(&mut decision);
+            scheduled::decide(cache, &view, &schedule, &mut decision);
         } else if view.is_finished() {
             view.clear_up(&mut decision);
         } else {
