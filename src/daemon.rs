@@ -171,7 +171,15 @@ async fn serve(
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     let tasks = orc_base::task::Tasks::default();
-    let ingress = ingress.open(&dirs, &tag, shim_cgroup, engine.clone(), member.clone());
+    let storage = Arc::new(crate::storage::DiskStorage::open(&dirs, engine.clone()));
+    let ingress = ingress.open(
+        &dirs,
+        &tag,
+        shim_cgroup,
+        engine.clone(),
+        member.clone(),
+        storage.clone(),
+    );
     tasks.spawn("heap trim", memory::trim_when_idle());
     tasks.spawn("ingress", ingress.clone().run());
     if let Some(address) = metrics_address {
@@ -200,10 +208,7 @@ async fn serve(
     };
     let docker = orc_docker::Options {
         version: env!("CARGO_PKG_VERSION").into(),
-        storage: Some(Arc::new(crate::storage::DiskStorage::open(
-            &dirs,
-            engine.clone(),
-        ))),
+        storage: Some(storage),
         volume_data: Some(engine.clone()),
         ingress: Some(ingress),
         buildkit: Some(Arc::new(orc_buildkit::Service::new(engine.clone()))),

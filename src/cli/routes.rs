@@ -68,12 +68,12 @@ impl Routes {
 }
 
 fn row(route: RouteStatus, is_table: bool) -> Row {
+    let errors: Vec<String> = orc_project::routes::problems(&route).collect();
     let RouteStatus {
         name,
         urls,
         ready,
         notes,
-        errors,
         traffic,
         ..
     } = route;

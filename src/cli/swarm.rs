@@ -290,6 +290,12 @@ async fn how_to_join(membership: &dyn Membership, role: Role, token: &str) -> Re
         Role::Worker => "a worker",
         Role::Manager => "a manager",
     };
+    if at.ip().is_loopback() {
+        return Ok(format!(
+            "This swarm listens only on {at}. To add {what}, first give it an address that other hosts can reach (not possible when rootless):\n\n    orc swarm update --advertise-addr ADDRESS\n\nThen run the following command on the new host, with that address in place of {}:\n\n    orc swarm join --token {token} {at}\n",
+            at.ip()
+        ));
+    }
     Ok(format!(
         "To add {what} to this swarm, run the following command on a host that can reach {at}:\n\n    orc swarm join --token {token} {at}\n"
     ))

@@ -12,8 +12,10 @@ use async_trait::async_trait;
 use clap::Args;
 use orc_base::clock::SystemClock;
 use orc_base::{Context as _, Error, Result, bridge_net, fs};
+use orc_docker::storage::Storage;
 use orc_engine::Engine;
 use orc_host::ingress::table::Entry;
+use orc_host::stream::Stream;
 use orc_host::swarm::{LocalState, Membership as _};
 use orc_ingress::{HostIngress, Machine, Redirect};
 use orc_net::intercept::Interceptor;
@@ -110,6 +112,7 @@ impl Settings {
         cgroup: Option<String>,
         engine: Arc<Engine>,
         member: Arc<Member>,
+        storage: Arc<dyn Storage>,
     ) -> Arc<HostIngress> {
         let machine = Daemon {
             listen: self.listen,
@@ -117,6 +120,7 @@ impl Settings {
             network: bridge_net::is_separate().then(|| super::rootless::network_file(dirs)),
             interceptor: Mutex::new(Interceptor::new(tag)),
             member,
+            storage,
         };
         HostIngress::open(
             dirs,
@@ -135,6 +139,7 @@ struct Daemon {
     /// The namespace of a rootless daemon's bridges.
     network: Option<PathBuf>,
     interceptor: Mutex<Interceptor>,
+    storage: Arc<dyn Storage>,
     member: Arc<Member>,
 }
 
@@ -196,6 +201,14 @@ impl Machine for Daemon {
             .skip(1);
         identity(&format!("/proc/{pid}/exe")) == identity(OWN_BINARY)
             && words.eq(self.arguments(socket).iter().map(|word| word.as_bytes()))
+    }
+
+    fn ports(&self) -> [u16; 2] {
+        self.listen.ports()
+    }
+
+    async fn lock_project(&self, project: &str) -> Result<Stream<bool>> {
+        self.storage.lock_project(&project.parse()?).await
     }
 
     fn check_port(&self, entry: &Entry) -> Result<()> {

@@ -128,6 +128,11 @@ impl Engine {
         stopped
     }
 
+    /// Its data root and run root.
+    pub fn dirs(&self) -> &Dirs {
+        self.core.store.dirs()
+    }
+
     /// Waits for the operations that have begun on a Compose project's containers.
     pub async fn wait_for_project(&self, project: &str) {
         crate::system::in_flight::wait(&self.core, project).await;

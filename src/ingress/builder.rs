@@ -12,7 +12,7 @@ use orc_base::Result;
 use orc_host::ingress::table::{
     Backend, Entry, KeyPair, Matcher, PathMatch, Redirect, Route, RouteTable, TextMatch, Upstream,
 };
-use orc_host::ingress::{CanaryState, RouteReport, RouteStatus};
+use orc_host::ingress::{CanaryState, CertificateState, RouteReport, RouteStatus};
 
 use crate::certificates::Issuer;
 
@@ -199,6 +199,9 @@ impl<'a> Builder<'a> {
         let status = self.status(name);
         status.ready = status.ready.max(ready);
         push_new(&mut status.urls, url.to_owned());
+        for backend in backends {
+            push_new(&mut status.upstreams, backend.upstream.clone());
+        }
         notes
             .into_iter()
             .for_each(|note| push_new(&mut status.notes, note));
@@ -238,6 +241,22 @@ impl<'a> Builder<'a> {
         issuer
             .into_iter()
             .for_each(|issuer| self.add_issued(issuer));
+        for status in self.statuses.values_mut() {
+            let hosts = status
+                .urls
+                .iter()
+                .filter_map(|url| url.strip_prefix("https://")?.split('/').next());
+            for host in hosts {
+                let own = || {
+                    has_certificate(&self.table.certificates, host)
+                        .then_some(CertificateState::Secret)
+                };
+                let state = issuer.and_then(|issuer| issuer.state(host)).or_else(own);
+                status
+                    .certificates
+                    .extend(state.map(|state| (host.to_owned(), state)));
+            }
+        }
         let mut table = self.table;
         for index in self.https_only {
             let route = &mut table.routes[index];

@@ -18,4 +18,4 @@ pub use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services};
 pub use crate::canary::Trial;
 pub use crate::certificates::{Issuer, Vault, digest};
 pub use crate::config::Config;
-pub use crate::local::{HostIngress, Machine, Redirect};
+pub use crate::local::{HostIngress, Machine, Redirect, host_vault};

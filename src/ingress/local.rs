@@ -4,8 +4,11 @@ mod api;
 mod containers;
 mod controller;
 mod machine;
+mod ports;
 mod proxy;
+mod rollout;
 mod store;
 
 pub use crate::local::controller::HostIngress;
 pub use crate::local::machine::{Machine, Redirect};
+pub use crate::local::store::host_vault;

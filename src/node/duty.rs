@@ -9,6 +9,7 @@ use orc_apiserver::bootstrap;
 use orc_apiserver::certificates::sign_requests;
 use orc_apiserver::event_ttl::forget_events;
 use orc_apiserver::membership::reconcile;
+use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result};
 use orc_cluster::autoscale::{RequestRates, autoscale};
 use orc_cluster::control::node::Nodes;
@@ -31,7 +32,7 @@ const QUOTA_RESYNC: Duration = Duration::from_secs(30);
 const FORGETTING: Duration = Duration::from_secs(300);
 
 /// Leads whenever this manager is the leader, for good.
-pub(crate) async fn lead(outreach: Outreach) {
+pub(crate) async fn lead(outreach: Outreach, dirs: Dirs) {
     let manager = &outreach.manager;
     let leads = |status: &orc_store::Status| status.leader == Some(status.node);
     loop {
@@ -48,7 +49,7 @@ pub(crate) async fn lead(outreach: Outreach) {
                 }
                 tracing::info!("this manager is no longer the leader");
             }
-            ended = govern(&outreach) => {
+            ended = govern(&outreach, &dirs) => {
                 // It ends well for other times.
                 if let Err(error) = ended {
                     tracing::warn!(%error, "run the leader's controllers");
@@ -60,7 +61,7 @@ pub(crate) async fn lead(outreach: Outreach) {
 }
 
 /// Returns when something fails, or has to begin anew with other times.
-async fn govern(outreach: &Outreach) -> Result<()> {
+async fn govern(outreach: &Outreach, dirs: &Dirs) -> Result<()> {
     let Outreach {
         manager, identity, ..
     } = outreach;
@@ -85,7 +86,7 @@ async fn govern(outreach: &Outreach) -> Result<()> {
         ended = keep(manager, identity, heartbeat) => ended,
         ended = outreach.run() => ended,
         ended = autoscale(&*manager.objects, &outreach.calls, &rates, &*clock) => ended,
-        never = ingress::run(manager.objects.clone(), &daemon, &rates, &*clock) => never,
+        never = ingress::run(manager.objects.clone(), dirs, &daemon, &rates, &*clock) => never,
         ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,
         ended = probe_extensions(manager, identity, &roots) => ended,
         never = orc_cluster::images::run(&*manager.objects, outreach.daemons()) => never,

@@ -10,6 +10,7 @@
 
 pub mod actions;
 pub mod bake;
+pub mod canary;
 pub mod connection;
 pub mod containers;
 mod dry_run;
@@ -35,6 +36,7 @@ pub mod publish;
 pub mod remote;
 pub mod revisions;
 pub mod rollback;
+pub mod routes;
 pub mod stack;
 pub mod target;
 pub mod transfer;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result, Time};
 use orc_host::ingress::{ClusterRoutes, RouteReport};
 use orc_ingress::{Builder, Config, Issuer};
@@ -42,17 +43,24 @@ const GATEWAY_KINDS: [&str; 4] = ["GatewayClass", "Gateway", "HTTPRoute", "Refer
 /// Runs for ever. A failure here must not stop the leader's other controllers, so it starts again by itself.
 pub async fn run(
     objects: Arc<dyn Objects>,
+    dirs: &Dirs,
     connect: Connect<'_>,
     rates: &RequestRates,
     clock: &dyn Clock,
 ) -> Result<()> {
     let (mut issuer, mut nodes) = (
-        Issuer::new(Arc::new(Secrets(objects.clone()))),
+        Issuer::of_cluster(
+            Arc::new(Secrets(objects.clone())),
+            orc_ingress::host_vault(dirs),
+        ),
         Nodes::default(),
     );
     loop {
         let run = async {
             let is_new = class::ensure_ingress_class(&*objects).await?;
+            if is_new && let Err(error) = issuer.adopt_authority().await {
+                tracing::warn!(%error, "copy the host's local CA to the cluster");
+            }
             let controller = Controller {
                 informers: Informers::open(&*objects, Vec::new(), |_, _| {}).await?,
                 objects: &*objects,

@@ -107,6 +107,10 @@ pub(crate) async fn update(
         previous: Some(&previous),
         update: None,
     };
+    let trial = unfinished_canary(group);
+    if let Some((stable, status)) = &trial {
+        (turn.previous, turn.update) = (Some(stable), Some(status.clone()));
+    }
     if turn.replaces_tasks() && !is_job(spec.mode) {
         turn.update = Some(begins(UpdateState::Updating, "update in progress", now));
     }
@@ -114,6 +118,16 @@ pub(crate) async fn update(
     actions.extend(follow(&turn, group)?);
     let warnings = commit(objects, &actions).await?;
     Ok(needs.lowered.warnings.into_iter().chain(warnings).collect())
+}
+
+/// The stable version and the status of a canary update in progress. A rollback must not return to its canary.
+fn unfinished_canary(group: &Group) -> Option<(Applied, UpdateStatus)> {
+    group
+        .workload
+        .annotation(orc_host::ingress::settings::CANARY)?;
+    let status = group.service.update.clone();
+    Applied::of(&group.workload, PREVIOUS)
+        .zip(status.filter(|status| status.state == UpdateState::Updating))
 }
 
 /// Makes a service what it was before its last update.

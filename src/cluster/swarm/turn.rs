@@ -12,7 +12,8 @@ use crate::operation::Action;
 use crate::swarm::applied::Applied;
 use crate::swarm::merge::merge;
 use crate::swarm::revise::{change, revise};
-use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
+use crate::swarm::view::idle_replicas;
+use orc_swarm::keys::{APPLIED, IDLE_REPLICAS, PREVIOUS, UPDATE};
 use orc_swarm::lower::strategy::strategy;
 
 /// From what a service was made last to what it is to be.
@@ -41,6 +42,11 @@ impl Turn<'_> {
         );
         let mut wanted = merge(from, to, &now);
         resume(&mut wanted, to);
+        // An update wakes an idle service, and no request may wake one that was scaled to zero.
+        if idle_replicas(workload).is_some() {
+            wanted["spec"]["replicas"] = to["spec"]["replicas"].clone();
+            mark(&mut wanted, IDLE_REPLICAS, None);
+        }
         mark(&mut wanted, APPLIED, Some(self.to.to_text()?));
         let previous = self.previous.map(Applied::to_text).transpose()?;
         mark(&mut wanted, PREVIOUS, previous);

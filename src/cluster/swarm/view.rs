@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use orc_base::Time;
+use orc_host::container::SCHEDULE_LABEL;
 use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, ServicePort, ServiceSpec, UpdateStatus};
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::Value;
@@ -11,7 +12,7 @@ use crate::swarm::applied::{Applied, changes};
 use crate::swarm::find::Named;
 use orc_swarm::id;
 use orc_swarm::identity::id_of;
-use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
+use orc_swarm::keys::{APPLIED, IDLE_REPLICAS, PREVIOUS, UPDATE};
 use orc_swarm::lift::{self, lift};
 use orc_swarm::names::NamespacedName;
 
@@ -119,7 +120,7 @@ fn service(workload: &Object, fronts: &[Object]) -> Service {
         (&mut spec.mode, workload.number(&["spec", "replicas"]))
     {
         // Others may scale it, too.
-        *count = u64::try_from(now).unwrap_or(0);
+        *count = idle_replicas(workload).unwrap_or(u64::try_from(now).unwrap_or(0));
     }
     let [running, wanted, completed] = counts(workload);
     Service {
@@ -139,6 +140,12 @@ fn service(workload: &Object, fronts: &[Object]) -> Service {
         completed,
         spec,
     }
+}
+
+/// The replicas that a service which sleeps after its idle timeout has when it is awake.
+pub(crate) fn idle_replicas(workload: &Object) -> Option<u64> {
+    let saved = workload.annotation(IDLE_REPLICAS)?.parse().ok();
+    saved.filter(|_| workload.number(&["spec", "replicas"]) == Some(0))
 }
 
 /// How its last update goes.
@@ -184,6 +191,9 @@ fn counts(workload: &Object) -> [u64; 3] {
             let ended = seen("numberAvailable").saturating_sub(seen("numberReady"));
             let wanted = seen("desiredNumberScheduled").saturating_sub(ended);
             [seen("numberReady"), wanted, ended]
+        }
+        _ if workload.annotation(SCHEDULE_LABEL).is_some() => {
+            [seen("active"), seen("active"), seen("succeeded")]
         }
         _ => {
             let done = seen("succeeded");

@@ -5,9 +5,8 @@
 //! has not is removed.
 
 use orc_host::Host;
-use orc_host::container::RemoveOptions;
+use orc_host::ingress::replacement::{discard, final_name};
 
-use crate::plan::compare::final_name;
 use crate::plan::{Action, Operation, Plan, When};
 
 /// Whether a step that stops or removes the container has succeeded.
@@ -58,12 +57,7 @@ pub(crate) fn unused_replacements<'p>(plan: &'p Plan, done: &[bool]) -> Vec<&'p 
 /// Removes an unused replacement and the anonymous volumes that were created for it. Those that it
 /// took over are mounted by name, and stay.
 pub(crate) async fn remove(host: &dyn Host, container: &str) -> bool {
-    let options = RemoveOptions {
-        force: true,
-        volumes: true,
-    };
-    let removed = host.remove_container(container, options).await;
-    removed
+    discard(host, container).await
         .inspect_err(|error| tracing::warn!(%error, container, "failed to remove an unused replacement container"))
         .is_ok()
 }

@@ -1,9 +1,13 @@
 //! Whether a container is what its service asks for, and how far it is.
 
-use orc_host::container::{Container, HealthStatus, MountKind, RestartPolicy, State};
+use orc_host::container::{
+    Container, HealthStatus, MountKind, RestartPolicy, SCHEDULE_LABEL, State,
+};
+use orc_host::ingress::replacement::final_name;
 
 use crate::lower;
 use crate::model::Project;
+use crate::model::schedule::ScheduleSettings;
 use crate::model::service::Service;
 use crate::plan::Until;
 use crate::provider::given;
@@ -24,6 +28,12 @@ pub(crate) fn divergence(
     }
     if label(container, labels::FILES) != service.labels.get(labels::FILES).map(String::as_str) {
         return Some("project file changed");
+    }
+    let schedule = service.schedule.as_ref().map(ScheduleSettings::label);
+    if schedule.as_ref().or(service.labels.get(SCHEDULE_LABEL))
+        != container.spec.labels.get(SCHEDULE_LABEL)
+    {
+        return Some("schedule changed");
     }
     let wanted = given::inputs(project, service);
     // Whoever made it without the label knew of no inputs.
@@ -90,16 +100,6 @@ pub(crate) fn name_beside(old_id: &str, name: &str) -> String {
     format!("{}_{name}", &old_id[..old_id.len().min(12)])
 }
 
-/// The name that [`name_beside`] was given, or the name itself if it is not a temporary one.
-pub(crate) fn final_name(name: &str) -> &str {
-    match name.split_once('_') {
-        Some((id, rest)) if id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
-            rest
-        }
-        _ => name,
-    }
-}
-
 /// Whether [`name_beside`] made it of `name`.
 pub(crate) fn is_name_beside(beside: &str, name: &str) -> bool {
     beside != name && final_name(beside) == name
@@ -131,7 +131,7 @@ fn has_images(service: &Service, observed: &Observed, container: &Container) -> 
 
 /// Whether the container runs, or will again by itself.
 pub(crate) fn is_up(container: &Container) -> bool {
-    container.state.is_running() || matches!(container.state, State::Restarting { .. })
+    container.state.is_active() || container.details.next_run.is_some()
 }
 
 /// Whether `up` and `start` try to start the container. For a paused one that fails, as it must: its
@@ -147,6 +147,33 @@ pub(crate) fn lost_shared(service: &Service, observed: &Observed, container: &Co
         shared
             .first()
             .is_none_or(|shared| shared.created > container.created)
+    })
+}
+
+/// The service whose namespaces a running container has lost, because it is stopped or has started again since.
+pub(crate) fn lost_namespaces<'s>(
+    service: &'s Service,
+    observed: &Observed,
+    container: &Container,
+) -> Option<&'s str> {
+    let started = |container: &Container| match container.state {
+        State::Running { started_at, .. } | State::Paused { started_at, .. } => Some(started_at),
+        _ => None,
+    };
+    let joined = started(container)?;
+    [
+        &service.network_mode,
+        &service.ipc,
+        &service.pid,
+        &service.uts,
+    ]
+    .into_iter()
+    .filter_map(|mode| mode.as_deref()?.strip_prefix("service:"))
+    .find(|other| {
+        let owners = observed.of_service(other);
+        owners
+            .first()
+            .is_some_and(|owner| started(owner).map_or(!is_up(owner), |since| since > joined))
     })
 }
 
@@ -167,6 +194,7 @@ pub(crate) fn is_so_far(container: &Container, until: Until) -> bool {
     match until {
         Until::Healthy => running && status == Some(HealthStatus::Healthy),
         Until::Completed => has_completed(container),
+        Until::Ready if container.details.next_run.is_some() => true,
         Until::Ready => {
             let checked = container.healthcheck.is_some();
             let healthy = status == Some(HealthStatus::Healthy);

@@ -4,12 +4,15 @@
 //! number stays, who goes when there are too many, and which numbers new ones get.
 
 use orc_host::container::Container;
+use orc_host::ingress::replacement::final_name;
 
 use crate::plan::compare::{is_up, needs_start};
 use crate::state::observe::number;
 
 /// Why one of two containers with the same replica number is removed.
 pub(super) const DUPLICATE: &str = "duplicate replica";
+/// Why a replacement that an interrupted canary update left is removed.
+pub(super) const UNFINISHED_CANARY: &str = "unfinished canary";
 
 /// What happens to one replica.
 #[derive(Debug)]
@@ -68,12 +71,19 @@ pub(super) fn fates<'a>(
 }
 
 /// An update that was cut short leaves two containers with one number: the one that is as the files
-/// say stays, then the one that runs.
+/// say stays, then the one that runs, then the original.
 fn without_doubles<'a>(
     mut existing: Vec<Existing<'a>>,
     surplus: &mut Vec<(&'a Container, &'static str)>,
 ) -> Vec<Existing<'a>> {
-    existing.sort_by_key(|(one, cause)| (number(one), cause.is_some(), !is_up(one)));
+    existing.sort_by_key(|(one, cause)| {
+        (
+            number(one),
+            cause.is_some(),
+            !is_up(one),
+            final_name(&one.name) != one.name,
+        )
+    });
     let mut kept: Vec<Existing<'a>> = Vec::with_capacity(existing.len());
     for (container, cause) in existing {
         let doubled = kept.last().is_some_and(|(last, _)| {

@@ -155,6 +155,15 @@ impl<'a> Planner<'a> {
             &pulls,
             &self.options.renew_volumes,
         )?;
+        if self.options.recreate != Recreate::Never {
+            self.resources.free_addresses(
+                &mut self.plan,
+                self.project,
+                self.observed,
+                &services,
+                &pulls,
+            );
+        }
         let mut selected: BTreeSet<String> = self.order.iter().cloned().collect();
         selected.extend(extra.map(|service| service.name.clone()));
         let selected = self.project.with_dependencies(&selected);
@@ -205,6 +214,9 @@ impl<'a> Planner<'a> {
         match recreate {
             Recreate::Never => None,
             Recreate::Force => Some("forced"),
+            Recreate::Diverged if self.resources.displaced.contains(&container.name) => {
+                Some(resources::ADDRESS_TAKEN)
+            }
             Recreate::Diverged => divergence(self.project, service, self.observed, container)
                 .or_else(|| {
                     let lost = compare::lost_shared(service, self.observed, container);
@@ -236,6 +248,7 @@ impl<'a> Planner<'a> {
             self.options.rerun_completed || self.options.services.contains(&service.name);
         (waited_for || service.is_job())
             && !requested
+            && service.schedule.is_none()
             && has_completed(container)
             && lower::restart(service).is_ok_and(compare::ends_for_good)
     }

@@ -1,9 +1,11 @@
 //! Networks and volumes that services use: made when they are missing, replaced when they changed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use orc_base::{Error, Result};
 use orc_host::container::{Container, MountKind};
+use orc_host::network::Endpoint;
 
 use crate::lower;
 use crate::model::Project;
@@ -25,6 +27,10 @@ pub(super) struct Resources {
     stopped: BTreeMap<String, usize>,
     /// Containers that had to go with a volume.
     pub(super) removed: BTreeMap<String, Gone>,
+    /// The containers whose dynamic address is now the static one of a service.
+    pub(super) displaced: BTreeSet<String>,
+    /// By service, the steps that free its static addresses.
+    freed: BTreeMap<String, Vec<usize>>,
 }
 
 /// A container that had to go with a volume.
@@ -47,6 +53,7 @@ impl Gone {
 }
 
 pub(super) const NETWORK_CHANGED: &str = "network changed";
+pub(super) const ADDRESS_TAKEN: &str = "has the static address of another service";
 pub(super) const VOLUME_CHANGED: &str = "volume changed";
 
 impl Resources {
@@ -60,7 +67,47 @@ impl Resources {
             .volumes
             .iter()
             .filter_map(|volume| self.volumes.get(volume.source.as_deref()?));
-        networks.chain(volumes).copied().collect()
+        let addresses = self.freed.get(&service.name).into_iter().flatten();
+        networks.chain(volumes).chain(addresses).copied().collect()
+    }
+
+    /// Stops the containers of `services` that hold an address which the files now give to another of them.
+    pub(super) fn free_addresses(
+        &mut self,
+        plan: &mut Plan,
+        project: &Project,
+        observed: &Observed,
+        services: &[&Service],
+        pulls: &[usize],
+    ) {
+        for owner in services {
+            for wanted @ (key, address) in owner.static_addresses() {
+                let network = lower::network_name(project, key);
+                let has_it = |endpoint: &Endpoint| {
+                    let own = [
+                        endpoint.address.map(IpAddr::V4),
+                        endpoint.ipv6.map(|one| one.address.into()),
+                    ];
+                    endpoint.network_name == network && own.contains(&Some(address))
+                };
+                let holder = services
+                    .iter()
+                    .filter(|other| other.static_addresses().all(|own| own != wanted))
+                    .flat_map(|other| observed.of_service(&other.name))
+                    .find(|container| container.endpoints.iter().any(has_it));
+                let Some(holder) = holder else { continue };
+                if !self.interrupts(holder) {
+                    let step = stop(plan, project, holder, ADDRESS_TAKEN, None, pulls);
+                    self.stopped
+                        .extend(step.map(|step| (holder.name.clone(), step)));
+                }
+                self.displaced.insert(holder.name.clone());
+                self.freed
+                    .entry(owner.name.clone())
+                    .or_default()
+                    .extend(self.stopped.get(&holder.name));
+            }
+        }
     }
 
     /// Creates the missing networks and volumes that no new container needs: those of the `selected`

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
-use orc_host::ingress::settings::RouteSettings;
 use orc_host::swarm::{FailureAction, allowed_failures};
 use orc_spec::port::host_ports;
 
@@ -45,12 +44,7 @@ pub(super) fn course(
     total: usize,
     back: bool,
 ) -> Result<Option<Course>> {
-    let routes = service
-        .route
-        .iter()
-        .flat_map(RouteSettings::parse_all)
-        .flatten();
-    let has_canary = routes.into_iter().any(|route| route.canary.is_some());
+    let has_canary = service.has_canary();
     let mut deploy = service.deploy.clone().unwrap_or_default();
     if has_canary {
         let config = deploy.update_config.get_or_insert_default();

@@ -7,12 +7,13 @@
 
 use orc_base::Result;
 use orc_host::container::Container;
+use orc_host::ingress::replacement;
 
 use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::compare::{self, is_up};
-use crate::plan::fate::{Fate, fates};
+use crate::plan::fate::{Fate, UNFINISHED_CANARY, fates};
 use crate::plan::orphans::{orphans, warn_of};
 use crate::plan::planner::{Planner, replica};
 use crate::plan::resources::NETWORK_CHANGED;
@@ -82,6 +83,9 @@ impl<'a> Planner<'a> {
             return self.run_provider(service, provider);
         }
         self.warn_of_unknown(service);
+        if self.stays_idle(service) {
+            return Ok(());
+        }
         let mut fates = self.fates(service);
         let makes = fates
             .iter()
@@ -91,9 +95,10 @@ impl<'a> Planner<'a> {
             false => None,
         };
         let mut update = self.update(service, &fates)?;
-        if update.is_some() {
+        if let Some(update) = &mut update {
             // An update that was cut short goes on where it ended: what it began has to work first.
             fates.sort_by_key(|fate| matches!(fate, Fate::Replace(..)));
+            self.prepare_canary(service, &mut fates, pull, update)?;
         }
         let keeps_running = |fate: &Fate<'_>| matches!(fate, Fate::Keep(one) if is_up(one) && !self.resources.interrupts(one));
         if fates.iter().any(keeps_running) {
@@ -132,7 +137,10 @@ impl<'a> Planner<'a> {
                     Some(update) => self.renew(service, old, cause, pull, update)?,
                     None => self.replace(service, old, cause, pull, &[])?.0,
                 },
-                Fate::Create(number) => self.create(service, number, pull)?,
+                Fate::Create(number) => {
+                    let passed = update.as_ref().and_then(|update| update.passed);
+                    self.create(service, number, passed.or(pull))?
+                }
             };
             names.push(name);
         }
@@ -140,11 +148,32 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    /// Whether the service sleeps after its `idle_timeout` and nothing about it has changed.
+    fn stays_idle(&self, service: &Service) -> bool {
+        let Some(routed) = self.observed.routes.get(&service.name) else {
+            return false;
+        };
+        let existing = self.observed.of_service(&service.name);
+        service.routes().any(|route| route.idle_timeout.is_some())
+            && self.replicas.get(&service.name) == Some(&(existing.len() as u64))
+            && existing
+                .iter()
+                .all(|one| routed.idle.contains(&one.id) && self.cause(service, one).is_none())
+    }
+
     /// Decides about each replica; surplus ones are removed at once.
     fn fates(&mut self, service: &'a Service) -> Vec<Fate<'a>> {
         let wanted = self.replicas.get(&service.name).copied().unwrap_or(1);
         let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
-        let existing = self.observed.of_service(&service.name);
+        let all = self.observed.of_service(&service.name);
+        // The canary of an interrupted update has not passed. If it is still wanted, its trial starts again.
+        let (canaries, existing): (Vec<&Container>, Vec<_>) = all.iter().partition(|new| {
+            (service.has_canary() || replacement::is_pending(new))
+                && all.iter().any(|old| replacement::replaces(new, old))
+        });
+        for container in canaries {
+            self.remove(container, UNFINISHED_CANARY);
+        }
         let existing = existing
             .into_iter()
             .map(|container| (container, self.cause(service, container)))
@@ -164,21 +193,25 @@ impl<'a> Planner<'a> {
             .depends_on
             .iter()
             .find(|(other, dependency)| dependency.restart && self.renewed.contains(*other))
-            .map(|(other, _)| other.clone());
+            .map(|(other, _)| other.as_str())
+            .or_else(|| {
+                let owner = compare::lost_namespaces(service, self.observed, container);
+                owner.filter(|owner| self.options.start && self.containers.contains_key(*owner))
+            });
         // A running service is no success while the conditions of its dependencies are unmet.
         let after = if self.options.start {
             self.dependencies_of(service)
         } else {
             Vec::new()
         };
-        let Some(other) = because.filter(|_| is_up(container)) else {
+        let Some(other) = because.filter(|_| container.state.is_active()) else {
             return;
         };
         let cause = format!("{other} was recreated or restarted");
         if !self.options.start {
             // Whatever starts the dependency then starts this container too.
             let (plan, timeout) = (&mut self.plan, self.options.timeout);
-            let replaced = self.creates.get(&other).cloned().unwrap_or_default();
+            let replaced = self.creates.get(other).cloned().unwrap_or_default();
             removal::stop(plan, self.project, container, &cause, timeout, &replaced);
             return;
         }
@@ -197,10 +230,15 @@ impl<'a> Planner<'a> {
         self.renewed.insert(service.name.clone());
     }
 
-    fn create(&mut self, service: &'a Service, number: u64, pull: Option<usize>) -> Result<String> {
+    fn create(
+        &mut self,
+        service: &'a Service,
+        number: u64,
+        before: Option<usize>,
+    ) -> Result<String> {
         let name = lower::container_name(self.project, service, number);
         let mut after = self.resources.of(service);
-        after.extend(pull);
+        after.extend(before);
         let made = self.make(service, number, &name, None, after, "does not exist")?;
         self.start(service, number, &name, "not running", &[made])?;
         Ok(name)

@@ -4,8 +4,11 @@
 //! itself before the next lot begins; what happens when one does not is said in the step (`FailurePolicy`) and
 //! carried out by `converge.rs`.
 
+use std::collections::BTreeMap;
+
 use orc_base::Result;
 use orc_host::container::Container;
+use orc_host::ingress::replacement;
 
 use crate::lower;
 use crate::model::service::Service;
@@ -30,6 +33,10 @@ pub(super) struct Update {
     pub(super) before: Vec<usize>,
     /// The steps after which the lot is done.
     lot: Vec<usize>,
+    /// In a canary update: the steps that create the replacements, by the ID of the replaced container.
+    prepared: BTreeMap<String, usize>,
+    /// The step after which the canary has passed.
+    pub(super) passed: Option<usize>,
 }
 
 impl<'a> Planner<'a> {
@@ -46,7 +53,7 @@ impl<'a> Planner<'a> {
             })
         };
         let total = replaced().count();
-        if total == 0 || !self.options.start {
+        if total == 0 || !self.options.start || service.schedule.is_some() {
             return Ok(None);
         }
         let image = self.observed.image_of(self.project, service);
@@ -66,8 +73,9 @@ impl<'a> Planner<'a> {
             && let Some(why) = rolling::obstacle(self.project, service, replicas, course.at_once)
         {
             self.plan.warn(format!(
-                "service {}: stopping the old container before starting the new one, although `order` is start-first: {why}",
-                service.name
+                "service {}: stopping the old container before starting the new one, although {}: {why}",
+                service.name,
+                if course.canary { "its route asks for a canary" } else { "`order` is start-first" }
             ));
             course.start_first = false;
         }
@@ -82,7 +90,75 @@ impl<'a> Planner<'a> {
             was,
             before: Vec::new(),
             lot: Vec::new(),
+            prepared: BTreeMap::new(),
+            passed: None,
         }))
+    }
+
+    /// Creates all replacements of a canary update before the first one starts, and orders the replicas so that
+    /// the new version runs nowhere else before it has passed. See [`replacement`].
+    pub(super) fn prepare_canary(
+        &mut self,
+        service: &'a Service,
+        fates: &mut [Fate<'_>],
+        pull: Option<usize>,
+        update: &mut Update,
+    ) -> Result<()> {
+        if !(update.course.canary && update.course.start_first) {
+            return Ok(());
+        }
+        fates.sort_by_key(|fate| match fate {
+            Fate::Keep(_) | Fate::Start(_) => 0,
+            Fate::Replace(old, _) if is_up(old) => 1,
+            Fate::Replace(..) | Fate::Create(_) => 2,
+        });
+        let has_hooks = !(service.pre_start.is_empty()
+            && service.post_start.is_empty()
+            && service.pre_stop.is_empty());
+        let mode = if has_hooks {
+            replacement::ATTENDED
+        } else {
+            replacement::RESUMABLE
+        };
+        for fate in fates {
+            if let Fate::Replace(old, cause) = fate
+                && is_up(old)
+            {
+                let step = self.make_beside(service, old, cause, pull.as_slice())?;
+                if let Action::CreateContainer { spec, .. } = &mut self.plan.operations[step].action
+                {
+                    spec.labels.insert(replacement::LABEL.into(), mode.into());
+                }
+                update.prepared.insert(old.id.clone(), step);
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates the replacement of `old` under its temporary name.
+    fn make_beside(
+        &mut self,
+        service: &'a Service,
+        old: &Container,
+        cause: &str,
+        before: &[usize],
+    ) -> Result<usize> {
+        let number = replica(old);
+        let name = compare::name_beside(
+            &old.id,
+            &lower::container_name(self.project, service, number),
+        );
+        let mut after = self.resources.of(service);
+        after.extend(before);
+        // An earlier canary must not count as a part of the stable version.
+        let existing = self.observed.of_service(&service.name);
+        after.extend(
+            existing
+                .iter()
+                .filter(|one| replacement::is_pending(one))
+                .filter_map(|one| self.gone.get(&one.name)),
+        );
+        self.make(service, number, &name, Some(old), after, cause)
     }
 
     /// Replaces one container as a part of an update.
@@ -108,12 +184,16 @@ impl<'a> Planner<'a> {
         let (name, done) = match update.course.start_first && is_up(old) {
             true => self.relieve(service, old, cause, pull, update)?,
             false => {
-                let (name, started) = self.replace(service, old, cause, pull, &update.before)?;
+                let before = [&update.before, update.passed.as_slice()].concat();
+                let (name, started) = self.replace(service, old, cause, pull, &before)?;
                 let proof = self.prove(service, &name, update, None, started);
                 (name, proof)
             }
         };
         update.lot.push(done);
+        if !update.prepared.is_empty() {
+            update.passed.get_or_insert(done);
+        }
         Ok(name)
     }
 
@@ -130,11 +210,22 @@ impl<'a> Planner<'a> {
         let number = replica(old);
         let name = lower::container_name(self.project, service, number);
         let beside = compare::name_beside(&old.id, &name);
-        let mut after = self.resources.of(service);
-        after.extend(pull);
-        after.extend(&update.before);
-        let made = self.make(service, number, &beside, Some(old), after, cause)?;
-        let started = self.start(service, number, &beside, cause, &[made])?;
+        let (made, after) = if let Some(made) = update.prepared.get(&old.id) {
+            (
+                *made,
+                update
+                    .prepared
+                    .values()
+                    .chain(&update.before)
+                    .copied()
+                    .collect(),
+            )
+        } else {
+            let before = [&update.before, pull.as_slice()].concat();
+            let made = self.make_beside(service, old, cause, &before)?;
+            (made, vec![made])
+        };
+        let started = self.start(service, number, &beside, cause, &after)?;
         let proof = self.prove(
             service,
             &beside,

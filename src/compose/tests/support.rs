@@ -13,7 +13,7 @@ use crate::converge::{Quiet, converge};
 use crate::load::files::Memory;
 use crate::load::{LoadOptions, Loaded, load_from};
 use crate::model::Project;
-use crate::plan::compare::final_name;
+use orc_host::ingress::replacement::final_name;
 use crate::plan::{Goal, Plan, Up, plan};
 use crate::state::observe::{Observed, observe};
 

@@ -49,8 +49,10 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
             report.warnings.extend(peer.warnings.iter().map(named));
             for theirs in peer.routes.iter().filter(|route| route.cluster) {
                 let own = report.routes.iter_mut().find(|own| own.name == theirs.name);
-                own.into_iter()
-                    .for_each(|own| own.traffic.add(&theirs.traffic));
+                if let Some(own) = own {
+                    own.traffic.add(&theirs.traffic);
+                    own.refused_ports.extend(&theirs.refused_ports);
+                }
             }
         }
     }

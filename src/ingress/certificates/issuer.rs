@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Error, Result, Time};
+use orc_host::ingress::CertificateState;
 use orc_host::ingress::table::KeyPair;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::certificates::acme;
@@ -28,6 +29,8 @@ type Challenges = BTreeMap<String, String>;
 /// The automatic certificates of a host or cluster.
 pub struct Issuer {
     vault: Arc<dyn Vault>,
+    /// For a cluster: the vault of the leader's host.
+    host_vault: Option<Arc<dyn Vault>>,
     config: Config,
     authority: Option<KeyPair>,
     hosts: BTreeMap<String, Certificate>,
@@ -69,6 +72,7 @@ impl Issuer {
     pub fn new(vault: Arc<dyn Vault>) -> Self {
         Self {
             vault,
+            host_vault: None,
             config: Config::default(),
             authority: None,
             hosts: BTreeMap::new(),
@@ -76,6 +80,25 @@ impl Issuer {
             wanted: watch::Sender::default(),
             served: watch::Sender::default(),
         }
+    }
+
+    /// One for a cluster. Unless that has a local CA, it takes the one of the leader's host, which the user may trust already.
+    pub fn of_cluster(vault: Arc<dyn Vault>, host_vault: Arc<dyn Vault>) -> Self {
+        Self {
+            host_vault: Some(host_vault),
+            ..Self::new(vault)
+        }
+    }
+
+    /// Copies the host's local CA, if it has one, before another manager can become the leader.
+    pub async fn adopt_authority(&self) -> Result<()> {
+        if let Some(host) = &self.host_vault
+            && let Some(text) = host.load(AUTHORITY).await?
+            && self.vault.load(AUTHORITY).await?.is_none()
+        {
+            self.vault.save(AUTHORITY, &text).await?;
+        }
+        Ok(())
     }
 
     /// Takes the next step for these hosts. Call it about every second.
@@ -175,8 +198,10 @@ impl Issuer {
             None => match self.vault.load(AUTHORITY).await? {
                 Some(text) => KeyPair::from_bundle(&text),
                 None => {
-                    let pair = local_ca::create(now)?;
-                    self.vault.save(AUTHORITY, &bundle(&pair)).await?;
+                    let pair =
+                        host_authority(self.host_vault.as_deref().unwrap_or(&*self.vault), now)
+                            .await?;
+                    self.adopt_authority().await?;
                     pair
                 }
             },
@@ -197,12 +222,36 @@ impl Issuer {
         self.authority.as_ref().map(|pair| pair.chain.clone())
     }
 
+    /// `None` if the host has no automatic certificate.
+    pub(crate) fn state(&self, host: &str) -> Option<CertificateState> {
+        let held = self.hosts.get(host)?;
+        Some(match (&held.error, &held.pair) {
+            (Some(error), _) => CertificateState::Failed(error.clone()),
+            (None, None) => CertificateState::Ordering,
+            (None, Some(_)) if local_ca::is_local(host) => CertificateState::Local,
+            (None, Some(_)) => CertificateState::Acme,
+        })
+    }
+
     /// The certificate of a host, and why the last attempt to get one failed.
     pub(crate) fn get(&self, host: &str) -> (Option<&KeyPair>, Option<&str>) {
         self.hosts.get(host).map_or((None, None), |held| {
             (held.pair.as_ref(), held.error.as_deref())
         })
     }
+}
+
+/// Loads or creates the local CA of a host.
+async fn host_authority(vault: &dyn Vault, now: Time) -> Result<KeyPair> {
+    // The issuers of the host and of its cluster may both need it first.
+    static CREATION: Mutex<()> = Mutex::const_new(());
+    let _guard = CREATION.lock().await;
+    if let Some(text) = vault.load(AUTHORITY).await? {
+        return Ok(KeyPair::from_bundle(&text));
+    }
+    let text = bundle(&local_ca::create(now)?);
+    vault.save(AUTHORITY, &text).await?;
+    Ok(KeyPair::from_bundle(&text))
 }
 
 fn bundle(pair: &KeyPair) -> String {

@@ -15,6 +15,7 @@ use orc_host::ingress::{
 use crate::builder::Builder;
 use crate::local::containers::service_of;
 use crate::local::controller::{HostIngress, State, TICK};
+use crate::local::ports;
 use crate::local::store::{Record, Records};
 
 #[async_trait]
@@ -81,6 +82,7 @@ impl Ingress for HostIngress {
         let (mut report, cluster) = (state.report.clone(), state.cluster.report.clone());
         report.routes.extend(cluster.routes);
         report.authorities.extend(cluster.authorities);
+        report.authorities.dedup();
         report.warnings.extend(cluster.warnings);
         report
             .warnings
@@ -91,6 +93,18 @@ impl Ingress for HostIngress {
             .extend(traffic.port_errors.iter().chain(&traffic.errors).cloned());
         for route in &mut report.routes {
             route.traffic = traffic.routes.get(&route.name).cloned().unwrap_or_default();
+        }
+        let endpoints = ports::endpoints(&state.proxy);
+        drop(state);
+        let mut check = self.ports.lock().await;
+        check.refresh(endpoints, self.clock.now()).await;
+        let listening = self.machine.ports();
+        for route in &mut report.routes {
+            check.annotate(route);
+            route
+                .urls
+                .iter_mut()
+                .for_each(|url| add_port(url, listening));
         }
         Ok(report)
     }
@@ -145,6 +159,17 @@ impl LocalIngress for HostIngress {
 
     async fn metrics(&self) -> String {
         self.control.metrics().await.unwrap_or_default()
+    }
+}
+
+/// Adds the proxy's port to a URL, unless it is the default of the scheme.
+fn add_port(url: &mut String, [http, https]: [u16; 2]) {
+    for (scheme, port, default) in [("http://", http, 80), ("https://", https, 443)] {
+        if port != default
+            && let Some(end) = url.strip_prefix(scheme).and_then(|rest| rest.find('/'))
+        {
+            url.insert_str(scheme.len() + end, &format!(":{port}"));
+        }
     }
 }
 

@@ -123,12 +123,6 @@ impl Containers {
 
     /// The containers of the newest version, oldest first, while an older version runs too.
     pub(super) fn newest_version(&self, service: &str) -> Vec<&Container> {
-        fn version(container: &Container) -> (&str, [Option<&String>; 2]) {
-            (
-                &container.image_id,
-                VERSION_LABELS.map(|key| container.labels.get(key)),
-            )
-        }
         let running = self
             .of(service)
             .filter(|container| container.state.is_active());
@@ -191,6 +185,14 @@ impl Containers {
             .filter(|redirect| !redirect.targets.is_empty())
             .collect()
     }
+}
+
+/// Equal for the containers of one version of a service.
+pub(super) fn version(container: &Container) -> (&str, [Option<&String>; 2]) {
+    (
+        &container.image_id,
+        VERSION_LABELS.map(|key| container.labels.get(key)),
+    )
 }
 
 pub(super) fn is_ready(container: &Container) -> bool {

@@ -1,4 +1,5 @@
-//! Keeps the proxy's table in line with the containers, and stops and starts idle services.
+//! Keeps the proxy's table in line with the containers, stops and starts idle services, and takes over the canary
+//! updates of lost clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,13 +10,13 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt as _, StreamExt as _};
 use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
-use orc_base::{Clock, Error, Result, Time};
+use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
-use orc_host::container::{Container, ContainerFilter};
+use orc_host::container::{Container, ContainerFilter, RemoveOptions};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::ingress::settings::RouteSettings;
 use orc_host::ingress::table::{Entry, RouteTable};
-use orc_host::ingress::{CanaryState, ClusterRoutes, RouteReport};
+use orc_host::ingress::{CanaryState, ClusterRoutes, RouteReport, replacement};
 use orc_host::stop::StopOptions;
 use orc_proxy::Control;
 use tokio::sync::{Mutex, Notify};
@@ -27,11 +28,14 @@ use crate::certificates::Issuer;
 use crate::config::Config;
 use crate::local::containers::{Containers, holds_routes, is_ready, is_starting};
 use crate::local::machine::Machine;
+use crate::local::ports::{self, PortCheck};
 use crate::local::proxy::Proxy;
+use crate::local::rollout::{self, Step};
 use crate::local::store::{Records, Store};
 
 pub(super) const TICK: Duration = Duration::from_secs(1);
-const EVENTS: [&str; 7] = [
+const EVENTS: [&str; 8] = [
+    "rename",
     "create",
     "start",
     "die",
@@ -43,6 +47,8 @@ const EVENTS: [&str; 7] = [
 /// How long a container that is being stopped may finish its requests.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_POLL: Duration = Duration::from_millis(10);
+/// The pause after a failed step of a canary update.
+const UPDATE_RETRY: Duration = Duration::from_secs(5);
 
 /// The ingress of one host.
 pub struct HostIngress {
@@ -52,6 +58,8 @@ pub struct HostIngress {
     pub(super) store: Store,
     pub(super) control: Control,
     pub(super) state: Mutex<State>,
+    /// Has its own lock, because connecting must not delay a change of the table.
+    pub(super) ports: Arc<Mutex<PortCheck>>,
     /// Asks for a reconcile.
     pub(super) changed: Notify,
     /// A request has begun to wait.
@@ -78,6 +86,14 @@ pub(super) struct State {
 }
 
 impl State {
+    fn next_update_step(&self, service: &str) -> Option<Step> {
+        let containers: Vec<_> = self.containers.of(service).collect();
+        rollout::next_step(
+            &containers,
+            self.trials.get(service).map(|(_, trial)| &trial.state),
+        )
+    }
+
     fn is_unused(&self) -> bool {
         self.cluster.version.is_empty()
             && self
@@ -123,6 +139,7 @@ impl HostIngress {
         Arc::new(Self {
             control: Control::new(store.socket()),
             state: Mutex::new(state),
+            ports: Arc::default(),
             changed: Notify::new(),
             demand: Notify::new(),
             busy: Default::default(),
@@ -165,6 +182,8 @@ impl HostIngress {
             }
             let result = async {
                 self.reconcile(&mut state, is_stale).await?;
+                self.check_ports(&state);
+                self.adopt_updates(&state);
                 self.scale(&mut state).await
             };
             let error = result.await.err().map(|error| error.to_string());
@@ -272,6 +291,89 @@ impl HostIngress {
         }
     }
 
+    fn check_ports(&self, state: &State) {
+        if let Ok(mut check) = self.ports.clone().try_lock_owned() {
+            let (endpoints, now) = (ports::endpoints(&state.proxy), self.clock.now());
+            self.tasks.spawn("check the ports of routes", async move {
+                check.refresh(endpoints, now).await
+            });
+        }
+    }
+
+    fn adopt_updates(self: &Arc<Self>, state: &State) {
+        for service in state
+            .records
+            .iter()
+            .flat_map(|records| records.services.keys())
+        {
+            if state.next_update_step(service).is_none() || !self.busy().insert(service.clone()) {
+                continue;
+            }
+            let (this, service) = (self.clone(), service.clone());
+            self.tasks.spawn("continue a canary update", async move {
+                let busy = Busy(&this, service);
+                if let Err(error) = this.continue_update(&busy.1).await {
+                    tracing::warn!(service = busy.1, %error, "continue a canary update");
+                    tokio::time::sleep(UPDATE_RETRY).await;
+                }
+            });
+        }
+    }
+
+    /// Takes one step, unless a client holds the project's lock.
+    async fn continue_update(&self, service: &str) -> Result<()> {
+        let (project, _) = service.split_once('/').unwrap_or_default();
+        let mut lock = self.machine.lock_project(project).await?;
+        if lock.next().await.transpose()? != Some(true) {
+            drop(lock);
+            tokio::time::sleep(TICK).await;
+            return Ok(());
+        }
+        let step = {
+            let mut state = self.state.lock().await;
+            self.reconcile(&mut state, true).await?;
+            state.next_update_step(service)
+        };
+        let Some(step) = step else { return Ok(()) };
+        tracing::info!(
+            service,
+            ?step,
+            "continuing a canary update without its client"
+        );
+        match step {
+            Step::RollBack {
+                replacements,
+                reason,
+            } => {
+                tracing::warn!(service, "rolling back the canary: {reason}");
+                for id in &replacements {
+                    self.stop(id).await?;
+                    replacement::discard(&*self.host, id).await?;
+                }
+                Ok(())
+            }
+            Step::Start(id) => self.host.start_container(&id).await,
+            Step::Retire(id) => {
+                self.stop(&id).await?;
+                self.host
+                    .remove_container(&id, RemoveOptions::default())
+                    .await
+            }
+            Step::Rename(id, name) => self.host.rename_container(&id, &name).await,
+        }
+    }
+
+    /// Stops a container after its requests have ended.
+    async fn stop(&self, id: &str) -> Result<()> {
+        match self
+            .drain(id, self.host.stop_container(id, &StopOptions::default()))
+            .await
+        {
+            Err(error) if error.kind() == Kind::Unchanged => Ok(()),
+            stopped => stopped,
+        }
+    }
+
     /// Stops the services that have been idle for their timeout, and starts those that a request waits for.
     async fn scale(self: &Arc<Self>, state: &mut State) -> Result<()> {
         let (Ok(records), now) = (&mut state.records, self.clock.now()) else {
@@ -335,12 +437,11 @@ impl HostIngress {
                 "stopping an idle service"
             }
         );
-        let how = StopOptions::default();
         let change = async |id: &String| {
             if wake {
                 return self.host.start_container(id).await;
             }
-            self.drain(id, self.host.stop_container(id, &how)).await
+            self.stop(id).await
         };
         if let Err(error) = Error::all(
             join_all(ids.iter().map(change))
@@ -470,7 +571,9 @@ impl<'a> View<'a> {
             let (Some(settings), Some(first)) = (settings, new.first()) else {
                 continue;
             };
-            let known = before.remove(name).filter(|(id, _)| *id == first.id);
+            let known = before
+                .remove(name)
+                .filter(|(id, _)| new.iter().any(|one| one.id == *id));
             let (id, mut trial) = known.unwrap_or((first.id.clone(), Trial::default()));
             trial.judge(
                 settings,

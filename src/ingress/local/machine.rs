@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use orc_base::Result;
 use orc_base::subnet::Subnet;
 use orc_host::ingress::table::Entry;
+use orc_host::stream::Stream;
 
 /// The daemon's processes, sockets and packet filter.
 #[async_trait]
@@ -17,6 +18,12 @@ pub trait Machine: Send + Sync {
 
     /// Whether a running proxy has this daemon's binary and settings.
     fn is_current_proxy(&self, pid: u32, socket: &Path) -> bool;
+
+    /// The proxy's ports for HTTP and HTTPS.
+    fn ports(&self) -> [u16; 2];
+
+    /// The lock that Compose commands hold on a project. Its first item is `false` while one of them has it.
+    async fn lock_project(&self, project: &str) -> Result<Stream<bool>>;
 
     /// Whether the proxy could open the port of this entry now.
     fn check_port(&self, entry: &Entry) -> Result<()>;

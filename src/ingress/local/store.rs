@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::dirs::Dirs;
@@ -94,6 +95,11 @@ impl Store {
     pub(super) fn socket(&self) -> PathBuf {
         self.run.join("proxy.sock")
     }
+}
+
+/// The keys and certificates of the host with these roots.
+pub fn host_vault(dirs: &Dirs) -> Arc<dyn Vault> {
+    Arc::new(Store::new(dirs))
 }
 
 /// A file in a directory that only root can enter.

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::Host;
-use orc_host::ingress::RouteStatus;
 use orc_host::ingress::settings::ROUTE;
+use orc_host::ingress::{CertificateState, RouteStatus};
 use orc_host::swarm::{Service, ServiceSpec, Services, UpdateState};
 use orc_swarm::names::NamespacedName;
 use orc_ui::out;
 use tokio::time::Instant;
+
+use crate::routes::is_of;
 
 /// An error that lasts this long is not just that of the previous table.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,12 +53,7 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
     let Some(ingress) = host.ingress().filter(|_| !names.is_empty()) else {
         return Ok(());
     };
-    let is_of = |route: &RouteStatus, NamespacedName { namespace, name }: &NamespacedName| {
-        route.name == format!("service/{namespace}/{name}")
-            || route
-                .name
-                .starts_with(&format!("ingress/{namespace}/{name}-route"))
-    };
+    let is_compose = services.iter().any(ServiceSpec::is_compose);
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut report = ingress.routes(false).await?;
@@ -67,7 +64,18 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
             .iter()
             .all(|name| report.routes.iter().any(|route| is_of(route, name)));
         let error = |route: &RouteStatus| {
-            Some(Error::conflict(route.errors.first()?).within(format!("route {}", route.name)))
+            // As on a host, `up` reports a failed order at its end, and the daemon repeats it.
+            let is_order = |error: &String| {
+                route
+                    .certificates
+                    .values()
+                    .any(|state| matches!(state, CertificateState::Failed(own) if own == error))
+            };
+            let error = route
+                .errors
+                .iter()
+                .find(|error| !(is_compose && is_order(error)))?;
+            Some(Error::conflict(error).within(format!("route {}", route.name)))
         };
         let result = Error::all(report.routes.iter().filter_map(error));
         if is_served && result.is_ok() || Instant::now() >= deadline {

@@ -1,0 +1,58 @@
+//! Rolls back the canaries of a project on one host, after Ctrl-C.
+
+use std::collections::BTreeMap;
+
+use orc_base::{Kind, Result};
+use orc_compose::state::observe::observe;
+use orc_host::Host;
+use orc_host::container::Container;
+use orc_host::ingress::{CanaryState, replacement};
+use orc_host::stop::StopOptions;
+use orc_ui::out;
+
+use crate::names;
+
+/// Removes the versions that have not passed their trial. The caller holds the project's lock.
+pub async fn abort(host: &dyn Host, project: &str) -> Result<()> {
+    let observed = observe(host, project).await?;
+    let mut pending = BTreeMap::<&str, Vec<&Container>>::new();
+    for container in observed
+        .containers
+        .iter()
+        .filter(|one| replacement::is_pending(one))
+    {
+        pending
+            .entry(names::service(container))
+            .or_default()
+            .push(container);
+    }
+    for (service, replacements) in pending {
+        // After the trial, a stable replica may be stopping already.
+        let has_passed = match observed
+            .routes
+            .get(service)
+            .and_then(|routed| routed.canary.as_ref())
+        {
+            Some(state) => *state == CanaryState::Promoted,
+            None => replacements.iter().any(|one| one.state.is_active()),
+        };
+        if has_passed {
+            out::note(&format!(
+                "The canary of {service} has passed: the daemon continues the update"
+            ));
+            continue;
+        }
+        out::note(&format!("Rolling back the canary of {service}"));
+        for container in replacements {
+            match host
+                .stop_container(&container.id, &StopOptions::default())
+                .await
+            {
+                Err(error) if matches!(error.kind(), Kind::Unchanged | Kind::NotFound) => {}
+                stopped => stopped?,
+            }
+            replacement::discard(host, &container.id).await?;
+        }
+    }
+    Ok(())
+}
