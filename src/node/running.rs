@@ -196,10 +196,7 @@ impl Running {
                 identity: identity.clone(),
                 calls: calls.clone(),
             };
-            tasks.spawn(
-                "leader",
-                duty::lead(outreach, engine.dirs().clone()),
-            );
+            tasks.spawn("leader", duty::lead(outreach, engine.dirs().clone()));
         }
         if let (Some(manager), Beginning::Founding(_)) = (&manager, &beginning) {
             for (name, record) in manager.members.nodes().await? {

@@ -58,5 +58,6 @@ transcripts! {
     directories: cluster;
     schedule: host, cluster;
     canary: host, cluster;
+    urls: host, cluster;
     recovery: host;
 }

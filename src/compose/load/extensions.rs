@@ -73,7 +73,7 @@ struct Checker<'a> {
 
 /// A key without a value counts as absent.
 fn value<'a>(node: &'a Node, path: &[&str]) -> Option<&'a Node> {
- node.at(path).filter(|node| !node.is_null())
+    node.at(path).filter(|node| !node.is_null())
 }
 
 fn entries(node: Option<&Node>) -> impl Iterator<Item = (&String, &Entry)> {
@@ -249,8 +249,8 @@ impl Checker<'_> {
     fn scheduled_service(&mut self, service: &Node, trail: &Trail<'_>) -> Result<()> {
         let conflict = format!("cannot be combined with {SCHEDULE}");
         for key in [ROUTE, AUTOSCALE, "provider", "pre_start", "post_start"] {
-            if let Some(node) = value(service, &[key])
-                .filter(|node| !matches!(node.list(), Some([])))
+            if let Some(node) =
+                value(service, &[key]).filter(|node| !matches!(node.list(), Some([])))
             {
                 self.error(node, &trail.key(key), &conflict)?;
             }

@@ -28,5 +28,9 @@ impl ScheduleSettings {
 
     /// The value of [`SCHEDULE_LABEL`](orc_host::container::SCHEDULE_LABEL).
     pub fn label(&self) -> String {
- match self.parts() { (cron, Some(zone)) => format!("CRON_TZ={zone} {cron}"), (cron, None) => cron.to_owned(), }
-}}
+        match self.parts() {
+            (cron, Some(zone)) => format!("CRON_TZ={zone} {cron}"),
+            (cron, None) => cron.to_owned(),
+        }
+    }
+}

@@ -4,8 +4,8 @@
 
 use std::fmt;
 
-use orc_host::ingress::replacement::final_name;
 use orc_base::units::format_duration;
+use orc_host::ingress::replacement::final_name;
 
 use crate::plan::{Action, Operation, Plan, When};
 use crate::provider::metadata::Verb;

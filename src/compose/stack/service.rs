@@ -83,6 +83,11 @@ pub(super) fn service(
         labels.insert(ROUTE.to_owned(), routes.to_string());
     }
     if let Some(schedule) = &service.schedule {
+        if sidecars::main(project, service).name != service.name {
+            return Err(Error::unsupported(
+                "x-orc-schedule: on a cluster, a scheduled service cannot share the network of another service",
+            ));
+        }
         labels.insert(
             orc_host::container::SCHEDULE_LABEL.to_owned(),
             schedule.label(),
@@ -280,7 +285,7 @@ fn restart(project: &Project, service: &Service) -> Result<RestartPolicy> {
     let deploy = service.deploy.as_ref();
     let says =
         service.restart.is_some() || deploy.is_some_and(|deploy| deploy.restart_policy.is_some());
-    match says || (project.is_to_end(service) && !service.is_job()) {
+    match says || service.schedule.is_some() || (project.is_to_end(service) && !service.is_job()) {
         true => lower::restart(service),
         false => Ok(RestartPolicy::OnFailure { max_retries: None }),
     }

@@ -36,6 +36,7 @@ struct Inner {
     /// See [`Cell::bridge`].
     bridged: Option<Phase>,
     next_run: Option<Time>,
+    has_run: bool,
 }
 
 impl Inner {
@@ -95,6 +96,7 @@ impl Cell {
                 run: None,
                 bridged: None,
                 next_run: None,
+                has_run: false,
             }),
             disk: Mutex::new(()),
             pulse: watch::Sender::new(pulse),
@@ -180,7 +182,14 @@ impl Cell {
 
     /// Gives it its program.
     pub(crate) fn set_run(&self, run: Option<Arc<Run>>) {
-        self.lock().run = run;
+        let mut inner = self.lock();
+        inner.has_run |= run.is_some();
+        inner.run = run;
+    }
+
+    /// Whether this daemon has started it or found it running.
+    pub(crate) fn has_run(&self) -> bool {
+        self.lock().has_run
     }
 
     /// Its places on networks.

@@ -79,10 +79,8 @@ fn meets(cell: &Cell, condition: &str) -> bool {
 /// for. Returns `false` if the daemon is exiting.
 pub(crate) async fn wait_after_boot(core: &Core, cell: &Cell) -> bool {
     let is_waiting = || {
-        // Every other restart is counted before its timer starts.
-        let life = cell.state().life;
-        life.restarts == 0
-            && matches!(life.phase, Phase::Restarting { .. })
+        !cell.has_run()
+            && matches!(cell.phase(), Phase::Restarting { .. })
             && unmet(core, cell)
                 .iter()
                 .any(|other| !other.phase().is_at_rest())
