@@ -8,6 +8,8 @@ use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::{Method, Request, StatusCode};
 use orc_base::{Error, Result, url};
+use orc_compose::converge::diagnosis::Diagnosis;
+use orc_host::Containers as _;
 use serde_json::json;
 
 use crate::backend::Backend;
@@ -77,6 +79,18 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
                 orc_cluster::why::ask(&*objects, &name, &namespace, true).await
             });
             Ok(reply::json(&ask.await?.into()))
+        }
+        ("GET", "/api/diagnosis") => {
+            let container = backend
+                .daemon
+                .inspect_container(&parameter("container"))
+                .await?;
+            let diagnosis = Diagnosis::of(&*backend.daemon, &container).await;
+            Ok(reply::json(&json!({
+                "failed": diagnosis.failed,
+                "summary": diagnosis.summary(),
+                "text": diagnosis.to_string(),
+            })))
         }
         ("GET", "/api/terminal") => {
             let container = parameter("container");

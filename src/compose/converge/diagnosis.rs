@@ -30,6 +30,8 @@ pub struct Diagnosis {
     pub status: String,
     /// Whether it is running and healthy, or has completed.
     pub ok: bool,
+    /// Whether it needs attention, unlike one that is starting or was stopped.
+    pub failed: bool,
     /// The output of the last health check, if that failed.
     pub probe: Option<String>,
     /// The last lines of the last run.
@@ -49,14 +51,20 @@ impl Diagnosis {
         let (ok, status) = match &container.state {
             State::Created { exit } => match exit.as_ref().and_then(|exit| exit.error.as_ref()) {
                 Some(error) => (false, format!("cannot start: {error}")),
+                None if container.details.next_run.is_some() => {
+                    (true, "waits for its first scheduled run".to_owned())
+                }
                 None => (false, "has not started".to_owned()),
             },
             State::Exited { exit } | State::Restarting { exit } => {
                 let restarts = matches!(container.state, State::Restarting { .. });
                 let cause = if exit.oom_killed {
-                    " (out of memory)"
+                    " (out of memory)".to_owned()
                 } else {
-                    ""
+                    exit.error
+                        .iter()
+                        .flat_map(|error| [" (", error, ")"])
+                        .collect()
                 };
                 let next = if restarts { " and is restarting" } else { "" };
                 (
@@ -78,8 +86,18 @@ impl Diagnosis {
             container: container.name.clone(),
             status,
             ok,
+            failed: has_failed(container),
             probe: probe.map(|probe| probe_summary(&probe.output, probe.exit_code)),
             log: log.await.unwrap_or_default(),
+        }
+    }
+
+    /// The status with the probe's output, or else with the last log line.
+    pub fn summary(&self) -> String {
+        match (&self.probe, self.log.last()) {
+            (Some(probe), _) => format!("{}: last probe: {probe}", self.status),
+            (None, Some(line)) => format!("{}: last log line: {line}", self.status),
+            (None, None) => self.status.clone(),
         }
     }
 
@@ -104,6 +122,22 @@ impl Diagnosis {
 impl fmt::Display for Diagnosis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}{}", self.container, self.status, self.details())
+    }
+}
+
+fn has_failed(container: &Container) -> bool {
+    /// Success, and the signals that stop a container: SIGINT, SIGKILL and SIGTERM.
+    const EXPECTED: [i32; 4] = [0, 130, 137, 143];
+    match &container.state {
+        State::Created { exit } => exit.is_some(),
+        State::Restarting { .. } => true,
+        State::Exited { exit } => {
+            exit.oom_killed || exit.error.is_some() || !EXPECTED.contains(&exit.code)
+        }
+        _ => container
+            .health
+            .as_ref()
+            .is_some_and(|health| health.status == HealthStatus::Unhealthy),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
 use orc_base::{Error, Result};
-use orc_host::ingress::LocalIngress;
+use orc_host::ingress::{LocalIngress, refusal};
 
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
@@ -60,6 +60,8 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     for (index, route) in report.routes.iter().enumerate() {
         let percentiles = [0.5, 0.95, 0.99].map(|quantile| route.traffic.quantile(quantile));
         json["routes"][index]["percentiles"] = serde_json::json!(percentiles);
+        json["routes"][index]["refusals"] =
+            route.refused_ports.iter().copied().map(refusal).collect();
     }
     reply::ok(&json)
 }

@@ -30,12 +30,12 @@ test("failures come first, with their reasons", async () => {
       orc run -d --init --name sick --health-cmd 'echo disk is full; exit 1' --health-interval 1s --health-retries 1 example/busybox:1 sleep 1d`);
   const problems = region(page, "Needs attention");
   await shows(problems, "Exited with code 3");
-  await shows(problems, "The health check fails: disk is full");
+  await shows(problems, "Is unhealthy: last probe: disk is full");
   await shows(region(page, "Projects"), / [KM]iB$/);
   await look(page, "overview");
   await link(page, "sick").click();
   await link(page, "Why").click();
-  await shows(page, "health check exited with 1 disk is full");
+  await shows(page, "sick is unhealthy: last probe: disk is full");
   await look(page, "container-why");
   await act(page, "Remove", "sick");
   await shows(page, "This container does not exist");
@@ -61,6 +61,20 @@ test("routes show their request rate and latency", async () => {
   await shows(page.getByRole("row").filter({ hasText: "shop/web" }), /^[0-9.]+ ms$/);
   await look(page, "routes");
   await page.goBack();
+});
+
+test("a refused port needs attention, and an idle service is not stopped", async () => {
+  const service = (route) => `{image: "example/busybox:1", init: true, command: httpd -f, x-orc-route: {${route}}}`;
+  const wrong = service("host: a.localhost, port: 8000");
+  const rare = service("host: b.localhost, port: 80, idle_timeout: 1s");
+  sh(`echo 'services: {wrong: ${wrong}, rare: ${rare}}' | orc compose -p blog -f - up -d`);
+  await page.goto(ui.origin);
+  await shows(region(page, "Needs attention"), "port 8000 refuses connections");
+  await page.goto(`${ui.origin}/projects/blog`);
+  await shows(region(page, "Services"), "Idle");
+  await shows(region(page, "Containers"), "Idle");
+  sh("orc compose -p blog down");
+  await page.goto(`${ui.origin}/projects/shop`);
 });
 
 test("a destructive action asks first, and works from the keyboard", async () => {

@@ -1,6 +1,16 @@
 // One view of Compose projects on the host and of namespaces on the cluster: projects, services and instances.
 
-import { containerStatus, type Health, nodeStatus, podStatus, type Status } from "./status";
+import {
+  containerStatus,
+  diagnosed,
+  type Health,
+  IDLE,
+  nodeStatus,
+  podStatus,
+  routeProblems,
+  SCHEDULED,
+  type Status,
+} from "./status";
 import { isManager, store, type WorkloadKind } from "./store";
 import * as T from "./types";
 
@@ -96,6 +106,13 @@ function summary(health: Health): Status {
   return { health, text: { failing: "Failing", pending: "Starting", running: "Running", stopped: "Stopped" }[health] };
 }
 
+/** What starts by itself is not called stopped. */
+function combined(statuses: Status[]): Status {
+  const health = worst(statuses);
+  const waiting = [IDLE, SCHEDULED].find((one) => health === "stopped" && statuses.includes(one));
+  return waiting ?? summary(health);
+}
+
 export function instancesOf(project: Project): Instance[] {
   return [...project.services.values()].flatMap((service) => service.instances);
 }
@@ -174,6 +191,11 @@ class Builder {
       (isService && labels[T.SERVICE]) || "containers",
     );
     const name = container.Names[0]?.slice(1) ?? container.Id;
+    const isIdle =
+      container.State === "exited" &&
+      store.routes.some(
+        (route) => route.name === `${service.project.name}/${service.name}` && route.notes.includes("idle"),
+      );
     const published = container.Ports.flatMap(({ IP = "", PublicPort, Type }) =>
       PublicPort ? [{ address: ["0.0.0.0", "::"].includes(IP) ? "" : IP, port: PublicPort, protocol: Type }] : [],
     );
@@ -184,7 +206,7 @@ class Builder {
       node: store.membership?.name ?? "",
       image: container.Image,
       created: container.Created * 1000,
-      status: containerStatus(container, store.inspected.get(container.Id)),
+      status: isIdle ? IDLE : diagnosed(containerStatus(container), store.diagnoses.get(container.Id)),
       containers: [{ name, id: container.Id }],
       ports: uniquePorts(published),
     });
@@ -225,6 +247,8 @@ class Builder {
     if (failure) service.status = { health: "failing", text: failure.reason ?? failure.type, reason: failure.message };
     else if (status.conditions?.some((one) => one.type === "Complete" && one.status === "True"))
       service.status.text = "Completed";
+    else if (metadata.annotations?.[T.IDLE_REPLICAS]) service.status = IDLE;
+    else if (metadata.annotations?.[T.SCHEDULE] && service.desired > 0) service.status = SCHEDULED;
   }
 
   pod(pod: T.Pod, down: Set<string>): void {
@@ -255,7 +279,7 @@ class Builder {
       image: spec.containers[0]?.image ?? "",
       created: Date.parse(metadata.creationTimestamp),
       restarts: statuses.reduce((sum, one) => sum + one.restartCount, 0),
-      status: podStatus(pod, down.has(spec.nodeName ?? "")),
+      status: diagnosed(podStatus(pod, down.has(spec.nodeName ?? "")), store.taskDiagnoses.get(metadata.uid)),
       containers: spec.containers.map(({ name }) => ({ name, id: idOf(name) })),
       ports: service.ports,
     });
@@ -264,6 +288,10 @@ class Builder {
 
 /** A failed pod that has been replaced, or that a finished Job retried, is history and not a problem. */
 function failures(service: Service): Instance[] {
+  if (service.status === SCHEDULED) {
+    const latest = service.instances.toSorted((a, b) => b.created - a.created).slice(0, service.desired);
+    return latest.filter((one) => one.status.health === "failing");
+  }
   const hasRecovered =
     service.project.isCluster &&
     service.kind !== "Group" &&
@@ -278,10 +306,9 @@ function serviceStatus(service: Service): Status {
   if (service.rollout !== undefined) return { health: "pending", text: "Updating" };
   const isStarting =
     service.project.isCluster && service.kind !== "Group" && service.kind !== "Job" && service.ready < service.desired;
-  const health = isStarting
-    ? "pending"
-    : worst(service.instances.map((one) => one.status).filter((one) => one.health !== "failing"));
-  return summary(health);
+  return isStarting
+    ? summary("pending")
+    : combined(service.instances.map((one) => one.status).filter((one) => one.health !== "failing"));
 }
 
 function problemsOf(service: Service): Problem[] {
@@ -319,7 +346,12 @@ export function build(): Model {
       service.status = serviceStatus(service);
       problems.push(...problemsOf(service));
     }
-    project.status = summary(worst(all.map((service) => service.status)));
+    project.status = combined(all.map((service) => service.status));
+  }
+  for (const route of store.routes) {
+    const reason = routeProblems(route).join("; ");
+    const status: Status = { health: "failing", text: "Error", reason };
+    if (reason) problems.push({ name: route.name, where: "route", href: "/routes", status, count: 1 });
   }
   const placed = Map.groupBy(builder.instances.values(), (one) => one.node);
   const machines: Machine[] = nodes.map(({ node: { metadata, status: details }, status }) => ({

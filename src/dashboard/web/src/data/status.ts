@@ -1,6 +1,6 @@
 // The health of a container, a pod or a node, and the reason if it is failing.
 
-import type { Container, ContainerState, Inspected, Node, Pod } from "./types";
+import type { Container, ContainerState, Diagnosis, Node, Pod, Route } from "./types";
 
 export type Health = "failing" | "pending" | "running" | "stopped";
 
@@ -22,28 +22,31 @@ function exitReason(code: number): string {
   return `Exited with code ${code}${hints[code] ? ` (${hints[code]})` : ""}`;
 }
 
-export function containerStatus({ State, Status }: Container, inspected?: Inspected): Status {
-  const state = inspected?.State;
+export const IDLE: Status = { health: "stopped", text: "Idle" };
+export const SCHEDULED: Status = { health: "stopped", text: "Scheduled" };
+
+export function containerStatus({ State, Status }: Container): Status {
   const code = Number(/\((\d+)\)/.exec(Status)?.[1] ?? 0);
-  const cause = state?.OOMKilled ? "Killed for running out of memory" : state?.Error;
-  if (State === "restarting") {
-    const count = inspected ? `; restarted ${inspected.RestartCount} times` : "";
-    return { health: "failing", text: "Restarting", reason: (cause || exitReason(code)) + count };
-  }
+  if (State === "restarting") return { health: "failing", text: "Restarting" };
   if (State === "paused") return { health: "stopped", text: "Paused" };
   if (State === "running") {
-    if (Status.includes("(unhealthy)")) {
-      const probe = state?.Health?.Log?.at(-1);
-      const detail = probe ? `: ${probe.Output.trim() || `exit code ${probe.ExitCode}`}` : "";
-      return { health: "failing", text: "Unhealthy", reason: `The health check fails${detail}` };
-    }
+    if (Status.includes("(unhealthy)")) return { health: "failing", text: "Unhealthy" };
     if (Status.includes("starting")) return { health: "pending", text: "Starting" };
     return { health: "running", text: Status.includes("(healthy)") ? "Healthy" : "Running" };
   }
   const text = State === "exited" ? `Exited (${code})` : State === "created" ? "Created" : "Removing";
-  if (cause || (code !== 0 && !STOP_CODES.includes(code)))
-    return { health: "failing", text, reason: cause || exitReason(code) };
-  return { health: "stopped", text };
+  if (code !== 0 && !STOP_CODES.includes(code)) return { health: "failing", text };
+  return Status.includes("next run") ? SCHEDULED : { health: "stopped", text };
+}
+
+/** Adds the reason of a failure. A diagnosis can be older than the status, so it does not count for what runs. */
+export function diagnosed(status: Status, diagnosis?: Diagnosis): Status {
+  if (!diagnosis?.failed || status.health === "running") return status;
+  return { ...status, health: "failing", reason: diagnosis.summary.replace(/^./, (first) => first.toUpperCase()) };
+}
+
+export function routeProblems({ errors, refusals = [] }: Route): string[] {
+  return [...errors, ...refusals];
 }
 
 function terminationReason(ended: ContainerState["terminated"]): string | undefined {

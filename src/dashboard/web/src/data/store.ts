@@ -1,6 +1,7 @@
 // The live copy of the daemon's and the cluster's objects. Each source lists once, then follows events.
 
 import { ApiError, get, messageOf, persist, sleep, stream, within } from "./api";
+import { podStatus } from "./status";
 import * as T from "./types";
 
 export const WORKLOADS = {
@@ -13,7 +14,7 @@ export type WorkloadKind = keyof typeof WORKLOADS;
 
 const SAMPLE_INTERVAL_MS = 5000;
 const RENDER_DELAY_MS = 100;
-/** More changed containers than this are listed all at once, and only so many failures are inspected. */
+/** More changed containers than this are listed all at once, and only so many failures are diagnosed. */
 const MAX_SINGLE_READS = 40;
 
 export const store = {
@@ -23,7 +24,10 @@ export const store = {
   membership: undefined as T.Membership | undefined,
   containers: new Map<string, T.Container>(),
   /** Of containers that may be failing, for the reason. */
-  inspected: new Map<string, T.Inspected>(),
+  diagnoses: new Map<string, T.Diagnosis>(),
+  /** The same for the tasks of services, by the UID of the pod. */
+  taskDiagnoses: new Map<string, T.Diagnosis>(),
+  routes: [] as T.Route[],
   pods: new Map<string, T.Pod>(),
   nodes: new Map<string, T.Node>(),
   services: new Map<string, T.KubeService>(),
@@ -69,6 +73,37 @@ export function isManager(): boolean {
   return store.membership?.is_manager === true;
 }
 
+/** Takes pairs of a key and a container's ID, and returns the failures by key. */
+async function diagnose(containers: [string, string][]): Promise<Map<string, T.Diagnosis>> {
+  const failures = new Map<string, T.Diagnosis>();
+  const read = async ([key, container]: [string, string]): Promise<void> => {
+    const diagnosis = await get<T.Diagnosis>("diagnosis", { container });
+    if (diagnosis.failed) failures.set(key, diagnosis);
+  };
+  // A container may be gone by now.
+  await Promise.allSettled(containers.slice(0, MAX_SINGLE_READS).map(read));
+  return failures;
+}
+
+async function diagnoseTasks(): Promise<void> {
+  const containers: [string, string][] = [];
+  for (const pod of store.pods.values()) {
+    if (!pod.metadata.labels?.[T.SWARM_SERVICE] || !["failing", "pending"].includes(podStatus(pod, false).health))
+      continue;
+    for (const { containerID } of pod.status?.containerStatuses ?? []) {
+      const id = containerID?.split("//")[1];
+      if (id) containers.push([pod.metadata.uid, id]);
+    }
+  }
+  store.taskDiagnoses = await diagnose(containers);
+}
+
+async function readRoutes(): Promise<void> {
+  // The page of the routes reports a daemon that has none.
+  const report = await get<{ routes: T.Route[] }>("docker/orc/v1/routes", { local: 1 }).catch(() => undefined);
+  store.routes = report?.routes ?? [];
+}
+
 async function readContainers(ids?: string[]): Promise<void> {
   const filters = ids && JSON.stringify({ id: ids });
   const found = await get<T.Container[]>("docker/containers/json", { all: 1, filters, fields: T.CONTAINER_FIELDS });
@@ -78,13 +113,9 @@ async function readContainers(ids?: string[]): Promise<void> {
   const suspects = found.filter(
     (one) => !one.Labels?.[T.POD_NAME] && /^(Exited \([^0]|Restarting|Created)|unhealthy/.test(one.Status),
   );
-  const inspect = async ({ Id }: T.Container): Promise<void> => {
-    const fields = ["State", "RestartCount"];
-    store.inspected.set(Id, await get<T.Inspected>(`docker/containers/${Id}/json`, { fields }));
-  };
-  // A container may be gone by now.
-  await Promise.allSettled(suspects.slice(0, MAX_SINGLE_READS).map(inspect));
-  for (const id of store.inspected.keys()) if (!store.containers.has(id)) store.inspected.delete(id);
+  const diagnoses = await diagnose(suspects.map(({ Id }) => [Id, Id]));
+  for (const id of ids ?? [...store.diagnoses.keys()]) store.diagnoses.delete(id);
+  for (const [id, diagnosis] of diagnoses) store.diagnoses.set(id, diagnosis);
   changed();
 }
 
@@ -153,7 +184,7 @@ function followCluster(signal: AbortSignal): void {
   for (const [kind, objects] of store.workloads) follow(WORKLOADS[kind], T.WORKLOAD_FIELDS, objects);
 }
 
-/** Neither API has events for these: the host's cluster role, the raft leader, and samples. */
+/** Neither API has events for these: the host's cluster role, the raft leader, routes, diagnoses and samples. */
 function poll(source: string, read: () => Promise<void>): void {
   run(source, new AbortController().signal, async () => {
     for (;;) {
@@ -200,6 +231,8 @@ export function start(onRequested: () => void): void {
     onRequested();
   });
   run("containers", new AbortController().signal, followContainers);
+  poll("routes", readRoutes);
+  poll("tasks", diagnoseTasks);
   poll("samples", async () => {
     await readSamples();
     store.hostname ||= (await get<{ Name: string }>("docker/info", { fields: ["Name"] })).Name;

@@ -32,17 +32,25 @@ export const CONTAINER_FIELDS = [
   ),
 ];
 
-export interface Inspected {
-  RestartCount: number;
-  State: {
-    Status: string;
-    OOMKilled: boolean;
-    ExitCode: number;
-    Error: string;
-    StartedAt: string;
-    FinishedAt: string;
-    Health?: { Status: string; FailingStreak: number; Log: { ExitCode: number; Output: string }[] | null };
-  };
+/** Why a container is in its state, as `orc why` and `up --wait` say it. */
+export interface Diagnosis {
+  failed: boolean;
+  /** One line that continues the container's name. */
+  summary: string;
+  text: string;
+}
+
+export interface Route {
+  name: string;
+  urls: string[];
+  ready: number;
+  notes: string[];
+  errors: string[];
+  /** A sentence for each port that refuses connections. */
+  refusals?: string[];
+  traffic: { requests: number; errors: number };
+  /** The 50th, 95th and 99th, in seconds. */
+  percentiles: (number | null)[];
 }
 
 export interface Metadata {
@@ -100,6 +108,7 @@ export interface Pod extends KubeObject {
 const STATUS = "name containerID restartCount state.waiting state.terminated lastState.terminated".split(" ");
 export const POD_FIELDS = [
   ...METADATA,
+  `metadata.labels.${key(SWARM_SERVICE)}`,
   ...within("metadata", [
     "deletionTimestamp",
     "ownerReferences.kind",
@@ -130,8 +139,12 @@ export interface Workload extends KubeObject {
   };
 }
 
+export const IDLE_REPLICAS = "orc.dev/idle-replicas";
+export const SCHEDULE = "orc.dev/schedule";
+
 export const WORKLOAD_FIELDS = [
   ...METADATA,
+  ...within("metadata.annotations", [key(IDLE_REPLICAS), key(SCHEDULE)]),
   ...within("metadata", ["generation", `labels.${key(SWARM_SERVICE)}`]),
   ...within("spec", [
     "replicas",

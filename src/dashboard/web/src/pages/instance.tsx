@@ -11,34 +11,18 @@ import { Terminal } from "../components/terminal";
 import { get } from "../data/api";
 import { type Instance, path } from "../data/model";
 import { store } from "../data/store";
-import type { Inspected } from "../data/types";
+import type { Diagnosis } from "../data/types";
 import * as format from "../format";
 import { useLoad, useParameter } from "../hooks";
 import { ObjectYaml } from "./resources";
 
-/** `orc why` knows only pods. This is the same for a container of the host. */
-function explain({ name, status }: Instance, { State, RestartCount }: Inspected): string {
-  const time = (text: string): string => `${new Date(text).toLocaleString()} (${format.age(text)} ago)`;
-  const hasHappened = (text: string): boolean => !text.startsWith("0001");
-  const probes =
-    State.Health?.Log?.map((probe) => `  health check exited with ${probe.ExitCode} ${probe.Output.trim()}`) ?? [];
-  return [
-    `${name} is ${State.Status}${status.reason ? `: ${status.reason}` : ""}`,
-    hasHappened(State.StartedAt) ? `  started ${time(State.StartedAt)}` : "  never started",
-    hasHappened(State.FinishedAt) && `  last exited ${time(State.FinishedAt)}`,
-    RestartCount > 0 && `  restarted automatically ${format.plural(RestartCount, "time")}`,
-    ...probes,
-  ]
-    .filter(Boolean)
-    .join("\n");
-}
-
 function Why({ instance }: { instance: Instance }): VNode {
   const { id, name, namespace, status, restarts } = instance;
-  const load = async (): Promise<string> =>
-    namespace === undefined
-      ? explain(instance, await get<Inspected>(`docker/containers/${id}/json`))
-      : (await get<string[]>("why", { namespace, name: `pod/${name}` })).join("\n");
+  const load = async (): Promise<string> => {
+    if (namespace === undefined) return (await get<Diagnosis>("diagnosis", { container: id })).text;
+    const lines = await get<string[]>("why", { namespace, name: `pod/${name}` });
+    return lines.concat(store.taskDiagnoses.get(id)?.text ?? []).join("\n");
+  };
   return (
     <Await loaded={useLoad(id, load, { version: `${status.text} ${status.reason} ${restarts}` })}>
       {(text) => <Code text={text} />}

@@ -4,18 +4,9 @@ import type { VNode } from "preact";
 
 import { Await, Badge, Failure, Heading, Table } from "../components/basics";
 import { get } from "../data/api";
+import { routeProblems } from "../data/status";
+import type { Route } from "../data/types";
 import { useLoad } from "../hooks";
-
-interface Route {
-  name: string;
-  urls: string[];
-  ready: number;
-  notes: string[];
-  errors: string[];
-  traffic: { requests: number; errors: number };
-  /** The 50th, 95th and 99th, in seconds. */
-  percentiles: (number | null)[];
-}
 
 const REFRESH_MS = 2000;
 
@@ -31,7 +22,9 @@ function Url({ url }: { url: string }): VNode {
   );
 }
 
-function State({ route: { errors, notes, ready } }: { route: Route }): VNode {
+function State({ route }: { route: Route }): VNode {
+  const { notes, ready } = route;
+  const errors = routeProblems(route);
   const [health, text] =
     errors.length > 0
       ? (["failing", "Error"] as const)
@@ -65,7 +58,7 @@ export function Routes(): VNode {
               <Failure message={warning} />
             ))}
             <Table
-              rows={routes.toSorted((a, b) => b.errors.length - a.errors.length)}
+              rows={routes.toSorted((a, b) => routeProblems(b).length - routeProblems(a).length)}
               id={(one) => one.name}
               empty="No routes. Add x-orc-route to a Compose service, or apply an Ingress."
               columns={[
