@@ -4,6 +4,7 @@ use clap::Subcommand;
 use orc_base::Error;
 use orc_client::exit::{OK, Outcome};
 use orc_host::ingress::{Ingress as _, RouteStatus};
+use orc_project::routes;
 use orc_ui::format::{Format, Row};
 use orc_ui::out;
 
@@ -44,11 +45,18 @@ impl Routes {
                 let format = format.read()?;
                 out::warnings(&report.warnings);
                 let is_table = matches!(format, Format::Table);
-                let rows: Vec<Row> = report
-                    .routes
-                    .into_iter()
-                    .map(|route| row(route, is_table))
-                    .collect();
+                let mut rows = Vec::new();
+                for mut route in report.routes {
+                    // A worker serves the cluster's routes, but cannot list their tasks.
+                    if let Ok(Some(diagnosis)) = routes::diagnose(session, &route).await {
+                        route.errors.push(format!(
+                            "{} {}",
+                            diagnosis.container,
+                            diagnosis.summary()
+                        ));
+                    }
+                    rows.push(row(route, is_table));
+                }
                 format.print(&COLUMNS, &rows)?;
             }
             Self::Ca if report.authorities.is_empty() => {
@@ -68,7 +76,7 @@ impl Routes {
 }
 
 fn row(route: RouteStatus, is_table: bool) -> Row {
-    let errors: Vec<String> = orc_project::routes::problems(&route).collect();
+    let errors: Vec<String> = routes::problems(&route).collect();
     let RouteStatus {
         name,
         urls,

@@ -27,6 +27,7 @@ use crate::hook_output::HookOutput;
 use crate::menu::{self, Key, Menu};
 use crate::names;
 use crate::revisions;
+use crate::routes;
 use crate::up::make_all;
 use crate::watch::switch::Switch;
 
@@ -150,7 +151,7 @@ impl<'a> Foreground<'a> {
         };
         tokio::select! {
             made = make_all(self.work, make, &seen) => made?,
-            () = self.signals.next() => return Ok(Exit::Interrupted),
+            () = self.signals.next() => return self.abort_update().await,
         }
         // The second look sees what was made; only starting is left.
         let start = Wanted {
@@ -182,6 +183,15 @@ impl<'a> Foreground<'a> {
                 ))
             }
         }
+    }
+
+    /// Rolls back canaries. A second signal leaves that to the daemon.
+    async fn abort_update(&mut self) -> Result<Exit> {
+        tokio::select! {
+            aborted = self.work.target.interrupted(self.work) => aborted?,
+            () = self.signals.next() => {}
+        }
+        Ok(Exit::Interrupted)
     }
 
     async fn follower(&self, services: Services) -> Result<Follower> {
@@ -265,6 +275,7 @@ impl<'a> Foreground<'a> {
                     started = true;
                     ufw::warn_project(&*self.work.host, &self.work.project.name).await;
                     revisions::record(self.work, "up", false).await;
+                    routes::print(self.work, false).await;
                     self.catch_up(follower, plan).await?
                 }
                 exited = follower.next() => exited?,

@@ -1,14 +1,15 @@
 //! Where a project is reached, on either target: the URLs of its routes with their state, and its published ports.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use orc_base::{Kind, Result};
-use orc_compose::model::Project;
-use orc_compose::state::labels;
+use orc_compose::converge::diagnosis::Diagnosis;
+use orc_compose::state::deployed::Deployed;
+use orc_compose::state::{labels, task_containers};
 use orc_host::Host;
-use orc_host::container::ContainerFilter;
+use orc_host::container::{Container, ContainerFilter};
 use orc_host::ingress::{CertificateState, RouteStatus, refusal};
 use orc_host::swarm::STACK;
 use orc_swarm::names::NamespacedName;
@@ -17,8 +18,8 @@ use orc_ui::{escape, out};
 use tokio::time::Instant;
 
 use crate::connection::Connection;
+use crate::execute::Work;
 use crate::names;
-use crate::options::RunOptions;
 
 /// How long `up` gives a service to listen and a certificate to arrive, with and without `--wait`.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -109,24 +110,66 @@ pub async fn of_project(
     Ok(found)
 }
 
+/// Why a route has no ready replica: the diagnosis of one that has failed.
+pub async fn diagnose(session: &dyn Connection, route: &RouteStatus) -> Result<Option<Diagnosis>> {
+    if route.ready > 0 || is_idle(route) {
+        return Ok(None);
+    }
+    let host = session.host().await?;
+    for container in replicas(session, &*host, route).await? {
+        let diagnosis = Diagnosis::of(&*host, &container).await;
+        if diagnosis.failed {
+            return Ok(Some(diagnosis));
+        }
+    }
+    Ok(None)
+}
+
+/// The containers behind the route of a Compose or Swarm service.
+async fn replicas(
+    session: &dyn Connection,
+    host: &dyn Host,
+    route: &RouteStatus,
+) -> Result<Vec<Container>> {
+    if !route.cluster {
+        let (project, service) = route.name.split_once('/').unwrap_or_default();
+        let mut all = host
+            .list_containers(&ContainerFilter::labelled(labels::PROJECT, project))
+            .await?;
+        all.retain(|one| names::service(one) == service && !names::is_one_off(one));
+        return Ok(all);
+    }
+    let cluster = session.membership().await?.services().await?;
+    let mut services = cluster.list_services().await?;
+    services.retain(|one| {
+        NamespacedName::of(&one.spec.name, &one.spec.labels).is_ok_and(|name| is_of(route, &name))
+    });
+    let Some(service) = services.first() else {
+        return Ok(Vec::new());
+    };
+    let project = service.spec.labels.get(STACK).cloned().unwrap_or_default();
+    let deployed = Deployed {
+        project,
+        services,
+        tasks: cluster.list_tasks().await?,
+    };
+    Ok(task_containers::inspect_all(host, task_containers::reported(&deployed)).await)
+}
+
 /// Ends `up` with the project's addresses. The project is up by now, so a failure is only a warning.
-pub async fn print(session: &dyn Connection, project: &Project, options: RunOptions, waits: bool) {
+pub(crate) async fn print(work: &Work<'_>, waits: bool) {
+    let options = work.options;
     if options.dry_run || matches!(options.progress, Mode::Quiet | Mode::Json) {
         return;
     }
-    if let Err(error) = try_print(
-        session,
-        project,
-        if waits { WAIT_TIMEOUT } else { DETACH_TIMEOUT },
-    )
-    .await
-    {
+    let timeout = if waits { WAIT_TIMEOUT } else { DETACH_TIMEOUT };
+    if let Err(error) = try_print(work, timeout).await {
         out::warning(&format!("cannot list the project's URLs: {error}"));
     }
 }
 
-async fn try_print(session: &dyn Connection, project: &Project, timeout: Duration) -> Result<()> {
-    let host = session.host().await?;
+async fn try_print(work: &Work<'_>, timeout: Duration) -> Result<()> {
+    let (host, project) = (&*work.host, work.project);
     let routed: Vec<&str> = project
         .services
         .values()
@@ -134,10 +177,10 @@ async fn try_print(session: &dyn Connection, project: &Project, timeout: Duratio
         .map(|service| service.name.as_str())
         .collect();
     let deadline = Instant::now() + timeout;
-    let mut routes = of_project(&*host, &project.name, &routed).await?;
+    let mut routes = of_project(host, &project.name, &routed).await?;
     while routes.values().any(|routes| routes.is_settling) && Instant::now() < deadline {
         tokio::time::sleep(POLL).await;
-        routes = of_project(&*host, &project.name, &routed).await?;
+        routes = of_project(host, &project.name, &routed).await?;
     }
     let mut rows = Vec::new();
     for (service, routes) in &routes {
@@ -151,7 +194,7 @@ async fn try_print(session: &dyn Connection, project: &Project, timeout: Duratio
             ));
         }
     }
-    rows.extend(published_ports(session, project).await?);
+    rows.extend(published_ports(work).await?);
     rows.sort_by(|a, b| a.0.cmp(&b.0));
     let width = rows
         .iter()
@@ -180,69 +223,33 @@ fn describe(state: &CertificateState) -> &'static str {
 }
 
 /// Pairs of a service and its ports, such as `0.0.0.0:8080->80/tcp`.
-async fn published_ports(
-    session: &dyn Connection,
-    project: &Project,
-) -> Result<Vec<(String, String)>> {
+async fn published_ports(work: &Work<'_>) -> Result<Vec<(String, String)>> {
     /// A range can have thousands.
     const MAX_SHOWN: usize = 8;
-    if project
+    let services: Vec<String> = work
+        .project
         .services
         .values()
-        .all(|service| service.ports.is_empty())
-    {
+        .filter(|service| !service.ports.is_empty())
+        .map(|service| service.name.clone())
+        .collect();
+    if services.is_empty() {
         return Ok(Vec::new());
     }
     let mut ports = BTreeMap::<String, BTreeSet<(SocketAddr, String)>>::new();
-    let mut add = |service: &str, ip: Option<IpAddr>, port: u16, target: String| {
-        let ip = ip
-            .filter(|ip| !ip.is_unspecified())
-            .unwrap_or([0; 4].into());
-        ports
-            .entry(service.to_owned())
-            .or_default()
-            .insert(((ip, port).into(), target));
-    };
-    let filter = ContainerFilter::labelled(labels::PROJECT, &project.name);
-    let mut containers = session.host().await?.list_containers(&filter).await?;
-    containers.retain(|one| one.spec.sandbox.is_none() && !names::is_one_off(one));
-    for container in &containers {
+    let containers = work.target.containers(work, &services).await?;
+    for container in containers.iter().filter(|one| !names::is_one_off(one)) {
         for port in &container.published {
-            add(
-                names::service(container),
-                Some(port.host_ip),
-                port.host_port,
-                port.port.to_string(),
-            );
-        }
-    }
-    if containers.is_empty() {
-        let services = match session
-            .membership()
-            .await?
-            .services()
-            .await?
-            .list_services()
-            .await
-        {
-            Err(error) if error.kind() == Kind::Unavailable => Vec::new(),
-            services => services?,
-        };
-        for service in services
-            .iter()
-            .filter(|one| one.spec.labels.get(STACK) == Some(&project.name))
-        {
-            let name = orc_swarm::lower::export::compose_name(&service.spec, &service.spec.name);
-            for port in &service.ports {
-                if let Some(published) = port.published {
-                    add(
-                        name,
-                        port.loopback.then(|| [127, 0, 0, 1].into()),
-                        published,
-                        format!("{}/{}", port.target, port.protocol),
-                    );
-                }
-            }
+            // A port on all addresses is listed once, not for each family.
+            let ip = if port.host_ip.is_unspecified() {
+                Ipv4Addr::UNSPECIFIED.into()
+            } else {
+                port.host_ip
+            };
+            let own = ports
+                .entry(names::service(container).to_owned())
+                .or_default();
+            own.insert(((ip, port.host_port).into(), port.port.to_string()));
         }
     }
     let row = |(service, ports): (String, BTreeSet<(SocketAddr, String)>)| {

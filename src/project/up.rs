@@ -9,11 +9,19 @@ use crate::execute::Work;
 use crate::journal;
 use crate::revisions;
 use crate::rollback::take_back;
+use crate::routes;
 
 /// [`in_background`], with a rollback of canaries after Ctrl-C. A second Ctrl-C leaves that to the daemon.
 pub(crate) async fn interruptible(work: &Work<'_>, wanted: Up, seen: Observed) -> Outcome {
-    let outcome =
-        or_interrupted(async { Ok(in_background(work, wanted, seen).await.map(|()| OK)?) }).await;
+    let (starts, waits) = (wanted.start, wanted.wait);
+    let outcome = or_interrupted(async {
+        in_background(work, wanted, seen).await?;
+        if starts {
+            routes::print(work, waits).await;
+        }
+        Ok(OK)
+    })
+    .await;
     if outcome
         .as_ref()
         .is_err_and(|failure| failure.code == INTERRUPTED)

@@ -5,7 +5,7 @@ use orc_host::swarm::{Service, ServiceMode, Task, TaskState, UpdateState};
 
 use crate::plan::Until;
 use crate::plan::cluster_action::ServiceWait;
-use crate::state::deployed::{Deployed, has_canary, update_state};
+use crate::state::deployed::{Deployed, has_canary, is_idle, update_state};
 
 /// How far a service is.
 #[derive(Debug, PartialEq, Eq)]
@@ -26,6 +26,9 @@ pub(crate) fn assess<'d>(
     service: &'d Service,
     wait: &ServiceWait,
 ) -> (Rollout, Option<&'d Task>) {
+    if service.spec.is_scheduled() || is_idle(service) {
+        return (Rollout::Reached, None);
+    }
     let (current, outdated): (Vec<&Task>, Vec<&Task>) = deployed
         .replicas(service)
         .into_iter()

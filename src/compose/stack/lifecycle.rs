@@ -63,7 +63,7 @@ fn start_all(
                 TaskState::Complete => is_named || !service.spec.mode.is_job(),
                 state => state > TaskState::Complete,
             });
-        if has_ended || is_stopped(service) {
+        if (has_ended && !service.spec.is_scheduled()) || is_stopped(service) {
             let mut spec = started(&service.spec);
             spec.task.force_update += u64::from(!is_stopped(service));
             let after = steps.dependencies(key)?;
@@ -78,7 +78,8 @@ fn start_all(
 pub fn stop(project: &Project, deployed: &Deployed, options: &Stop) -> Result<Plan> {
     let scope = selected(project, deployed, &options.services)?;
     in_reverse(project, deployed, &scope, |steps, service, after| {
-        let is_down = is_stopped(service) || service.spec.mode.is_job();
+        let is_down =
+            is_stopped(service) || (service.spec.mode.is_job() && !service.spec.is_scheduled());
         let needs_stop = !is_down || deployed.active(service).next().is_some();
         needs_stop.then(|| steps.stop(service, options.timeout, true, "stop", after))
     })
@@ -122,7 +123,9 @@ pub fn remove(project: &Project, deployed: &Deployed, options: &Remove) -> Resul
     let scope = selected(project, deployed, &options.services)?;
     in_reverse(project, deployed, &scope, |steps, service, after| {
         let replicas = deployed.replicas(service);
-        let has_ended = !replicas.is_empty() && deployed.active(service).next().is_none();
+        let has_ended = !replicas.is_empty()
+            && !service.spec.is_scheduled()
+            && deployed.active(service).next().is_none();
         (options.stop || is_stopped(service) || has_ended)
             .then(|| steps.remove(service, None, "rm", after))
     })

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::Result;
-use orc_host::swarm::{Service, ServiceMode, ServiceSpec, TaskState, UpdateState};
+use orc_host::swarm::{Service, ServiceSpec, TaskState, UpdateState};
 
 use crate::model::Project;
 use crate::plan::cluster_action::ClusterAction;
@@ -16,7 +16,7 @@ use crate::stack::model::Stack;
 use crate::stack::plan::{difference, keep_live_settings};
 use crate::stack::steps::{Steps, started, stopped};
 use crate::stack::{sidecars, sources};
-use crate::state::deployed::{Deployed, has_canary, is_stopped, routes, update_state};
+use crate::state::deployed::{Deployed, has_canary, is_stopped, update_state};
 
 /// `stack` has the services to deploy, and the networks, secrets and configs that do not exist yet.
 pub fn plan(project: &Project, stack: &Stack, deployed: &Deployed, options: &Up) -> Result<Plan> {
@@ -173,7 +173,7 @@ impl Release<'_> {
         } else {
             options.recreate_dependencies
         };
-        let mut current = started(&existing.spec);
+        let current = started(&existing.spec);
         if recreate == Recreate::Never {
             let mode = if options.services.is_empty() || options.scale.contains_key(key) {
                 spec.mode
@@ -186,15 +186,6 @@ impl Release<'_> {
             };
         }
         keep_live_settings(&mut spec, &current);
-        let can_idle = routes(&current)
-            .iter()
-            .any(|route| route.idle_timeout.is_some());
-        if can_idle
-            && current.mode == ServiceMode::Replicated(0)
-            && !options.scale.contains_key(key)
-        {
-            current.mode = spec.mode;
-        }
         let changed = difference(&current, &spec);
         let same_task = difference(
             &ServiceSpec {
@@ -206,7 +197,7 @@ impl Release<'_> {
         .is_none();
         let restart = if recreate == Recreate::Force {
             Some("forced".to_owned())
-        } else if options.start && same_task {
+        } else if options.start && same_task && !spec.is_scheduled() {
             self.restart_cause(key, existing)?
         } else {
             None

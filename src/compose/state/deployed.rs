@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use orc_base::Result;
 use orc_host::ingress::settings::{ROUTE, RouteSettings};
 use orc_host::network::Network;
-use orc_host::swarm::{STACK, Service, ServiceSpec, Services, Task, TaskState, UpdateState};
+use orc_host::swarm::{
+    STACK, Service, ServiceMode, ServiceSpec, Services, Task, TaskState, UpdateState,
+};
 
 /// The label of a stopped service: how many replicas `start` gives it.
 pub const STOPPED: &str = "orc.dev/stopped-replicas";
@@ -97,7 +99,7 @@ impl Deployed {
         ended.sort_by_key(|task| {
             (
                 task.desired == TaskState::Shutdown,
-                task.state != TaskState::Complete,
+                task.state != TaskState::Complete && !service.spec.is_scheduled(),
             )
         });
         replicas.extend(ended.into_iter().filter(|task| taken.insert(slot(task))));
@@ -109,6 +111,11 @@ impl Deployed {
 /// Whether `stop`, `kill` or `create` left the service without tasks.
 pub fn is_stopped(service: &Service) -> bool {
     service.spec.labels.contains_key(STOPPED)
+}
+
+/// Whether the service sleeps after its `idle_timeout`.
+pub fn is_idle(service: &Service) -> bool {
+    matches!(service.spec.mode, ServiceMode::Replicated(1..)) && service.wanted == 0
 }
 
 /// The state of the service's last update, if it had one.

@@ -6,12 +6,15 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use orc_base::Time;
+use orc_base::clock::{Clock, SystemClock};
+use orc_base::schedule::Schedule;
 use orc_host::Host;
-use orc_host::container::{Container, Details, Exit, RestartPolicy, State};
+use orc_host::container::{Container, Details, Exit, RestartPolicy, SCHEDULE_LABEL, State};
 use orc_host::network::{Port, PublishedPort};
-use orc_host::swarm::{STACK_IMAGE, Service, Task, TaskState};
+use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, Task, TaskState};
 
-use crate::state::deployed::{Deployed, STOPPED};
+use crate::state::deployed::{Deployed, STOPPED, is_stopped};
 use crate::state::labels;
 
 /// After this time, a container is described by what its node last reported.
@@ -33,6 +36,15 @@ pub fn reported(deployed: &Deployed) -> Vec<Container> {
             .unwrap_or(0)
         {
             all.push(stopped_replica(deployed, service, number.into()));
+        }
+        if let ServiceMode::ReplicatedJob { completions, .. } = service.spec.mode
+            && service.spec.is_scheduled()
+            && replicas.is_empty()
+        {
+            all.extend((1..=completions).map(|number| Container {
+                state: State::Created { exit: None },
+                ..stopped_replica(deployed, service, number)
+            }));
         }
         all.extend(replicas.iter().map(|task| of_task(deployed, service, task)));
     }
@@ -63,6 +75,8 @@ pub async fn inspect(host: &dyn Host, reported: Container) -> Container {
         found.state = State::Restarting { exit: exit.clone() };
     }
     found.labels.extend(reported.labels);
+    found.details.is_scheduled = reported.details.is_scheduled;
+    found.details.next_run = reported.details.next_run;
     found.spec.image = reported.spec.image;
     found.spec.restart = reported.spec.restart;
     Container {
@@ -134,6 +148,28 @@ pub fn of_task(deployed: &Deployed, service: &Service, task: &Task) -> Container
     container
 }
 
+/// An `@every` interval counts from the last run.
+fn next_run(deployed: &Deployed, service: &Service) -> Option<Time> {
+    let label = service
+        .spec
+        .labels
+        .get(SCHEDULE_LABEL)
+        .filter(|_| !is_stopped(service));
+    let schedule: Schedule = label?.parse().ok()?;
+    let last = deployed
+        .tasks
+        .iter()
+        .find(|task| task.service == service.id);
+    if let Some(waiting) = last.filter(|task| task.state == TaskState::Pending) {
+        return Some(waiting.created);
+    }
+    let (since, now) = (
+        last.map_or(service.created, |task| task.created),
+        SystemClock.now(),
+    );
+    schedule.next(schedule.latest(since, now).unwrap_or(since))
+}
+
 fn stopped_replica(deployed: &Deployed, service: &Service, number: u64) -> Container {
     let (project, key) = (&deployed.project, deployed.key(&service.spec.name));
     let (key, name, one_off) = match deployed.one_off(service) {
@@ -175,7 +211,11 @@ fn stopped_replica(deployed: &Deployed, service: &Service, number: u64) -> Conta
         healthcheck: None,
         stop_signal: String::new(),
         hostname: String::new(),
-        details: Details::default(),
+        details: Details {
+            is_scheduled: service.spec.is_scheduled(),
+            next_run: next_run(deployed, service),
+            ..Details::default()
+        },
         state: State::Exited { exit },
         health: None,
         restart_count: 0,

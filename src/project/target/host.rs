@@ -24,7 +24,7 @@ use crate::watch::host::OnHost;
 use crate::watch::runner::{Runner, Watch};
 use crate::watch::stage::Rebuilds;
 use crate::watch::switch::Switch;
-use crate::{files, logs, one_off};
+use crate::{canary, files, logs, one_off};
 
 pub(super) struct HostTarget;
 
@@ -67,8 +67,8 @@ impl Target for HostTarget {
         Ok(())
     }
 
-    async fn interrupted(&self, _work: &Work<'_>) -> Result<()> {
-        Ok(())
+    async fn interrupted(&self, work: &Work<'_>) -> Result<()> {
+        canary::abort(&*work.host, &work.project.name).await
     }
 
     async fn containers(&self, work: &Work<'_>, _services: &[String]) -> Result<Vec<Container>> {
