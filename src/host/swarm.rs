@@ -257,6 +257,22 @@ pub trait Services: Send + Sync {
 
     /// Removes an overlay network. `Invalid` while a service uses it: the error names them.
     async fn remove_network(&self, name: &str) -> Result<()>;
+
+    /// The revision history of a Compose project, or `null`.
+    async fn shared_history(&self, _project: &str) -> Result<serde_json::Value> {
+        no_store()
+    }
+
+    /// Replaces that history, which may have up to 1 MiB; `null` deletes it.
+    async fn set_shared_history(&self, _project: &str, _history: &serde_json::Value) -> Result<()> {
+        no_store()
+    }
+
+    /// Locks a Compose project on all managers until the stream is dropped. It yields `false` if it
+    /// has to wait, and `true` once the lock is held.
+    async fn lock_in_cluster(&self, _project: &str) -> Result<Stream<bool>> {
+        no_store()
+    }
 }
 
 /// The one that `wanted` names: by name, by id, or by the beginning of an id that no other has.

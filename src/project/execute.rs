@@ -96,7 +96,24 @@ pub struct Work<'a> {
 /// Keeps other commands from changing a project until it is dropped.
 #[must_use]
 pub struct ProjectLock {
-    _connection: Option<Stream<bool>>,
+    connections: Vec<Stream<bool>>,
+}
+
+impl ProjectLock {
+    async fn acquire(&mut self, project: &str, request: Result<Stream<bool>>) -> Result<()> {
+        let mut lock = match request {
+            // The daemon of an earlier release has no such lock.
+            Err(error) if error.kind() == Kind::Unsupported => return Ok(()),
+            lock => lock?,
+        };
+        while lock.try_next().await? == Some(false) {
+            out::note(&format!(
+                "Waiting for another command on project {project} to finish"
+            ));
+        }
+        self.connections.push(lock);
+        Ok(())
+    }
 }
 
 impl Work<'_> {
@@ -137,23 +154,28 @@ impl Work<'_> {
 
     /// The same wherever the project runs. A dry run does not wait.
     pub(crate) async fn lock_anywhere(&self) -> Result<ProjectLock> {
-        let none = ProjectLock { _connection: None };
-        let (false, Ok(name)) = (self.options.dry_run, self.project.name.parse()) else {
-            return Ok(none);
+        let mut lock = ProjectLock {
+            connections: Vec::new(),
         };
-        let mut lock = match self.session.storage().await?.lock_project(&name).await {
-            // The daemon of an earlier release has no locks.
-            Err(error) if error.kind() == Kind::Unsupported => return Ok(none),
-            lock => lock?,
+        let project = &self.project.name;
+        let (false, Ok(name)) = (self.options.dry_run, project.parse()) else {
+            return Ok(lock);
         };
-        while lock.try_next().await? == Some(false) {
-            out::note(&format!(
-                "Waiting for another command on project {name} to finish"
-            ));
+        lock.acquire(
+            project,
+            self.session.storage().await?.lock_project(&name).await,
+        )
+        .await?;
+        if location::is_manager(self.session).await?
+            && (self.target.location() == Location::Cluster || self.runs_elsewhere().await?)
+        {
+            lock.acquire(
+                project,
+                self.services().await?.lock_in_cluster(project).await,
+            )
+            .await?;
         }
-        Ok(ProjectLock {
-            _connection: Some(lock),
-        })
+        Ok(lock)
     }
 
     /// Looks at the machine.

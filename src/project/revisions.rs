@@ -1,26 +1,50 @@
 //! Reads and writes a project's revision history, which the daemon stores for all users.
+//!
+//! For a project on a cluster, the managers share a second copy. The newer one counts, so the history
+//! follows the project in both directions.
 
-use orc_base::{Context, Result};
+use orc_base::{Context, Kind, Result};
 use orc_compose::state::history::{History, Revision};
 use orc_compose::state::observe::Observed;
 use orc_ui::out;
 use serde_json::Value;
 
 use crate::execute::Work;
+use crate::location::{self, Location};
+
+/// The cluster keeps its copy in a Secret.
+const MAX_SHARED_BYTES: usize = 700 << 10;
+
+async fn is_shared(work: &Work<'_>) -> Result<bool> {
+    Ok(work.target.location() == Location::Cluster && location::is_manager(work.session).await?)
+}
 
 /// The history of a project; empty if it has none.
 pub async fn read(work: &Work<'_>) -> Result<History> {
     let project = &work.project.name;
-    let stored = work
-        .session
-        .storage()
-        .await?
-        .history(&project.parse()?)
-        .await;
-    let history: Result<Option<History>> =
-        stored.and_then(|json| Ok(serde_json::from_value(json)?));
-    let history = history.context(|| format!("read the history of project {project}"))?;
-    Ok(history.unwrap_or_default())
+    let parse = |stored: Result<Value>| -> Result<History> {
+        let history: Result<Option<History>> =
+            stored.and_then(|json| Ok(serde_json::from_value(json)?));
+        Ok(history
+            .context(|| format!("read the history of project {project}"))?
+            .unwrap_or_default())
+    };
+    let local = parse(
+        work.session
+            .storage()
+            .await?
+            .history(&project.parse()?)
+            .await,
+    )?;
+    if !is_shared(work).await? {
+        return Ok(local);
+    }
+    let shared = parse(if_supported(
+        work.services().await?.shared_history(project).await,
+    ))?;
+    Ok(std::cmp::max_by_key(shared, local, |history| {
+        history.revisions.last().map(|last| last.time)
+    }))
 }
 
 /// Adds what is running as a revision, unless it equals the last one. If the command `changed_nothing`,
@@ -46,7 +70,7 @@ pub async fn record(work: &Work<'_>, by: &str, changed_nothing: bool) {
         {
             return Ok(());
         }
-        write(work, serde_json::to_value(history)?).await
+        write(work, Some(history)).await
     };
     if let Err(error) = add.await {
         out::warning(&format!(
@@ -57,12 +81,34 @@ pub async fn record(work: &Work<'_>, by: &str, changed_nothing: bool) {
 
 /// Deletes all revisions of a project.
 pub async fn clear(work: &Work<'_>) -> Result<()> {
-    write(work, Value::Null).await
+    write(work, None).await
 }
 
-async fn write(work: &Work<'_>, history: Value) -> Result<()> {
-    let storage = work.session.storage().await?;
+async fn write(work: &Work<'_>, mut history: Option<History>) -> Result<()> {
+    let (project, storage) = (&work.project.name, work.session.storage().await?);
     storage
-        .set_history(&work.project.name.parse()?, history)
-        .await
+        .set_history(&project.parse()?, serde_json::to_value(&history)?)
+        .await?;
+    if !is_shared(work).await? {
+        return Ok(());
+    }
+    if let Some(history) = &mut history {
+        while serde_json::to_vec(history)?.len() > MAX_SHARED_BYTES {
+            history.revisions.remove(0);
+        }
+    }
+    if_supported(
+        work.services()
+            .await?
+            .set_shared_history(project, &serde_json::to_value(history)?)
+            .await,
+    )
+}
+
+/// A manager of an earlier release keeps only its own copy.
+fn if_supported<T: Default>(result: Result<T>) -> Result<T> {
+    match result {
+        Err(error) if error.kind() == Kind::Unsupported => Ok(T::default()),
+        result => result,
+    }
 }

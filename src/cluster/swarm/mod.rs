@@ -10,6 +10,7 @@ mod find;
 mod locate;
 mod logs;
 pub(crate) mod merge;
+mod projects;
 pub(crate) mod read;
 mod registry;
 pub(crate) mod revise;
@@ -152,6 +153,18 @@ impl Services for Swarm {
 
     async fn list_networks(&self) -> Result<Vec<Network>> {
         sources::networks(&*self.objects).await
+    }
+
+    async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
+        projects::history(&*self.objects, project).await
+    }
+
+    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
+        projects::set_history(&*self.objects, project, history).await
+    }
+
+    async fn lock_in_cluster(&self, project: &str) -> Result<Stream<bool>> {
+        projects::lock(self.objects.clone(), self.clock.clone(), project).await
     }
 
     async fn remove_network(&self, name: &str) -> Result<()> {

@@ -14,10 +14,13 @@ use crate::client::address::Address;
 use crate::client::membership::whole;
 use crate::client::request::Ask;
 use crate::client::settings::with_credentials;
+use crate::client::storage::outdated;
 use crate::client::{Client, log_address, until_error};
 use crate::convert::{network, service, source};
 use crate::stream::{Frames, parse_line};
 use crate::wire;
+
+const HISTORY: &str = "/orc/v1/cluster/projects/{}/history";
 
 /// The body that asks for `spec`: in Docker's words, when they say all of it.
 fn body(spec: &ServiceSpec) -> Result<wire::service::ServiceSpec> {
@@ -185,6 +188,28 @@ impl Services for Client {
 
     async fn list_networks(&self) -> Result<Vec<Network>> {
         self.networks("swarm").await
+    }
+
+    async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
+        Ask::get(Address::of(HISTORY, project))
+            .read(&self.connections)
+            .await
+            .map_err(outdated)
+    }
+
+    async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
+        Ask::put(Address::of(HISTORY, project))
+            .json(history)?
+            .done(&self.connections)
+            .await
+            .map_err(outdated)
+    }
+
+    async fn lock_in_cluster(&self, project: &str) -> Result<Stream<bool>> {
+        Ask::post(Address::of("/orc/v1/cluster/projects/{}/lock", project))
+            .lines(&self.connections)
+            .await
+            .map_err(outdated)
     }
 
     async fn remove_network(&self, name: &str) -> Result<()> {

@@ -5,9 +5,9 @@
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
-    archive, builds, cluster_volumes, clusters, containers, disk, execs, images, ingress, networks,
-    nodes, output, plugins, registries, services, sources, stats, storage, system, tasks,
-    telemetry, transfers, volume_data, volumes,
+    archive, builds, cluster_projects, cluster_volumes, clusters, containers, disk, execs, images,
+    ingress, networks, nodes, output, plugins, registries, services, sources, stats, storage,
+    system, tasks, telemetry, transfers, volume_data, volumes,
 };
 use crate::server::{buildkit, project_files};
 
@@ -61,6 +61,9 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/v1/compose/{}/history" storage::history;
     PUT "/orc/v1/compose/{}/history" storage::set_history;
     POST "/orc/v1/compose/{}/lock" storage::lock;
+    GET "/orc/v1/cluster/projects/{}/history" cluster_projects::history;
+    PUT "/orc/v1/cluster/projects/{}/history" cluster_projects::set_history;
+    POST "/orc/v1/cluster/projects/{}/lock" cluster_projects::lock;
     POST "/orc/v1/staging" storage::upload;
     POST "/orc/v1/staging/probe" storage::probe;
     GET "/orc/v1/staging/{}" storage::download;

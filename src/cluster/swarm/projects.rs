@@ -1,0 +1,237 @@
+//! The lock and the revision history of a Compose project, which all managers share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use orc_base::{Clock, Error, Result};
+use orc_host::stream::Stream;
+use orc_kube::kinds::{LEASE, SECRET};
+use orc_kube::{
+    DeleteOptions, Object, ObjectKind, Objects, Patch, Reason, Scope, Target, WriteOptions,
+    microseconds,
+};
+use orc_swarm::id;
+use orc_swarm::keys::NAME;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+/// Not the project's namespace, which `down` removes.
+const NAMESPACE: &str = "kube-system";
+/// The type of the Secret, which also versions its content.
+const HISTORY_TYPE: &str = "orc.dev/compose-history.v1";
+const HISTORY_KEY: &str = "history.json";
+const FIELD_MANAGER: &str = "orc";
+/// A lock that is not renewed for this long belongs to a manager that has failed.
+const LEASE_DURATION: Duration = Duration::from_secs(20);
+const RENEW_INTERVAL: Duration = Duration::from_secs(4);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+fn name(project: &str) -> String {
+    format!("compose-{}", id::of(project))
+}
+
+fn target(kind: &'static ObjectKind, project: &str) -> Target {
+    Target::new(kind, NAMESPACE, &name(project))
+}
+
+fn metadata(project: &str) -> ObjectMeta {
+    ObjectMeta {
+        name: Some(name(project)),
+        namespace: Some(NAMESPACE.to_owned()),
+        annotations: Some([(NAME.to_owned(), project.to_owned())].into()),
+        ..ObjectMeta::default()
+    }
+}
+
+/// `None` for the errors that a race with another manager explains.
+fn unless<T>(reasons: &[Reason], result: orc_kube::Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(status) if reasons.contains(&status.reason()) => Ok(None),
+        result => Ok(Some(result?)),
+    }
+}
+
+pub(super) async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
+    let Some(found) = unless(
+        &[Reason::NotFound],
+        objects.get(&target(&SECRET, project), "").await,
+    )?
+    else {
+        return Ok(Value::Null);
+    };
+    let secret: Secret = found.to()?;
+    match secret.data.unwrap_or_default().get(HISTORY_KEY) {
+        Some(json) if secret.type_.as_deref() == Some(HISTORY_TYPE) => {
+            Ok(serde_json::from_slice(&json.0)?)
+        }
+        _ => Err(Error::invalid(format!(
+            "secret {NAMESPACE}/{} has an unknown format: upgrade orc",
+            name(project)
+        ))),
+    }
+}
+
+pub(super) async fn set_history(
+    objects: &dyn Objects,
+    project: &str,
+    history: &Value,
+) -> Result<()> {
+    let (target, options) = (target(&SECRET, project), WriteOptions::by(FIELD_MANAGER));
+    if history.is_null() {
+        return unless(
+            &[Reason::NotFound],
+            objects.delete(&target, &DeleteOptions::default()).await,
+        )
+        .map(drop);
+    }
+    let secret = Object::from_typed(&Secret {
+        metadata: metadata(project),
+        type_: Some(HISTORY_TYPE.to_owned()),
+        data: Some(
+            [(
+                HISTORY_KEY.to_owned(),
+                ByteString(serde_json::to_vec(history)?),
+            )]
+            .into(),
+        ),
+        ..Secret::default()
+    })?;
+    if unless(
+        &[Reason::NotFound],
+        objects.update(&target, secret.clone(), &options).await,
+    )?
+    .is_none()
+    {
+        objects
+            .create(&Scope::inside(&SECRET, NAMESPACE), secret, &options)
+            .await?;
+    }
+    Ok(())
+}
+
+/// See [`orc_host::swarm::Services::lock_in_cluster`].
+pub(super) async fn lock(
+    objects: Arc<dyn Objects>,
+    clock: Arc<dyn Clock>,
+    project: &str,
+) -> Result<Stream<bool>> {
+    let project = project.to_owned();
+    let mut held = try_lock(&objects, &project).await?;
+    if held.is_none() {
+        // The previous command's lock is released shortly after it has exited.
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        held = try_lock(&objects, &project).await?;
+    }
+    let busy = held.is_none().then_some(Ok(false));
+    let acquired = stream::once(async move {
+        let held = match held {
+            Some(held) => held,
+            None => wait(&objects, &project).await?,
+        };
+        Ok::<_, Error>(
+            stream::iter([Ok(true)])
+                .chain(stream::once(async move { Err(held.renew(&*clock).await) })),
+        )
+    });
+    Ok(stream::iter(busy).chain(acquired.try_flatten()).boxed())
+}
+
+async fn try_lock(objects: &Arc<dyn Objects>, project: &str) -> Result<Option<Held>> {
+    let lease = Object::from_typed(&Lease {
+        metadata: metadata(project),
+        spec: Some(LeaseSpec {
+            lease_duration_seconds: LEASE_DURATION.as_secs().try_into().ok(),
+            ..LeaseSpec::default()
+        }),
+    })?;
+    let created = objects
+        .create(
+            &Scope::inside(&LEASE, NAMESPACE),
+            lease,
+            &WriteOptions::by(FIELD_MANAGER),
+        )
+        .await;
+    Ok(
+        unless(&[Reason::AlreadyExists], created)?.map(|written| Held {
+            objects: Arc::clone(objects),
+            target: target(&LEASE, project),
+            uid: written.object.uid().to_owned(),
+        }),
+    )
+}
+
+/// Expiry is measured on this node, so the clocks of the managers need not agree.
+async fn wait(objects: &Arc<dyn Objects>, project: &str) -> Result<Held> {
+    let target = target(&LEASE, project);
+    let (mut version, mut since) = (String::new(), Instant::now());
+    loop {
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        match unless(&[Reason::NotFound], objects.get(&target, "").await)? {
+            None => {
+                if let Some(held) = try_lock(objects, project).await? {
+                    return Ok(held);
+                }
+            }
+            Some(lease) if lease.resource_version() != version => {
+                (version, since) = (lease.resource_version().to_owned(), Instant::now());
+            }
+            Some(_) if since.elapsed() > LEASE_DURATION => {
+                let options = DeleteOptions {
+                    version: Some(version.clone()),
+                    ..DeleteOptions::default()
+                };
+                unless(
+                    &[Reason::NotFound, Reason::Conflict],
+                    objects.delete(&target, &options).await,
+                )?;
+            }
+            Some(_) => {}
+        }
+    }
+}
+
+/// A Lease that is deleted when this is dropped.
+struct Held {
+    objects: Arc<dyn Objects>,
+    target: Target,
+    uid: String,
+}
+
+impl Held {
+    /// Returns only if another manager has taken the lock.
+    async fn renew(&self, clock: &dyn Clock) -> Error {
+        loop {
+            tokio::time::sleep(RENEW_INTERVAL).await;
+            let patch = Patch::Merge(
+                json!({ "metadata": { "uid": self.uid }, "spec": { "renewTime": microseconds(clock.now()) } }),
+            );
+            let renewed = self
+                .objects
+                .patch(&self.target, &patch, &WriteOptions::by(FIELD_MANAGER))
+                .await;
+            if let Ok(None) = unless(
+                &[Reason::NotFound, Reason::Conflict, Reason::Invalid],
+                renewed,
+            ) {
+                return Error::conflict("the project's lock has expired");
+            }
+        }
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        let (objects, target) = (Arc::clone(&self.objects), self.target.clone());
+        let options = DeleteOptions {
+            uid: Some(std::mem::take(&mut self.uid)),
+            ..DeleteOptions::default()
+        };
+        // If this fails, the Lease expires.
+        tokio::spawn(async move { objects.delete(&target, &options).await.map(drop) });
+    }
+}
