@@ -190,7 +190,7 @@ enum Command {
     Delete(Box<Delete>),
     /// Manage kubectl access to the cluster
     Kube(Kube),
-    /// Explain a pod's placement, or why it is not running
+    /// Explain the state and placement of a service, container or pod
     Why(why::Why),
     /// Run a multi-node cluster on this host for learning and testing
     Lab(lab::Lab),

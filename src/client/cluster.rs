@@ -2,7 +2,9 @@
 
 use orc_base::{Error, Kind, Result};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
-use orc_host::swarm::{LocalState, Membership, Node, ServiceMode, Services, TaskState, find};
+use orc_host::swarm::{
+    LocalState, Membership, Node, STACK, ServiceMode, Services, TaskState, find,
+};
 use orc_ui::out;
 
 /// Docker's name for the node that a command runs on.
@@ -38,36 +40,45 @@ pub async fn find_nodes(
     Ok(names.iter().map(node).collect())
 }
 
-/// The container of a running task of the cluster, on whichever node: of a service of `project`, or of one by its
-/// whole name. An `index` of 0 is any. Nothing when there is none, or this machine manages no cluster.
+/// The container of a started task, on any node. `name` is a service of `project`, a service of the cluster
+/// (`shop_web`), or one replica (`shop_web.2`, `shop-web-2`). `None` if this host manages no cluster.
 pub async fn task_container(
     membership: &dyn Membership,
     project: Option<&str>,
-    service: &str,
-    index: u64,
+    name: &str,
 ) -> Result<Option<String>> {
     let services = membership.services().await?;
     let all = match services.list_services().await {
         Err(error) if error.kind() == Kind::Unavailable => return Ok(None),
         all => all?,
     };
-    let names = [
-        project.map(|project| format!("{project}_{service}")),
-        Some(service.to_owned()),
-    ];
-    let mut names = names.into_iter().flatten();
-    let Some(found) = names.find_map(|name| all.iter().find(|one| one.spec.name == name)) else {
-        return Ok(None);
-    };
-    let mut tasks = services.list_tasks().await?;
-    tasks.retain(|task| {
-        let is_meant = index == 0 || task.slot == index;
-        task.service == found.id && task.state == TaskState::Running && is_meant
+    let tasks = services.list_tasks().await?;
+    let started = tasks
+        .iter()
+        .filter(|task| matches!(task.state, TaskState::Starting | TaskState::Running));
+    let ranked = started.filter_map(|task| {
+        let spec = &all.iter().find(|one| one.id == task.service)?.spec;
+        let (service, slot) = (&spec.name, task.slot);
+        let stack = spec.labels.get(STACK);
+        let key = stack.and_then(|stack| service.strip_prefix(stack)?.strip_prefix('_'));
+        let matches = [
+            project.is_some_and(|project| *service == format!("{project}_{name}")),
+            name == service,
+            name == format!("{service}.{slot}") || name == format!("{service}.{slot}.{}", task.id),
+            stack
+                .zip(key)
+                .is_some_and(|(stack, key)| name == format!("{stack}-{key}-{slot}")),
+        ];
+        let rank = matches.iter().position(|matches| *matches)?;
+        Some((
+            rank,
+            task.desired == TaskState::Shutdown,
+            !task.is_current,
+            slot,
+            &task.container,
+        ))
     });
-    let first = tasks
-        .into_iter()
-        .min_by_key(|task| (!task.is_current, task.slot));
-    Ok(first.map(|task| task.container))
+    Ok(ranked.min().map(|(.., container)| container.clone()))
 }
 
 fn scaled(name: &str, mode: ServiceMode, number: u64) -> Result<ServiceMode> {

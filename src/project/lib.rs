@@ -13,6 +13,7 @@ pub mod bake;
 pub mod canary;
 pub mod connection;
 pub mod containers;
+pub mod diagnosis;
 mod dry_run;
 pub mod execute;
 pub mod files;

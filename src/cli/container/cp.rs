@@ -1,6 +1,7 @@
 //! `cp`: files between this host and a container.
 
 use clap::Args;
+use orc_client::cluster::task_container;
 use orc_client::copy::CopyOptions;
 use orc_client::exit::{OK, Outcome};
 use orc_spec::flags::copy;
@@ -41,9 +42,18 @@ pub(crate) struct CopyFlags {
 impl Cp {
     /// Says on standard error how much was copied, as Docker does.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let (from, to) = (copy::location(&self.source), copy::location(&self.target));
+        let (mut from, mut to) = (copy::location(&self.source), copy::location(&self.target));
         copy::check(&from, &to)?;
         let host = session.host().await?;
+        for end in [&mut from, &mut to] {
+            if let copy::Location::Container { name, .. } = end
+                && host.inspect_container(name).await.is_err()
+                && session.is_manager().await
+                && let Some(id) = task_container(&*session.membership().await?, None, name).await?
+            {
+                *name = id;
+            }
+        }
         self.flags.options().copy(&*host, from, to).await?;
         Ok(OK)
     }

@@ -72,8 +72,7 @@ impl Exec {
             Err(error) if error.kind() == Kind::NotFound => {
                 let project = flags.load_or_name(&[]).ok().map(|project| project.name);
                 let task =
-                    task_container(&*session.membership().await?, project.as_deref(), name, 0)
-                        .await?;
+                    task_container(&*session.membership().await?, project.as_deref(), name).await?;
                 (task.ok_or(error)?, true)
             }
             Err(error) => return Err(error.into()),

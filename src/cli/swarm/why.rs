@@ -1,36 +1,77 @@
-//! `orc why`: why a pod is where it is, or nowhere.
+//! `orc why`: explains the state of a service, and the placement of its pods.
 
 use clap::Args;
+use orc_base::{Error, Result};
 use orc_client::exit::{OK, Outcome};
-use orc_ui::out;
+use orc_compose::load::load;
+use orc_project::diagnosis::{Report, explain};
+use orc_ui::{escape, out};
 
 use crate::cli::kube::flags::ClusterFlags;
+use crate::cli::project::ProjectFlags;
 use crate::cli::session::Session;
 
-/// Explain a pod's placement, or why it is not running
+/// Explain the state and placement of a service, container or pod
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc why web-0                 show which nodes reject a pod, or its startup progress\n  \
-    orc why web                   explain the pods of a workload or service\n  \
+    orc why web                   show a service's exit code, failed probe and last log lines\n  \
     orc why -n shop deploy/web    use kubectl's TYPE/NAME form")]
 pub(crate) struct Why {
     /// Namespace to search [default: the context's namespace, then all namespaces]
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Name of a pod, workload, service or task
+    /// Name of a container, pod, workload, service or task
     name: String,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
 impl Why {
-    /// Prints an answer a pod; troubles come first.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let cluster = self.cluster.require(session).await?;
-        let namespace = self.namespace.as_ref().unwrap_or(&cluster.namespace);
-        let only = self.namespace.is_some();
-        let answers = orc_cluster::why::ask(&*cluster.objects, &self.name, namespace, only).await?;
-        answers.iter().for_each(|answer| out::line(answer));
+        let mut report = Report::default();
+        // A user of a kubeconfig may have no access to a daemon.
+        if self.namespace.is_none()
+            && self.cluster.kubeconfig.is_none()
+            && session.host().await.is_ok()
+        {
+            let project = ProjectFlags::default()
+                .options(&[])
+                .and_then(|options| load(&options))
+                .ok();
+            report = explain(
+                session,
+                project.as_ref().map(|loaded| loaded.project.name.as_str()),
+                &self.name,
+            )
+            .await?;
+        }
+        report
+            .findings
+            .iter()
+            .for_each(|text| out::line(&escape::text(text)));
+        match self
+            .placement(
+                session,
+                report.cluster_service.as_ref().unwrap_or(&self.name),
+            )
+            .await
+        {
+            Err(_) if !report.findings.is_empty() => {}
+            answers => answers?.iter().for_each(|answer| out::line(answer)),
+        }
         Ok(OK)
+    }
+
+    /// One answer per pod, problems first.
+    async fn placement(&self, session: &Session, name: &str) -> Result<Vec<String>> {
+        let missing = || {
+            Error::not_found(format!(
+                "no container or running service is named {name}, and this host is not part of a cluster"
+            ))
+        };
+        let cluster = self.cluster.connect(session).await?.ok_or_else(missing)?;
+        let namespace = self.namespace.as_ref().unwrap_or(&cluster.namespace);
+        orc_cluster::why::ask(&*cluster.objects, name, namespace, self.namespace.is_some()).await
     }
 }

@@ -90,6 +90,7 @@ pub(crate) async fn commit(mut call: Call) -> Result<Reply> {
         pause: query.get("pause").is_none() || query.flag("pause"),
     };
     let name = query.needed("container")?;
-    let id = call.host.commit_container(name, &spec).await?;
+    let host = call.elsewhere.host("/containers/{}", name).await?;
+    let id = host.commit_container(name, &spec).await?;
     reply::json(StatusCode::CREATED, &wire::CommitReply { id })
 }

@@ -1,0 +1,80 @@
+//! Explains the state of a service or container, on the host or on the cluster.
+
+use std::collections::BTreeSet;
+
+use orc_base::Result;
+use orc_compose::converge::diagnosis::Diagnosis;
+use orc_compose::state::{labels, task_containers};
+use orc_host::container::Container;
+
+use crate::connection::Connection;
+use crate::location::Location;
+use crate::names;
+use crate::target::select;
+
+/// What is known about a name.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// One text per container, then one per failing route.
+    pub findings: Vec<String>,
+    /// The cluster's name for the service, if it runs there.
+    pub cluster_service: Option<String>,
+}
+
+/// `name` is a container, or a service of `project`. Without a project, it may be one of any.
+pub async fn explain(
+    session: &dyn Connection,
+    project: Option<&str>,
+    name: &str,
+) -> Result<Report> {
+    let host = session.host().await?;
+    let qualified =
+        |one: &Container| format!("{}_{}", one.labels[labels::PROJECT], names::service(one));
+    let is_meant = |one: &Container| {
+        let is_in_project = project.is_none_or(|project| one.labels[labels::PROJECT] == project);
+        let is_of_service = qualified(one) == name || is_in_project && names::service(one) == name;
+        one.name == name || is_of_service && !names::is_one_off(one)
+    };
+    let mut containers = select::all_containers(session, Some(Location::Host)).await?;
+    containers.retain(is_meant);
+    let mut report = Report::default();
+    if containers.is_empty() {
+        containers = select::all_containers(session, Some(Location::Cluster)).await?;
+        containers.retain(is_meant);
+        report.cluster_service = containers.first().map(qualified);
+        containers = task_containers::inspect_all(&*host, containers).await;
+    }
+    let services = BTreeSet::from_iter(containers.iter().map(|one| {
+        (
+            one.labels[labels::PROJECT].clone(),
+            names::service(one).to_owned(),
+        )
+    }));
+    if containers.is_empty() {
+        containers.extend(
+            host.inspect_container(name)
+                .await
+                .ok()
+                .filter(|one| one.name == name),
+        );
+    }
+    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    for container in &containers {
+        let mut diagnosis = Diagnosis::of(&*host, container).await;
+        if diagnosis.ok {
+            diagnosis.log.clear();
+        }
+        report.findings.push(diagnosis.to_string());
+    }
+    for (project, service) in services {
+        let routes = crate::routes::of_project(&*host, &project, &[&service])
+            .await?
+            .into_values();
+        report.findings.extend(
+            routes
+                .flat_map(|routes| routes.problems)
+                .map(|problem| format!("route of {service}: {problem}")),
+        );
+    }
+    Ok(report)
+}
