@@ -12,9 +12,10 @@ use k8s_openapi::api::core::v1::Pod;
 use orc_swarm::depends_on::Condition;
 
 use crate::cache::Cache;
-use crate::control::pods::{is_ready, phase};
+use crate::control::pods::{has_ended, is_ready, phase};
 use crate::object::Facts;
-use orc_swarm::keys::{AFTER, SERVICE};
+use orc_swarm::extras::Extras;
+use orc_swarm::keys::{AFTER, SERVICE, UNHEALTHY};
 
 /// A service that a pod waits for.
 struct Awaited<'a> {
@@ -42,11 +43,41 @@ pub(crate) fn missing(cache: &Cache, pod: &Pod) -> Option<String> {
         let point = Condition::parse(point)?;
         Some(Awaited { service, point })
     });
+    let is_compose = Extras::read(pod.annotations())
+        .is_ok_and(|extras| extras.is_some_and(|extras| extras.compose.is_some()));
     let open: Vec<String> = awaited
+        .filter(|one| !is_compose || is_starting(cache, pod.namespace(), one))
         .filter(|one| !is_there(cache, pod.namespace(), one))
         .map(|one| one.to_string())
         .collect();
     (!open.is_empty()).then(|| format!("waiting for {}", open.join(" and ")))
+}
+
+/// `orc up` orders a release itself. A later replacement waits only for a dependency that is on its way,
+/// because one that has failed or was stopped does not stop a container on one host either.
+fn is_starting(cache: &Cache, namespace: &str, awaited: &Awaited<'_>) -> bool {
+    let is_stuck = |pod: &Pod| {
+        let conditions = pod
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        let mut reasons = conditions
+            .filter(|one| one.status == "False")
+            .filter_map(|one| one.reason.as_deref());
+        let mut containers = pod
+            .status
+            .iter()
+            .flat_map(|status| status.container_statuses.iter().flatten());
+        reasons.any(|reason| [UNHEALTHY, "Unschedulable", "NodeNotReady"].contains(&reason))
+            || containers.any(|one| one.restart_count > 0)
+    };
+    let mut pods = cache.pods.inside(namespace).filter(|pod| {
+        pod.labels()
+            .get(SERVICE)
+            .is_some_and(|name| name == awaited.service)
+    });
+    awaited.point != Condition::Completed
+        && pods.any(|pod| !pod.is_leaving() && !has_ended(pod) && !is_stuck(pod))
 }
 
 /// One task is enough: when some of them fail later, others must still be able to come back.

@@ -100,7 +100,12 @@ pub(crate) fn assess<'d>(
         }
         // The tasks of a completed job can be gone with their node.
         _ if service.spec.mode.is_job() && service.completed >= wanted => Rollout::Reached,
-        _ if failed.is_some() => Rollout::Failed(count),
+        // A rollout goes on only once the new replicas are ready.
+        _ if failed.is_some()
+            || !outdated.is_empty() && current.iter().any(|task| is_unhealthy(task)) =>
+        {
+            Rollout::Failed(count)
+        }
         _ if (done.len() as u64) < wanted || !behind.is_empty() || is_scaling_down => {
             Rollout::Waiting(count)
         }
@@ -138,10 +143,14 @@ fn has_failed(deployed: &Deployed, service: &Service, task: &Task, wait: &Servic
         }
         TaskState::Starting => {
             let is_down = task.exit_code.is_some_and(|code| code != 0);
-            task.error.starts_with("unhealthy") || is_down && !wait.restarts
+            is_unhealthy(task) || is_down && !wait.restarts
         }
         state => state > TaskState::Running,
     }
+}
+
+fn is_unhealthy(task: &Task) -> bool {
+    task.error.starts_with("unhealthy")
 }
 
 fn has_crashed(deployed: &Deployed, task: &Task) -> bool {

@@ -1,6 +1,7 @@
 //! `run` on a cluster: one more task of a service, for one command. Pure.
 
 use orc_base::{Error, Result};
+use orc_host::image::Healthcheck;
 use orc_host::ingress::settings::ROUTE;
 use orc_host::swarm::{Hooks, ServiceMode, ServiceSpec, autoscale};
 
@@ -55,7 +56,10 @@ impl Job {
         job.task.hooks = Hooks::default();
         job.task.beside.clear();
         // Whoever runs a command sees by himself how it does.
-        job.task.container.healthcheck = None;
+        job.task.container.healthcheck = Some(Healthcheck {
+            test: vec!["NONE".into()],
+            ..Healthcheck::default()
+        });
         let container = &mut job.task.container;
         apply(container, service, &self.options);
         // The job is removed, and its container with it.

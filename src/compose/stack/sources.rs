@@ -9,9 +9,6 @@ use orc_host::swarm::{ServiceSpec, Services, Source, SourceKind, SourceSpec, Tas
 
 use crate::stack::model::{Stack, StackSource};
 
-/// Marks an empty secret, because the API compares only content that is not empty.
-const EMPTY: &str = "orc.dev/empty";
-
 /// The name of the version that has the wanted content, by the name of the first.
 type Names = BTreeMap<(SourceKind, String), String>;
 
@@ -53,9 +50,6 @@ pub async fn resolve(stack: &mut Stack, cluster: &dyn Services, relabel: bool) -
             .filter(|(number, _)| *number == 1 || !source.is_fixed)
             .collect();
         let mut source = source.clone();
-        if kind == SourceKind::Secret && source.spec.data.0.is_empty() {
-            source.spec.labels.insert(EMPTY.into(), "true".into());
-        }
         let mut found = None;
         for candidate in versions.values().rev() {
             if has_content(&source, candidate, cluster, relabel).await? {
@@ -111,10 +105,8 @@ async fn has_content(
     cluster: &dyn Services,
     relabel: bool,
 ) -> Result<bool> {
-    let is_empty = match wanted.kind {
-        SourceKind::Secret => existing.spec.labels.contains_key(EMPTY) || wanted.is_fixed,
-        SourceKind::Config => existing.spec.data.0.is_empty(),
-    };
+    // To the API, empty data means unchanged data. No secret is empty.
+    let is_empty = wanted.kind == SourceKind::Config && existing.spec.data.0.is_empty();
     if wanted.spec.data.0.is_empty() && !is_empty {
         return Ok(false);
     }
