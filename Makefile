@@ -33,7 +33,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl prometheus images app-images clean
+.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl prometheus images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -102,7 +102,7 @@ app-images: images ## Makes images with PostgreSQL, nginx and Flask: target/vm/i
 	@tests/vm/app/images.sh target/vm/images
 
 # What is built for development is ready in a third of the time.
-demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and counter on a cluster
+demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and moves counter from one host to a cluster
 	$(MAKE) --no-print-directory --jobs=2 images target/debug/orc
 	@compose-examples/demo.sh
 
@@ -122,7 +122,8 @@ quick: check unit ## Format, lints and unit tests
 SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging tests -name '*.sh')
 
 format:
-	$(call install,shellcheck)
+	$(call install,pyflakes3 shellcheck)
+	pyflakes3 tests/apps
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 
@@ -153,9 +154,18 @@ SIM_FIRST ?= 1
 
 # How often the example goes up and down.
 CYCLES ?= 300
+# How many random sequences of deployments run.
+SEEDS ?= 200
 
-soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, and hundreds of cycles of one
+soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, hundreds of cycles of one, and random deployments
 	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
+	SEEDS=$(SEEDS) $(E2E) --nocapture random_sequences
+
+APPS ?= wordpress django etcd sentinel
+
+apps: deps-test app-images ## Real applications through deploy, crash, drain, rollback and handover, on one host and on three nodes
+	images/build.sh django etcd mariadb wordpress
+	APPS="$(APPS)" $(E2E) --ignored --nocapture real_applications
 
 # The releases 0.1.0 and 0.2.0, and the one that `bench` compares with. Building them needs the repository's history.
 RELEASES = 82b3be8 d4f267e2

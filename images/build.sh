@@ -42,6 +42,11 @@ debian() { # ROOT PACKAGES
 
 python() { debian "$1" python3-flask,python3-redis; }
 redis() { debian "$1" redis-server; }
+# Those of `make apps`.
+django() { debian "$1" python3-django,python3-psycopg2; }
+etcd() { debian "$1" etcd-server,etcd-client; }
+mariadb() { debian "$1" mariadb-server-core,mariadb-client-core; }
+wordpress() { debian "$1" nginx-light,php-fpm,php-mysql,wordpress; }
 
 [ $# -gt 0 ] || set -- busybox python redis
 for name in "$@"; do

@@ -1,0 +1,30 @@
+# shellcheck shell=bash
+# The helpers of the transcripts, for scripts. They need $SOURCE and $TARGET.
+set -eEu
+trap 'echo "failed at line $LINENO of ${BASH_SOURCE[0]}: $BASH_COMMAND" >&2' ERR
+eval "$(sed -n 's/^\$ //p' "$SOURCE/tests/e2e/project/prelude.txt")"
+
+fail() {
+    echo "FAILED: $*" >&2
+    orc compose ps -a >&2
+    orc compose logs --tail 15 >&2
+    exit 1
+}
+
+prints() { [ "$("${@:2}")" = "$1" ]; }
+
+# Waits until a command prints exactly this.
+expect() { retry prints "$@" || fail "\`${*:2}\` printed \`$("${@:2}" 2>&1)\`, not \`$1\`"; }
+
+# Runs a command in every replica of a service, and counts equal answers.
+everywhere() { # SERVICE COMMAND...
+    local id
+    for id in $(orc compose ps -q "$1"); do orc exec "$id" "${@:2}"; done | sort | uniq -c | xargs
+}
+
+# Drains a node until its tasks have stopped, and activates it again.
+drain() {
+    quiet orc node update --availability drain "$1"
+    retry prints '' "$1" orc ps -q --filter label=com.docker.stack.namespace || fail "tasks stay on $1"
+    quiet orc node update --availability active "$1"
+}
