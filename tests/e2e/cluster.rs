@@ -6,7 +6,7 @@ mod insight;
 mod kubectl;
 mod pods;
 mod promises;
-mod stacks;
+pub(super) mod stacks;
 mod swarm;
 
 use crate::support::cluster::Shared;

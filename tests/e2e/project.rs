@@ -1,5 +1,7 @@
 //! One Compose project on a host and on a cluster. The project's directory exists only on the first node.
 
+mod coverage;
+
 use std::path::Path;
 
 use crate::support::cluster::Cluster;
@@ -28,9 +30,55 @@ fn cluster(name: &str) {
     play(Cluster::new("project", 1, 2).host(), "cluster", name);
 }
 
+/// Runs a script of the repository on a new lab.
+fn script(path: &str, arguments: &[&str]) {
+    let cluster = Cluster::new("project", 1, 2);
+    let mut command = cluster.host().command(["timeout", "1200"]);
+    command
+        .arg(Path::new(crate::REPOSITORY).join(path))
+        .args(arguments);
+    let output = command
+        .env("SOURCE", crate::REPOSITORY)
+        .env("TARGET", "cluster")
+        .output()
+        .expect("a shell");
+    print!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(
+        output.status.success(),
+        "{path} {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}
+
+/// `SEEDS` sequences of `STEPS` operations, starting with the seed `FIRST_SEED`.
+#[test]
+fn random_sequences_lose_nothing() {
+    let setting = |name, default: u32| {
+        std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+    };
+    let (first, steps) = (setting("FIRST_SEED", 1), setting("STEPS", 4).to_string());
+    for seed in first..first + setting("SEEDS", 3) {
+        script(
+            "tests/e2e/project/sequence.sh",
+            &[&seed.to_string(), &steps],
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs the images of `make apps`"]
+fn real_applications() {
+    let names = std::env::var("APPS").expect("the applications");
+    for name in names.split_whitespace() {
+        script("tests/apps/run.sh", &[name]);
+    }
+}
+
 /// A transcript that runs on both targets is a parity case: both must print the same.
 macro_rules! transcripts {
     ($($name:ident: $($target:ident),+;)*) => {
+        const TRANSCRIPTS: &[(&str, &[&str])] = &[$((stringify!($name), &[$(stringify!($target)),+])),*];
+
         $(mod $name {
             $(#[test]
             fn $target() {
@@ -41,8 +89,10 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;
+    managers: cluster;
     diagnosis: host, cluster;
     values: host, cluster;
     names: host, cluster;

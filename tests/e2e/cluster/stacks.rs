@@ -5,31 +5,30 @@ use crate::e2e::examples::{example, script};
 use crate::support::cluster::{BUSYBOX, Cluster};
 use crate::support::lab::{Lab, run, until};
 
-/// The same words for a project that is on the cluster. `exec` finds its task without being told, and what is to
-/// stop and not to go is wanted no more.
+/// The examples that `make test` runs on a cluster as well as on a host.
+pub(crate) const EXAMPLES_ON_BOTH: &str =
+    "networks hooks overrides sidecar provider health secrets scale rolling contexts watch";
+
+/// Adds `--cluster` to the commands that may be a project's first or last. The others find it.
 const ON_CLUSTER: &str = r#"#!/bin/sh
 case " $* " in
-  " compose stop ") set -- up -d --wait --scale app=0 --cluster ;;
   *" compose run "*) shift 2; set -- compose run --cluster "$@" ;;
-  *" up "* | *" watch "* | *" down "* | *" compose "*"logs "* | *" compose "*"ps "*) set -- "$@" --cluster ;;
+  *" up "* | *" watch "* | *" down "*) set -- "$@" --cluster ;;
 esac
 exec "$ORC" "$@"
 "#;
 
 /// What is asked of the containers, volumes, images and addresses of one machine. Who leaves a cluster stops nothing.
-const OF_ONE_MACHINE: [&str; 14] = [
+const OF_ONE_MACHINE: [&str; 11] = [
     "Ctrl-C has stopped them",
     "fd17:30:7::10",
     "ping -6",
-    "orc plan",
     "orc inspect",
     "orc ps",
     "orc volume",
     "orc image",
     "orc save",
     "orc builder",
-    "orc compose ps --format",
-    "orc compose port",
     "ip route",
     "grep -c 172.30.7.10",
 ];
@@ -75,13 +74,11 @@ fn examples_do_the_same_on_a_cluster() {
     std::fs::create_dir(&words).expect("a directory");
     cluster.file("on-cluster/orc", ON_CLUSTER);
     cluster.sh("chmod +x on-cluster/orc").ok();
-    let mut names =
-        "networks hooks overrides sidecar provider health secrets scale rolling contexts"
-            .to_owned();
+    let mut names = EXAMPLES_ON_BOTH.to_owned();
     if std::env::var_os("EXAMPLES").is_some_and(|value| value == "all") {
         cluster.import_as("n1", "redis", "example/redis:7");
         cluster.import_as("n1", "python", "example/python:bookworm");
-        names += " ipv6 profiles hello monitoring counter volumes visits limits migrate reuse workers watch flask-dev";
+        names += " ipv6 profiles hello monitoring counter volumes visits limits migrate reuse workers flask-dev";
     }
     for name in names.split(' ') {
         keeps_its_promise(&cluster, name);
