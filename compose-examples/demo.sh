@@ -1,6 +1,6 @@
 #!/bin/bash
 # Shows orc on this machine: the `counter` example up, its containers, its page twice, and down again; then `visits`,
-# whose image orc builds; then `counter` once more, on a cluster of three machines that are made for it.
+# whose image orc builds; then `counter` once more, in a lab, where it grows from one host to three and keeps its data.
 # Keeps everything under its own roots, so that an orc that runs already is not touched.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -35,10 +35,20 @@ show curl -sS localhost:5000
 show orc down --rmi local
 cd ../counter
 trap 'orc lab rm --all >/dev/null 2>&1; orc daemon stop >/dev/null 2>&1 || true' EXIT
-show orc lab create --managers 1 --workers 2
+on() { show orc lab exec "$1" -- "${@:2}"; }
+address() { orc lab ls --format '{{.Node}} {{.Address}}' | sed -n "s/^$1 //p"; }
+show orc lab create --no-cluster --managers 1 --workers 2
 show orc lab load --node n1 example/python:bookworm example/redis:7
-show orc lab exec n1 -- orc up --cluster -d --wait
-show orc lab exec n1 -- orc service ls
-address=$(orc lab ls --format '{{.Node}} {{.Address}}' | sed -n 's/^n3 //p')
-show curl -sS "$address:5000"
+on n1 orc up -d --wait
+show curl -sS "$(address n1):5000"
+show curl -sS "$(address n1):5000"
+on n1 orc swarm init --name n1
+token=$(orc lab exec n1 -- orc swarm join-token -q worker)
+for node in n2 n3; do on $node orc swarm join --name $node --token "$token" "$(address n1)"; done
+on n1 orc up --cluster -d --wait
+on n1 orc up -d --wait --scale web=3
+on n1 orc stack ps counter
+page=$(show curl -sS "$(address n3):5000")
+echo "$page"
+[[ $page == *' 3 times'* ]] || { echo 'the count did not survive the handover' >&2; exit 1; }
 show orc lab rm --all
