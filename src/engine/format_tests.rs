@@ -30,6 +30,7 @@ fn released_records_decode() {
 fn optional_members_decode() {
     assert_round_trip::<ContainerRecord>("../optional-members/container.json");
     assert_round_trip::<NetworkRecord>("../optional-members/network.json");
+    assert_round_trip::<SandboxRecord>("../optional-members/sandbox.json");
     assert_round_trip::<VolumeRecord>("../optional-members/volume.json");
     assert_round_trip::<ClusterNetwork>("../optional-members/cluster-network.json");
     assert_round_trip::<ClusterNetwork>("../optional-members/cluster-policies.json");

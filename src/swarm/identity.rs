@@ -3,7 +3,7 @@
 use orc_base::Result;
 use orc_host::swarm::ServiceSpec;
 use orc_kube::Object;
-use serde_json::{Value, json};
+use orc_kube::selector::Labels;
 
 use crate::id;
 use crate::keys::{ID, ITERATION, SERVICE};
@@ -21,7 +21,7 @@ pub struct Identity {
     /// The name of the container in its pods.
     pub container: String,
     /// The labels of its pods that tell them from others.
-    pub selector: Value,
+    pub selector: Labels,
     /// How often its job was begun anew.
     pub iteration: u64,
     /// The secret with which its image is fetched.
@@ -36,7 +36,7 @@ impl Identity {
             name: spec.name.clone(),
             id,
             container: place.name.clone(),
-            selector: json!({ SERVICE: spec.name }),
+            selector: [(SERVICE.to_owned(), spec.name.clone())].into(),
             iteration: 0,
             registry: None,
             place,
@@ -59,8 +59,10 @@ impl Identity {
             id: id_of(workload),
             container: container.unwrap_or_default().to_owned(),
             selector: match workload.at(&["spec", "selector", "matchLabels"]) {
-                Some(labels) if workload.kind() != "Job" => labels.clone(),
-                _ => json!({ SERVICE: name }),
+                Some(labels) if workload.kind() != "Job" => {
+                    serde_json::from_value(labels.clone()).unwrap_or_default()
+                }
+                _ => [(SERVICE.to_owned(), name.clone())].into(),
             },
             iteration: iteration.and_then(|text| text.parse().ok()).unwrap_or(0),
             registry: registry.map(str::to_owned),

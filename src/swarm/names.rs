@@ -119,6 +119,23 @@ pub fn in_namespace(namespace: &str, name: &str) -> String {
     }
 }
 
+/// Docker's rule for names of services: they become names of DNS.
+pub fn check_name(name: &str) -> Result<()> {
+    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let ends = [name.chars().next(), name.chars().last()];
+    let good = name.len() <= 63
+        && name.chars().all(inner)
+        && ends
+            .iter()
+            .all(|end| end.is_some_and(|c| c.is_ascii_alphanumeric()));
+    match good {
+        true => Ok(()),
+        false => Err(Error::invalid(format!(
+            "name must be valid as a DNS name component, and `{name}` is not: use up to 63 letters, digits, `-` and `_`, starting and ending with a letter or digit"
+        ))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

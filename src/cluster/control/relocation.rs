@@ -211,7 +211,7 @@ impl Replicas<'_> {
             decision.push(
                 self.replace(pod, start_first),
                 format!("{most} replicas share its node"),
-            )
+            );
         })
     }
 

@@ -20,6 +20,7 @@ use orc_swarm::id;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
 use orc_swarm::lower::{self, Lowered, strategy};
+use orc_swarm::names::check_name;
 use orc_swarm::references::References;
 use orc_swarm::source;
 
@@ -246,23 +247,6 @@ pub(crate) fn begins(state: UpdateState, message: &str, now: Time) -> UpdateStat
         started: Some(now),
         completed: None,
         message: message.to_owned(),
-    }
-}
-
-/// Docker's rule for names of services: they become names of DNS.
-fn check_name(name: &str) -> Result<()> {
-    let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let ends = [name.chars().next(), name.chars().last()];
-    let good = name.len() <= 63
-        && name.chars().all(inner)
-        && ends
-            .iter()
-            .all(|end| end.is_some_and(|c| c.is_ascii_alphanumeric()));
-    match good {
-        true => Ok(()),
-        false => Err(Error::invalid(format!(
-            "name must be valid as a DNS name component, and `{name}` is not: use up to 63 letters, digits, `-` and `_`, starting and ending with a letter or digit"
-        ))),
     }
 }
 

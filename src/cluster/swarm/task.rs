@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_base::Time;
 use orc_host::swarm::{ServiceMode, Sidecar, Task, TaskSpec, TaskState};
 use orc_kube::Object;
@@ -85,7 +85,7 @@ fn task(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, String>) -> Tas
     let container = state.status["containerID"].as_str().unwrap_or_default();
     let container = container.split_once("://").map_or("", |(_, id)| id);
     let ended = &state.status["state"]["terminated"];
-    let value = Value::Object(pod.as_map().clone());
+    let typed: PodTemplateSpec = pod.to().unwrap_or_default();
     Task {
         id: id_of(pod, own),
         name: match own {
@@ -100,7 +100,7 @@ fn task(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, String>) -> Tas
         node: nodes.get(&node).cloned().unwrap_or_default(),
         spec: match whose.is_current {
             true => whose.group.service.spec.task.clone(),
-            false => was(&value, pod.namespace(), whose.group),
+            false => was(pod, &typed, whose.group),
         },
         is_current: whose.is_current,
         state: state.state,
@@ -114,7 +114,7 @@ fn task(pod: &Object, whose: Whose<'_>, nodes: &BTreeMap<String, String>) -> Tas
         address: pod.text(&["status", "podIP"]).parse().ok(),
         ports: match own {
             Some(_) => Vec::new(),
-            None => lift::on_host(&value),
+            None => lift::on_host(&typed),
         },
     }
 }
@@ -128,9 +128,9 @@ pub(crate) fn id_of(pod: &Object, container: Option<&str>) -> String {
 }
 
 /// What a task of an earlier template runs.
-fn was(pod: &Value, namespace: &str, group: &Group) -> TaskSpec {
-    let mut task = lift::task(pod, namespace);
-    let extras = pod["metadata"]["annotations"][orc_swarm::keys::EXTRAS].as_str();
+fn was(pod: &Object, typed: &PodTemplateSpec, group: &Group) -> TaskSpec {
+    let mut task = lift::task(typed, pod.namespace());
+    let extras = pod.annotation(orc_swarm::keys::EXTRAS);
     let extras: Option<Extras> = extras.and_then(|text| serde_json::from_str(text).ok());
     let networks = extras.unwrap_or_default().networks.into_keys();
     let place = |network| EndpointSpec {

@@ -69,9 +69,8 @@ pub(crate) fn of_pod(cache: &Cache, pod: &Pod) -> Vec<Use> {
         return Vec::new();
     };
     let containers = std::iter::once(&extras).chain(&extras.beside);
-    let lists = containers.filter_map(|extras| extras.container.get("mounts").cloned());
-    let mounts: Vec<Mount> = lists
-        .flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default())
+    let mounts: Vec<Mount> = containers
+        .flat_map(|extras| extras.container.mounts.clone())
         .collect();
     let node = pods::node(pod);
     let mut answers = variables::of_task(pod, node.unwrap_or_default());

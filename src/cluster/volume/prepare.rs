@@ -110,7 +110,7 @@ fn service<'s>(cache: &Cache, spec: &'s ServiceSpec) -> Result<Service<'s>> {
     Ok(Service {
         spec,
         placement: PodSpec {
-            affinity: affinity.map(serde_json::from_value).transpose()?,
+            affinity,
             ..PodSpec::default()
         },
         uses: mounts::of_service(spec),

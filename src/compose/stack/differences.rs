@@ -37,7 +37,7 @@ pub(super) fn check(project: &Project, service: &Service, stack: &mut Stack) -> 
                 ),
             ),
             Some(address) if address != Ipv4Addr::LOCALHOST => {
-                stack.warn(&service.name, &key, "published on 127.0.0.1 of each node")
+                stack.warn(&service.name, &key, "published on 127.0.0.1 of each node");
             }
             _ => {}
         }

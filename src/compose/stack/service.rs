@@ -168,6 +168,7 @@ fn task(
     predefined_networks(&mut container)?;
     if stack.semantics == Semantics::Compose {
         lower::grant_api_socket(service, &mut container);
+        container.security_modules.relabel = lower::mounts::relabel(service);
     } else if container.hostname.is_none() && container.domainname.take().is_some() {
         stack.warn(
             &service.name,

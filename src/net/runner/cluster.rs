@@ -223,7 +223,7 @@ impl Runner {
             match self.route_between_tasks(&table, &segments, own) {
                 Ok(()) => return Ok(()),
                 Err(error) => {
-                    tracing::warn!(%error, "tasks on this node will see each other with the gateway's address")
+                    tracing::warn!(%error, "tasks on this node will see each other with the gateway's address");
                 }
             }
         }

@@ -114,6 +114,7 @@ pub(super) async fn desired(
         semantics: request.semantics,
     };
     let mut stack = lower(project, given)?;
+    super::check::services(project, &stack)?;
     for spec in &mut stack.services {
         spec.heed_image(&**host).await;
     }

@@ -1,6 +1,7 @@
 //! Projects and services on a cluster: deployment, images, volumes, logs and convergence.
 
 pub(crate) mod anonymous;
+mod check;
 pub mod converge;
 pub mod credentials;
 pub mod deployment;

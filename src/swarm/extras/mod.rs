@@ -1,13 +1,13 @@
-//! What a task is asked that a pod has no words for: one annotation of the pod.
+//! The settings of a task for which a pod has no field: the annotation `orc.dev/extras`.
 //!
-//! Docker's containers can be told more than Kubernetes' can: volumes by their names, users and groups by
-//! theirs, limits of processes, templates. Whoever makes a pod of a [`ContainerSpec`] says all it can in the
-//! pod's own words, and what is left of the spec stands here as it is. The node's agent makes its container
-//! and its sandbox of the pod's words and then adds the extras ([`Extras::add`], [`Extras::add_to_sandbox`]).
+//! Lowering moves all that it can from a [`ContainerSpec`] to the pod, and stores the rest here. The node agent
+//! builds the container and the sandbox from the pod, and then applies the extras.
 //!
-//! Nothing here gives a power that a pod could not ask for in its own words.
+//! They can grant access to the host, through mounts and devices for example. Pod Security admission therefore
+//! rejects every container option that it does not know to be harmless.
 
 pub mod compose;
+mod options;
 mod render;
 mod template;
 pub mod variables;
@@ -15,50 +15,19 @@ pub mod variables;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Context, Error, Result};
-use orc_host::container::{ContainerSpec, RestartTiming};
+use orc_host::container::{ContainerSpec, Mount, RestartTiming};
+use orc_host::isolation::UserNamespace;
 use orc_host::sandbox::SandboxSpec;
 use orc_host::swarm::Hooks;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::extras::compose::ComposeTask;
+pub(crate) use crate::extras::options::non_default;
 pub use crate::extras::render::{Payloads, render};
 pub use crate::extras::template::{asks, escape, expand, expand_early};
 use crate::extras::variables::Variables;
 use crate::keys::{EXTRAS, OF_TASKS};
-
-/// The fields of a [`ContainerSpec`] that may be left to the extras. Any other that the pod does not say
-/// is refused when the pod is made.
-const FIELDS: [&str; 28] = [
-    "annotations",
-    "anonymous_volumes",
-    "api_socket",
-    "cgroup",
-    "command",
-    "device_requests",
-    "device_rules",
-    "devices",
-    "entrypoint",
-    "env",
-    "groups",
-    "healthcheck",
-    "init",
-    "labels",
-    "log",
-    "mounts",
-    "no_new_privileges",
-    "oom_score_adj",
-    "platform",
-    "resources",
-    "runtime",
-    "seccomp_profile",
-    "security_modules",
-    "stop_signal",
-    "system_mounts",
-    "ulimits",
-    "user",
-    "userns",
-];
 
 /// What the containers of a pod, and its sandbox, are asked beside the pod's own words.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -66,9 +35,9 @@ const FIELDS: [&str; 28] = [
 pub struct Extras {
     /// The container's name in the pod.
     pub of: String,
-    /// Fields of its [`ContainerSpec`].
-    #[serde(skip_serializing_if = "Map::is_empty")]
-    pub container: Map<String, Value>,
+    /// Its options. Only those that differ from their defaults are stored.
+    #[serde(with = "options", skip_serializing_if = "is_default")]
+    pub container: ContainerSpec,
     /// Who owns the files that it is given, by where they appear: user and group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub owners: BTreeMap<String, (u32, u32)>,
@@ -97,7 +66,7 @@ pub struct Extras {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pace: Option<RestartTiming>,
     /// What runs in the container beside the hooks that the pod says.
-    #[serde(skip_serializing_if = "is_nothing")]
+    #[serde(skip_serializing_if = "is_default")]
     pub hooks: Hooks,
     /// Of a further container: the service that it is for Docker's users.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -110,15 +79,16 @@ pub struct Extras {
     pub beside: Vec<Extras>,
 }
 
-fn is_nothing(hooks: &Hooks) -> bool {
-    *hooks == Hooks::default()
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Extras {
     /// What is left of a container's spec. `Unsupported` names what no task can have.
-    pub fn left_of(container: &str, rest: &ContainerSpec) -> Result<Self> {
-        let left = non_default(rest)?;
-        if let Some(field) = left.keys().find(|field| !FIELDS.contains(&field.as_str())) {
+    pub fn left_of(container: &str, mut rest: ContainerSpec) -> Result<Self> {
+        let mut left = ContainerSpec::default();
+        options::transfer(&mut rest, &mut left);
+        if let Some(field) = non_default(&rest)?.keys().next() {
             let field = field.replace('_', " ");
             return Err(Error::unsupported(format!(
                 "`{field}` is not supported for cluster tasks: remove it"
@@ -164,14 +134,11 @@ impl Extras {
         let Some(own) = self.about(name) else {
             return Ok(());
         };
-        let mut whole = Value::Object(fields(container)?);
-        for (field, value) in &own.container {
-            if FIELDS.contains(&field.as_str()) {
-                merge(&mut whole[field], self.expanded(field, value, facts)?);
-            }
+        let mut own = own.container.clone();
+        if !facts.is_empty() {
+            self.expand_templates(&mut own, facts)?;
         }
-        *container = serde_json::from_value(whole)
-            .context(|| format!("apply {EXTRAS} to container {name}"))?;
+        options::transfer(&mut own, container);
         Ok(())
     }
 
@@ -188,28 +155,18 @@ impl Extras {
     }
 
     /// Only these fields have templates: `{{.Name}}` in a log option or a user's label is not Swarm's.
-    fn expanded(&self, field: &str, value: &Value, of_task: &Variables) -> Result<Value> {
+    fn expand_templates(&self, container: &mut ContainerSpec, of_task: &Variables) -> Result<()> {
         let mut facts = self.facts(of_task);
-        let mut value = value.clone();
-        match (field, &mut value) {
-            _ if of_task.is_empty() => {}
-            ("env", value) => *value = filled(value, &|text| expand(text, &facts))?,
-            ("mounts", value) => {
-                // Existing volumes of global services are named after slot 0.
-                facts.extend(of_task.clone());
-                *value = filled(value, &|text| expand(text, &facts))?;
-            }
-            ("labels", Value::Object(labels)) => {
-                for (_, label) in labels
-                    .iter_mut()
-                    .filter(|(key, _)| key.starts_with(OF_TASKS))
-                {
-                    *label = filled(label, &|text| expand(text, &facts))?;
-                }
-            }
-            _ => {}
+        let labels = container
+            .labels
+            .iter_mut()
+            .filter(|(key, _)| key.starts_with(OF_TASKS));
+        for text in labels.map(|(_, label)| label).chain(&mut container.env) {
+            *text = expand(text, &facts)?;
         }
-        Ok(value)
+        // Existing volumes of global services are named after slot 0.
+        facts.extend(of_task.clone());
+        fill_mounts(&mut container.mounts, &|text| expand(text, &facts))
     }
 
     /// Adds to the sandbox that the agent made of the pod's words.
@@ -225,10 +182,7 @@ impl Extras {
         }
         sandbox.extra_hosts.extend(self.extra_hosts.iter().cloned());
         // So the network namespace belongs to it too.
-        sandbox.user_namespace |= self
-            .container
-            .get("userns")
-            .is_some_and(|mode| mode == "auto");
+        sandbox.user_namespace |= self.container.userns == UserNamespace::Auto;
         sandbox.segments.clone_from(&self.networks);
         // With `pid: service:app` the program of `app` has number 1, as on one machine.
         sandbox.shares_processes &= self.beside.is_empty();
@@ -236,22 +190,16 @@ impl Extras {
     }
 }
 
-/// The fields of a struct that differ from their defaults.
-pub(crate) fn non_default<T: Serialize + Default>(spec: &T) -> Result<Map<String, Value>> {
-    let (mut all, defaults) = (fields(spec)?, fields(&T::default())?);
-    all.retain(|field, value| defaults.get(field) != Some(value));
-    Ok(all)
+/// Expands the templates in every string of the mounts.
+pub(crate) fn fill_mounts(
+    mounts: &mut Vec<Mount>,
+    fill: &dyn Fn(&str) -> Result<String>,
+) -> Result<()> {
+    *mounts = serde_json::from_value(filled(&serde_json::to_value(&mounts)?, fill)?)?;
+    Ok(())
 }
 
-fn fields(spec: &impl Serialize) -> Result<Map<String, Value>> {
-    match serde_json::to_value(spec)? {
-        Value::Object(fields) => Ok(fields),
-        _ => Err(Error::internal("the container spec is not a JSON object")),
-    }
-}
-
-/// Every text of a value with its templates filled in.
-pub(crate) fn filled(value: &Value, fill: &dyn Fn(&str) -> Result<String>) -> Result<Value> {
+fn filled(value: &Value, fill: &dyn Fn(&str) -> Result<String>) -> Result<Value> {
     Ok(match value {
         Value::String(text) if asks(text) => fill(text)?.into(),
         Value::Array(items) => {
@@ -265,20 +213,6 @@ pub(crate) fn filled(value: &Value, fill: &dyn Fn(&str) -> Result<String>) -> Re
         }
         other => other.clone(),
     })
-}
-
-fn merge(into: &mut Value, more: Value) {
-    match (into, more) {
-        (Value::Array(all), Value::Array(more)) => all.extend(more),
-        (Value::Object(all), Value::Object(more)) => {
-            for (key, value) in more {
-                merge(all.entry(key).or_insert(Value::Null), value);
-            }
-        }
-        // What is absent in the extras is left as it is.
-        (_, Value::Null) => {}
-        (into, more) => *into = more,
-    }
 }
 
 #[cfg(test)]

@@ -1,159 +1,156 @@
-//! The container of a pod as Docker's users know it.
+//! Converts a container of a pod to Docker's options.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::{Container, EnvVar, HostAlias, PodDNSConfigOption, PodSpec};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode, Resources, RestartPolicy};
 use orc_host::image::Healthcheck;
 use orc_kube::Quantity;
-use serde_json::Value;
 
-use crate::lift::{items, text};
-
-/// The first container of a pod, without its mounts.
-pub(crate) fn container(pod: &Value, main: &Value) -> ContainerSpec {
-    let spec = &pod["spec"];
-    let security = &main["securityContext"];
-    let host = |field: &str| match spec[field] == true {
-        true => NamespaceMode::Host,
-        false => NamespaceMode::Private,
+/// The container without its mounts.
+pub(crate) fn container(pod: &PodSpec, own: &Container) -> ContainerSpec {
+    let namespace = |on_host| {
+        if on_host == Some(true) {
+            NamespaceMode::Host
+        } else {
+            NamespaceMode::Private
+        }
     };
-    let grace = spec["terminationGracePeriodSeconds"].as_u64();
+    let dns = pod.dns_config.clone().unwrap_or_default();
     ContainerSpec {
-        image: text(&main["image"]).to_owned(),
-        entrypoint: words(&main["command"]),
-        command: words(&main["args"]),
-        working_dir: main["workingDir"].as_str().map(str::to_owned),
-        env: items(&main["env"]).filter_map(variable).collect(),
-        tty: main["tty"] == true,
-        open_stdin: main["stdin"] == true,
-        stdin_once: main["stdinOnce"] == true,
-        stop_signal: main["lifecycle"]["stopSignal"].as_str().map(str::to_owned),
-        stop_timeout: grace.map(Duration::from_secs),
-        user: user(security, &spec["securityContext"]),
-        groups: items(&spec["securityContext"]["supplementalGroups"])
-            .map(ToString::to_string)
-            .collect(),
-        privileged: security["privileged"] == true,
-        read_only: security["readOnlyRootFilesystem"] == true,
-        no_new_privileges: security["allowPrivilegeEscalation"] == false,
-        seccomp_unconfined: security["seccompProfile"]["type"] == "Unconfined",
-        cap_add: texts(&security["capabilities"]["add"]),
-        cap_drop: texts(&security["capabilities"]["drop"]),
-        healthcheck: healthcheck(main),
-        resources: amounts(&main["resources"]["limits"]),
-        restart: restart(spec, main),
-        hostname: spec["hostname"].as_str().map(str::to_owned),
-        network_mode: match spec["hostNetwork"] == true {
-            true => NetworkMode::Host,
-            false => NetworkMode::Networks,
+        image: own.image.clone().unwrap_or_default(),
+        entrypoint: own.command.as_deref().and_then(words),
+        command: own.args.as_deref().and_then(words),
+        working_dir: own.working_dir.clone(),
+        env: own.env.iter().flatten().filter_map(variable).collect(),
+        tty: own.tty == Some(true),
+        open_stdin: own.stdin == Some(true),
+        stdin_once: own.stdin_once == Some(true),
+        stop_signal: own
+            .lifecycle
+            .as_ref()
+            .and_then(|hooks| hooks.stop_signal.clone()),
+        stop_timeout: seconds(pod.termination_grace_period_seconds),
+        healthcheck: healthcheck(own),
+        resources: amounts(own.resources.as_ref().and_then(|all| all.limits.as_ref())),
+        restart: match own
+            .restart_policy
+            .as_deref()
+            .or(pod.restart_policy.as_deref())
+        {
+            Some("Never") => RestartPolicy::No,
+            Some("OnFailure") => RestartPolicy::OnFailure { max_retries: None },
+            _ => RestartPolicy::Always,
         },
-        pid: host("hostPID"),
-        ipc: host("hostIPC"),
-        dns: texts(&spec["dnsConfig"]["nameservers"]),
-        dns_search: texts(&spec["dnsConfig"]["searches"]),
-        dns_options: items(&spec["dnsConfig"]["options"]).map(option).collect(),
-        extra_hosts: items(&spec["hostAliases"]).flat_map(aliases).collect(),
-        sysctls: items(&spec["securityContext"]["sysctls"])
-            .map(|one| {
-                (
-                    text(&one["name"]).to_owned(),
-                    text(&one["value"]).to_owned(),
-                )
-            })
+        hostname: pod.hostname.clone(),
+        network_mode: if pod.host_network == Some(true) {
+            NetworkMode::Host
+        } else {
+            NetworkMode::Networks
+        },
+        pid: namespace(pod.host_pid),
+        ipc: namespace(pod.host_ipc),
+        dns: dns.nameservers.unwrap_or_default(),
+        dns_search: dns.searches.unwrap_or_default(),
+        dns_options: dns.options.into_iter().flatten().map(option).collect(),
+        extra_hosts: pod
+            .host_aliases
+            .iter()
+            .flatten()
+            .flat_map(aliases)
             .collect(),
+        ..security(pod, own)
+    }
+}
+
+/// The options of both security contexts. The container's take precedence.
+fn security(pod: &PodSpec, own: &Container) -> ContainerSpec {
+    let pod = pod.security_context.clone().unwrap_or_default();
+    let own = own.security_context.clone().unwrap_or_default();
+    let capabilities = own.capabilities.unwrap_or_default();
+    let user = own.run_as_user.or(pod.run_as_user);
+    let (groups, sysctls) = (pod.supplemental_groups.iter(), pod.sysctls.into_iter());
+    ContainerSpec {
+        user: user.map(|user| match own.run_as_group.or(pod.run_as_group) {
+            Some(group) => format!("{user}:{group}"),
+            None => user.to_string(),
+        }),
+        groups: groups.flatten().map(ToString::to_string).collect(),
+        privileged: own.privileged == Some(true),
+        read_only: own.read_only_root_filesystem == Some(true),
+        no_new_privileges: own.allow_privilege_escalation == Some(false),
+        seccomp_unconfined: own
+            .seccomp_profile
+            .is_some_and(|profile| profile.type_ == "Unconfined"),
+        cap_add: capabilities.add.unwrap_or_default(),
+        cap_drop: capabilities.drop.unwrap_or_default(),
+        sysctls: sysctls.flatten().map(|one| (one.name, one.value)).collect(),
         ..ContainerSpec::default()
     }
 }
 
-fn texts(list: &Value) -> Vec<String> {
-    items(list).map(|item| text(item).to_owned()).collect()
+fn words(words: &[String]) -> Option<Vec<String>> {
+    (!words.is_empty()).then(|| words.iter().map(|word| unescape(word)).collect())
 }
 
-fn words(list: &Value) -> Option<Vec<String>> {
-    let words: Vec<String> = items(list).map(|item| plain(text(item))).collect();
-    (!words.is_empty()).then_some(words)
-}
-
-/// What `$$` stands for.
-fn plain(text: &str) -> String {
+fn unescape(text: &str) -> String {
     text.replace("$$", "$")
 }
 
-/// A variable with a value of its own; what comes from elsewhere is not known here.
-fn variable(one: &Value) -> Option<String> {
-    let known = one["valueFrom"].is_null();
-    known.then(|| format!("{}={}", text(&one["name"]), plain(text(&one["value"]))))
+/// `None` for a variable whose value comes from another object.
+fn variable(one: &EnvVar) -> Option<String> {
+    let value = unescape(one.value.as_deref().unwrap_or_default());
+    one.value_from
+        .is_none()
+        .then(|| format!("{}={value}", one.name))
 }
 
-fn option(one: &Value) -> String {
-    match one["value"].as_str() {
-        Some(value) => format!("{}:{value}", text(&one["name"])),
-        None => text(&one["name"]).to_owned(),
-    }
+fn option(one: PodDNSConfigOption) -> String {
+    Vec::from_iter(one.name.into_iter().chain(one.value)).join(":")
 }
 
-fn aliases(one: &Value) -> Vec<(String, String)> {
-    let names = items(&one["hostnames"]);
-    names
-        .map(|name| (text(name).to_owned(), text(&one["ip"]).to_owned()))
-        .collect()
+fn aliases(one: &HostAlias) -> impl Iterator<Item = (String, String)> {
+    let names = one.hostnames.iter().flatten();
+    names.map(|name| (name.clone(), one.ip.clone()))
 }
 
-/// The container's own numbers, or the pod's.
-fn user(own: &Value, pod: &Value) -> Option<String> {
-    let number = |field: &str| own[field].as_u64().or_else(|| pod[field].as_u64());
-    let user = number("runAsUser")?;
-    Some(match number("runAsGroup") {
-        Some(group) => format!("{user}:{group}"),
-        None => user.to_string(),
-    })
+fn seconds(count: Option<impl TryInto<u64>>) -> Option<Duration> {
+    count?.try_into().ok().map(Duration::from_secs)
 }
 
-fn restart(spec: &Value, main: &Value) -> RestartPolicy {
-    let own = main["restartPolicy"].as_str();
-    match own.unwrap_or_else(|| text(&spec["restartPolicy"])) {
-        "Never" => RestartPolicy::No,
-        "OnFailure" => RestartPolicy::OnFailure { max_retries: None },
-        _ => RestartPolicy::Always,
-    }
-}
-
-/// A probe that runs a program; of others Docker has no word.
-fn healthcheck(main: &Value) -> Option<Healthcheck> {
-    let mut probes = ["livenessProbe", "readinessProbe"]
-        .into_iter()
-        .map(|probe| &main[probe]);
-    let probe = probes.find(|probe| !probe["exec"].is_null())?;
-    let command = texts(&probe["exec"]["command"]);
-    let test = match command.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["/bin/sh", "-c", line] => vec!["CMD-SHELL".to_owned(), line.to_owned()],
-        _ => std::iter::once("CMD".to_owned())
-            .chain(command.clone())
-            .collect(),
+/// Only an exec probe has an equivalent.
+fn healthcheck(own: &Container) -> Option<Healthcheck> {
+    let mut probes = own.liveness_probe.iter().chain(&own.readiness_probe);
+    let (probe, exec) = probes.find_map(|probe| Some((probe, probe.exec.as_ref()?)))?;
+    let test = match exec.command.as_deref().unwrap_or_default() {
+        [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => {
+            vec!["CMD-SHELL".to_owned(), line.clone()]
+        }
+        command => [&["CMD".to_owned()], command].concat(),
     };
-    let seconds = |field: &str| probe[field].as_u64().map(Duration::from_secs);
-    let retries = probe["failureThreshold"].as_u64();
     Some(Healthcheck {
         test,
-        interval: seconds("periodSeconds"),
-        timeout: seconds("timeoutSeconds"),
-        start_period: seconds("initialDelaySeconds"),
+        interval: seconds(probe.period_seconds),
+        timeout: seconds(probe.timeout_seconds),
+        start_period: seconds(probe.initial_delay_seconds),
         start_interval: None,
-        retries: retries.and_then(|count| u32::try_from(count).ok()),
+        retries: probe
+            .failure_threshold
+            .and_then(|count| count.try_into().ok()),
     })
 }
 
-/// Processors and memory of a list of resources.
-pub(super) fn amounts(list: &Value) -> Resources {
+/// The CPU and memory of a resource list.
+pub(super) fn amounts(list: Option<&BTreeMap<String, QuantityText>>) -> Resources {
     let amount = |name: &str| {
-        let amount: Quantity = list[name].as_str()?.parse().ok()?;
+        let amount: Quantity = list?.get(name)?.0.parse().ok()?;
         Some(amount).filter(|amount| amount.nanos() > 0)
     };
-    let cpu = amount("cpu").and_then(|cpu| u64::try_from(cpu.nanos()).ok());
-    let memory = amount("memory").and_then(|memory| u64::try_from(memory.value()).ok());
     Resources {
-        nano_cpus: cpu,
-        memory_bytes: memory,
+        nano_cpus: amount("cpu").and_then(|cpu| u64::try_from(cpu.nanos()).ok()),
+        memory_bytes: amount("memory").and_then(|memory| u64::try_from(memory.value()).ok()),
         ..Resources::default()
     }
 }

@@ -10,12 +10,14 @@ mod placement;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::{Container, ContainerPort, PodSpec, PodTemplateSpec};
 use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode};
 use orc_host::network::Protocol;
 use orc_host::swarm::{
     Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, Sidecar, TaskSpec, UpdatePolicy,
 };
 use orc_kube::Object;
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::extras::Extras;
@@ -33,8 +35,10 @@ pub fn lift(workload: &Object, services: &[&Object]) -> ServiceSpec {
     if let Some(stack) = stack_of(workload) {
         labels.entry(STACK.to_owned()).or_insert(stack);
     }
-    let empty = Value::Null;
-    let template = workload.at(&["spec", "template"]).unwrap_or(&empty);
+    let template = workload.at(&["spec", "template"]);
+    let template = &template
+        .and_then(|json| PodTemplateSpec::deserialize(json).ok())
+        .unwrap_or_default();
     let task = task(template, workload.namespace());
     ServiceSpec {
         name: of_workload(workload),
@@ -48,23 +52,32 @@ pub fn lift(workload: &Object, services: &[&Object]) -> ServiceSpec {
 }
 
 /// What a pod, or the template of one, runs.
-pub fn task(pod: &Value, namespace: &str) -> TaskSpec {
-    let spec = &pod["spec"];
-    // Extras that make no sense are as good as none.
-    let extras = text(&pod["metadata"]["annotations"][EXTRAS]);
-    let extras: Extras = serde_json::from_str(extras).unwrap_or_default();
-    let forced = text(&pod["metadata"]["annotations"][FORCED]);
+pub fn task(pod: &PodTemplateSpec, namespace: &str) -> TaskSpec {
+    let Some((spec, main)) = pod
+        .spec
+        .as_ref()
+        .and_then(|spec| Some((spec, spec.containers.first()?)))
+    else {
+        return TaskSpec::default();
+    };
+    // Invalid extras count as none.
+    let extras: Extras = annotation(pod, EXTRAS)
+        .and_then(|text| serde_json::from_str(text).ok())
+        .unwrap_or_default();
+    let labels = pod.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
+    let service = labels
+        .and_then(|all| all.get(SERVICE).cloned())
+        .unwrap_or_default();
     let beside = extras.beside.iter().filter_map(|own| {
-        let container = items(&spec["containers"]).find(|one| one["name"] == own.of)?;
-        let mut task = part(pod, container, &extras, namespace);
-        let host = text(&pod["metadata"]["labels"][SERVICE]).to_owned();
-        if spec["shareProcessNamespace"] == true {
-            task.container.pid = NamespaceMode::Container(host.clone());
+        let container = spec.containers.iter().find(|one| one.name == own.of)?;
+        let mut task = part(spec, container, &extras, namespace);
+        if spec.share_process_namespace == Some(true) {
+            task.container.pid = NamespaceMode::Container(service.clone());
         }
-        task.container.network_mode = NetworkMode::Container(host);
+        task.container.network_mode = NetworkMode::Container(service.clone());
         let named = |container: &str| {
             let other = extras.about(container).and_then(|one| one.service.clone());
-            other.unwrap_or_else(|| text(&pod["metadata"]["labels"][SERVICE]).to_owned())
+            other.unwrap_or_else(|| service.clone())
         };
         let after = own.after.iter();
         let after = after.map(|(container, healthy)| (named(container), *healthy));
@@ -78,23 +91,27 @@ pub fn task(pod: &Value, namespace: &str) -> TaskSpec {
         constraints: placement::constraints(spec),
         spread: placement::spread(spec),
         max_per_node: placement::most(spec),
-        force_update: forced.parse().unwrap_or(0),
+        force_update: annotation(pod, FORCED)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(0),
         beside: beside.collect(),
-        ..part(pod, &spec["containers"][0], &extras, namespace)
+        ..part(spec, main, &extras, namespace)
     }
 }
 
 /// One container of a pod.
-fn part(pod: &Value, own: &Value, extras: &Extras, namespace: &str) -> TaskSpec {
-    let (mounts, secrets, configs) = mounts::mounts(&pod["spec"], own, namespace);
+fn part(pod: &PodSpec, own: &Container, extras: &Extras, namespace: &str) -> TaskSpec {
+    let (mounts, secrets, configs) = mounts::mounts(pod, own, namespace);
     let mut container = container::container(pod, own);
     container.mounts = mounts;
-    let hooks = add_extras(extras, text(&own["name"]), &mut container);
+    let hooks = add_extras(extras, &own.name, &mut container);
     TaskSpec {
         container,
         secrets,
         configs,
-        reservation: container::amounts(&own["resources"]["requests"]),
+        reservation: container::amounts(
+            own.resources.as_ref().and_then(|all| all.requests.as_ref()),
+        ),
         hooks,
         ..TaskSpec::default()
     }
@@ -117,12 +134,12 @@ fn add_extras(extras: &Extras, name: &str, container: &mut ContainerSpec) -> Hoo
     own.hooks.clone()
 }
 
-fn mode(workload: &Object, template: &Value) -> ServiceMode {
+fn mode(workload: &Object, template: &PodTemplateSpec) -> ServiceMode {
     let number = |field: &str, usual: u64| {
         let number = workload.number(&["spec", field]);
         number.map_or(usual, |number| u64::try_from(number).unwrap_or(0))
     };
-    let ends = !template["metadata"]["annotations"][ENDS].is_null();
+    let ends = annotation(template, ENDS).is_some();
     match workload.kind() {
         "DaemonSet" if ends => ServiceMode::GlobalJob,
         "DaemonSet" => ServiceMode::Global,
@@ -165,23 +182,25 @@ fn policy(workload: &Object) -> Option<UpdatePolicy> {
 }
 
 /// What is published: by Services on all nodes, and by the pods themselves on theirs.
-fn ports(template: &Value, services: &[&Object]) -> Vec<ServicePort> {
+fn ports(template: &PodTemplateSpec, services: &[&Object]) -> Vec<ServicePort> {
     let outer = services.iter().flat_map(|service| published(service));
     outer.chain(on_host(template)).collect()
 }
 
 /// The ports of its node that lead straight to a pod.
-pub fn on_host(pod: &Value) -> Vec<ServicePort> {
-    let containers = items(&pod["spec"]["containers"]);
-    let ports = containers.flat_map(|one| items(&one["ports"]));
-    let port = |port: &Value| {
-        let published = number(&port["hostPort"]).filter(|number| *number > 0)?;
+pub fn on_host(pod: &PodTemplateSpec) -> Vec<ServicePort> {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let ports = containers.flat_map(|one| one.ports.iter().flatten());
+    let port = |port: &ContainerPort| {
+        let published = u16::try_from(port.host_port?)
+            .ok()
+            .filter(|number| *number > 0)?;
         Some(ServicePort {
-            protocol: protocol(port)?,
-            target: number(&port["containerPort"])?,
+            protocol: protocol(port.protocol.as_deref())?,
+            target: port.container_port.try_into().ok()?,
             published: Some(published),
             on_host: true,
-            loopback: is_loopback(text(&port["hostIP"])),
+            loopback: port.host_ip.as_deref().is_some_and(is_loopback),
             ..ServicePort::default()
         })
     };
@@ -201,7 +220,7 @@ pub fn published(service: &Object) -> Vec<ServicePort> {
         .filter_map(|port| {
             let published = number(&port["nodePort"]).filter(|number| *number > 0)?;
             Some(ServicePort {
-                protocol: protocol(port)?,
+                protocol: protocol(port["protocol"].as_str())?,
                 // A port by its name is known to the pods alone.
                 target: number(&port["targetPort"]).or_else(|| number(&port["port"]))?,
                 published: Some(published),
@@ -214,8 +233,8 @@ pub fn published(service: &Object) -> Vec<ServicePort> {
         .collect()
 }
 
-fn protocol(port: &Value) -> Option<Protocol> {
-    match text(&port["protocol"]) {
+fn protocol(name: Option<&str>) -> Option<Protocol> {
+    match name.unwrap_or_default() {
         "" => Some(Protocol::Tcp),
         word => word.parse().ok(),
     }
@@ -225,10 +244,6 @@ fn number(value: &Value) -> Option<u16> {
     value.as_u64().and_then(|number| u16::try_from(number).ok())
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
+fn annotation<'p>(pod: &'p PodTemplateSpec, key: &str) -> Option<&'p str> {
+    Some(pod.metadata.as_ref()?.annotations.as_ref()?.get(key)?)
 }

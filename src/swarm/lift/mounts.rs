@@ -1,11 +1,10 @@
 //! What a pod mounts as Docker's users know it.
 
+use k8s_openapi::api::core::v1::{Container, KeyToPath, PodSpec, Volume, VolumeMount};
 use orc_host::container::{Mount, Submounts};
 use orc_host::swarm::SourceFile;
 use orc_kube::Quantity;
-use serde_json::Value;
 
-use crate::lift::{items, text};
 use crate::names::in_namespace;
 
 /// `0444`, as Docker has it.
@@ -13,25 +12,37 @@ const MODE: u32 = 0o444;
 
 /// Mounts, secrets and configs. What Docker has no word for is left out.
 pub(super) fn mounts(
-    spec: &Value,
-    main: &Value,
+    spec: &PodSpec,
+    main: &Container,
     namespace: &str,
 ) -> (Vec<Mount>, Vec<SourceFile>, Vec<SourceFile>) {
     let (mut mounts, mut secrets, mut configs) = (Vec::new(), Vec::new(), Vec::new());
-    for place in items(&main["volumeMounts"]) {
-        let volume = items(&spec["volumes"]).find(|volume| volume["name"] == place["name"]);
+    for place in main.volume_mounts.iter().flatten() {
+        let volume = spec
+            .volumes
+            .iter()
+            .flatten()
+            .find(|volume| volume.name == place.name);
         let Some(volume) = volume else { continue };
-        let file = |source: &Value, name: &str| SourceFile {
-            source: in_namespace(namespace, text(&source[name])),
-            target: text(&place["mountPath"]).to_owned(),
-            uid: 0,
-            gid: 0,
-            mode: mode(source),
+        let file = |name: &str, items: Option<&[KeyToPath]>, default_mode| {
+            let mode = items.and_then(|items| items.first()?.mode).or(default_mode);
+            SourceFile {
+                source: in_namespace(namespace, name),
+                target: place.mount_path.clone(),
+                uid: 0,
+                gid: 0,
+                mode: mode.map_or(MODE, i32::unsigned_abs),
+            }
         };
-        if let Some(secret) = present(&volume["secret"]) {
-            secrets.push(file(secret, "secretName"));
-        } else if let Some(config) = present(&volume["configMap"]) {
-            configs.push(file(config, "name"));
+        if let Some(secret) = &volume.secret {
+            let name = secret.secret_name.as_deref().unwrap_or_default();
+            secrets.push(file(name, secret.items.as_deref(), secret.default_mode));
+        } else if let Some(config) = &volume.config_map {
+            configs.push(file(
+                &config.name,
+                config.items.as_deref(),
+                config.default_mode,
+            ));
         } else {
             mounts.extend(mount(volume, place));
         }
@@ -39,54 +50,42 @@ pub(super) fn mounts(
     (mounts, secrets, configs)
 }
 
-fn present(value: &Value) -> Option<&Value> {
-    (!value.is_null()).then_some(value)
-}
-
-fn mode(source: &Value) -> u32 {
-    let own = &source["items"][0]["mode"];
-    let mode = own.as_u64().or_else(|| source["defaultMode"].as_u64());
-    mode.and_then(|mode| u32::try_from(mode).ok())
-        .unwrap_or(MODE)
-}
-
-fn mount(volume: &Value, place: &Value) -> Option<Mount> {
-    let target = text(&place["mountPath"]).to_owned();
-    let read_only = place["readOnly"] == true;
-    let subpath = place["subPath"].as_str().map(str::to_owned);
+fn mount(volume: &Volume, place: &VolumeMount) -> Option<Mount> {
+    let target = place.mount_path.clone();
+    let read_only = place.read_only == Some(true);
     let named = |name: &str| Mount::Volume {
         name: name.to_owned(),
         target: target.clone(),
         read_only,
         no_copy: true,
-        subpath: subpath.clone(),
+        subpath: place.sub_path.clone(),
         labels: Default::default(),
         driver: String::new(),
         options: Default::default(),
     };
-    if let Some(path) = volume["hostPath"]["path"].as_str() {
+    if let Some(bind) = &volume.host_path {
         return Some(Mount::Bind {
-            source: path.into(),
+            source: bind.path.as_str().into(),
             target,
             read_only,
-            propagation: match text(&place["mountPropagation"]) {
+            propagation: match place.mount_propagation.as_deref().unwrap_or_default() {
                 "HostToContainer" => Some("rslave".to_owned()),
                 "Bidirectional" => Some("rshared".to_owned()),
                 _ => None,
             },
-            create_source: volume["hostPath"]["type"] == "DirectoryOrCreate",
+            create_source: bind.type_.as_deref() == Some("DirectoryOrCreate"),
             submounts: Submounts::default(),
         });
     }
-    if let Some(claim) = volume["persistentVolumeClaim"]["claimName"].as_str() {
-        return Some(named(claim));
+    if let Some(claim) = &volume.persistent_volume_claim {
+        return Some(named(&claim.claim_name));
     }
-    let directory = present(&volume["emptyDir"])?;
-    if directory["medium"] != "Memory" {
+    let directory = volume.empty_dir.as_ref()?;
+    if directory.medium.as_deref() != Some("Memory") {
         return Some(named(""));
     }
-    let size = directory["sizeLimit"].as_str();
-    let size: Option<Quantity> = size.and_then(|size| size.parse().ok());
+    let size = directory.size_limit.as_ref();
+    let size: Option<Quantity> = size.and_then(|size| size.0.parse().ok());
     Some(Mount::Tmpfs {
         target,
         size_bytes: size.and_then(|size| u64::try_from(size.value()).ok()),

@@ -1,30 +1,34 @@
 //! Where the pods of a workload may run, in Swarm's words.
 
-use serde_json::Value;
-
-use crate::lift::{items, text};
+use k8s_openapi::api::core::v1::{
+    NodeSelectorRequirement, NodeSelectorTerm, PodSpec, TopologySpreadConstraint,
+};
 
 const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Constraints: selectors of nodes, and required affinity when it has one term.
-pub(super) fn constraints(spec: &Value) -> Vec<String> {
-    let selector = spec["nodeSelector"].as_object().into_iter().flatten();
+pub(super) fn constraints(spec: &PodSpec) -> Vec<String> {
+    let selector = spec.node_selector.iter().flatten();
     let mut all: Vec<String> = selector
-        .map(|(key, value)| format!("{} == {}", name(key), text(value)))
+        .map(|(key, value)| format!("{} == {value}", name(key)))
         .collect();
-    let required =
-        &spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
-    if let [term] = items(&required["nodeSelectorTerms"]).collect::<Vec<_>>()[..] {
-        all.extend(items(&term["matchExpressions"]).filter_map(constraint));
-        all.extend(items(&term["matchFields"]).filter_map(constraint));
+    if let Some([term]) = required_terms(spec) {
+        let requirements = term.match_expressions.iter().chain(&term.match_fields);
+        all.extend(requirements.flatten().filter_map(constraint));
     }
     all
 }
 
-fn constraint(term: &Value) -> Option<String> {
-    let key = text(&term["key"]);
-    let is = match text(&term["operator"]) {
+fn required_terms(spec: &PodSpec) -> Option<&[NodeSelectorTerm]> {
+    let affinity = spec.affinity.as_ref()?.node_affinity.as_ref()?;
+    let required = &affinity.required_during_scheduling_ignored_during_execution;
+    Some(&required.as_ref()?.node_selector_terms)
+}
+
+fn constraint(term: &NodeSelectorRequirement) -> Option<String> {
+    let key = &term.key;
+    let is = match term.operator.as_str() {
         "In" | "Exists" => "==",
         "NotIn" | "DoesNotExist" => "!=",
         _ => return None,
@@ -32,8 +36,8 @@ fn constraint(term: &Value) -> Option<String> {
     if key == MANAGER {
         return Some(format!("node.role {is} manager"));
     }
-    match items(&term["values"]).collect::<Vec<_>>()[..] {
-        [value] => Some(format!("{} {is} {}", name(key), text(value))),
+    match term.values.as_deref()? {
+        [value] => Some(format!("{} {is} {value}", name(key))),
         _ => None,
     }
 }
@@ -49,22 +53,22 @@ fn name(key: &str) -> String {
 }
 
 /// Over what the pods are spread.
-pub(super) fn spread(spec: &Value) -> Vec<String> {
-    let wishes = items(&spec["topologySpreadConstraints"]);
+pub(super) fn spread(spec: &PodSpec) -> Vec<String> {
+    let wishes = spec.topology_spread_constraints.iter().flatten();
     wishes
-        .filter(|one| one["whenUnsatisfiable"] == "ScheduleAnyway")
-        .map(|one| name(text(&one["topologyKey"])))
+        .filter(|one| one.when_unsatisfiable == "ScheduleAnyway")
+        .map(|one| name(&one.topology_key))
         .collect()
 }
 
 /// How many may be on one node.
-pub(super) fn most(spec: &Value) -> u64 {
-    let limits = |one: &&Value| {
-        one["whenUnsatisfiable"] == "DoNotSchedule"
-            && one["topologyKey"] == HOSTNAME
-            && one["minDomains"] == i32::MAX
+pub(super) fn most(spec: &PodSpec) -> u64 {
+    let limits = |one: &&TopologySpreadConstraint| {
+        one.when_unsatisfiable == "DoNotSchedule"
+            && one.topology_key == HOSTNAME
+            && one.min_domains == Some(i32::MAX)
     };
-    let mut all = items(&spec["topologySpreadConstraints"]);
+    let mut all = spec.topology_spread_constraints.iter().flatten();
     let limit = all.find(limits);
-    limit.and_then(|one| one["maxSkew"].as_u64()).unwrap_or(0)
+    limit.map_or(0, |one| one.max_skew.unsigned_abs().into())
 }

@@ -1,18 +1,24 @@
-//! The container of a task in the pod's words.
+//! Converts a task's container to the fields of a pod.
 //!
-//! Every function takes out of the spec what it says ([`Remainder`]); what nobody took is what a pod has no
-//! words for, and goes into the extras.
+//! Each function takes what it converts out of the spec ([`Remainder`]). What is left goes into the extras.
 
+use std::collections::BTreeMap;
+use std::mem::take;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::{
+    Capabilities, Container, EnvVar, ExecAction, HostAlias, Lifecycle, PodDNSConfig,
+    PodDNSConfigOption, PodSecurityContext, PodSpec, Probe, ResourceRequirements, SeccompProfile,
+    SecurityContext, Sysctl,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use orc_base::Result;
 use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode, Resources, RestartPolicy};
 use orc_host::image::Healthcheck;
 use orc_host::stream::STOP_TIMEOUT;
-use serde_json::{Map, Value, json};
 
 use crate::extras::variables::Variables;
-use crate::extras::{asks, escape, expand_early};
+use crate::extras::{asks, escape, expand_early, fill_mounts};
 use crate::lower::warnings::Warnings;
 
 /// What is left to say of a container.
@@ -23,67 +29,60 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const START_INTERVAL: Duration = Duration::from_secs(5);
 const RETRIES: u32 = 3;
 
-/// Puts a field where there is something to say.
-pub(super) fn put(all: &mut Map<String, Value>, field: &str, value: Option<Value>) {
-    if let Some(value) = value {
-        all.insert(field.to_owned(), value);
+/// `None` for an empty or false value, so that its field is omitted.
+pub(super) fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
+/// The nearest number that the API accepts.
+pub(super) fn clamped(number: u64) -> i32 {
+    i32::try_from(number).unwrap_or(i32::MAX)
+}
+
+/// The container without its mounts, ports and resources.
+pub(crate) fn container(name: &str, left: &mut Remainder) -> Container {
+    let (startup_probe, liveness_probe) = left.healthcheck.take().as_ref().and_then(probes).unzip();
+    Container {
+        name: name.to_owned(),
+        image: Some(take(&mut left.image)),
+        // An image that was built or loaded here is in no registry.
+        image_pull_policy: Some("IfNotPresent".into()),
+        command: words(&mut left.entrypoint),
+        args: words(&mut left.command),
+        working_dir: left.working_dir.take(),
+        env: if_set(environment(left)),
+        tty: if_set(take(&mut left.tty)),
+        stdin: if_set(take(&mut left.open_stdin)),
+        stdin_once: if_set(take(&mut left.stdin_once)),
+        lifecycle: stop_signal(left),
+        security_context: if_set(security(left)),
+        startup_probe,
+        liveness_probe,
+        restart_policy: restart_policy(left),
+        ..Default::default()
     }
 }
 
-pub(super) fn listed(items: Vec<Value>) -> Option<Value> {
-    (!items.is_empty()).then(|| items.into())
-}
-
-fn yes(flag: &mut bool) -> Option<Value> {
-    std::mem::take(flag).then_some(Value::Bool(true))
-}
-
-/// The container but for its mounts, ports and resources.
-pub(crate) fn container(name: &str, left: &mut Remainder) -> Map<String, Value> {
-    let mut all = Map::new();
-    all.insert("name".into(), name.into());
-    all.insert("image".into(), std::mem::take(&mut left.image).into());
-    // What was built or loaded here is in no registry.
-    all.insert("imagePullPolicy".into(), "IfNotPresent".into());
-    put(&mut all, "command", words(&mut left.entrypoint));
-    put(&mut all, "args", words(&mut left.command));
-    put(
-        &mut all,
-        "workingDir",
-        left.working_dir.take().map(Value::from),
-    );
-    put(&mut all, "env", listed(environment(left)));
-    put(&mut all, "tty", yes(&mut left.tty));
-    put(&mut all, "stdin", yes(&mut left.open_stdin));
-    put(&mut all, "stdinOnce", yes(&mut left.stdin_once));
-    put(&mut all, "lifecycle", stop_signal(left));
-    put(&mut all, "securityContext", security(left));
-    // Whoever says no command means none: nodes do not ask what an image says of its health.
-    let check = left.healthcheck.take();
-    if let Some(check) = check.filter(|check| command(check).is_some()) {
-        probes(&check, &mut all);
-    }
-    let again = match std::mem::take(&mut left.restart) {
+fn restart_policy(left: &mut Remainder) -> Option<String> {
+    match take(&mut left.restart) {
         RestartPolicy::Always | RestartPolicy::UnlessStopped => None,
         RestartPolicy::OnFailure { max_retries } => {
             let pace = &mut left.restart_pace;
             pace.max_attempts = pace.max_attempts.or(max_retries);
-            Some(json!("OnFailure"))
+            Some("OnFailure".into())
         }
-        RestartPolicy::No => Some(json!("Never")),
-    };
-    put(&mut all, "restartPolicy", again);
-    all
+        RestartPolicy::No => Some("Never".into()),
+    }
 }
 
 /// Kubernetes puts variables in place of `$(NAME)`, which Docker does not. It has no word for an empty list.
-fn words(words: &mut Option<Vec<String>>) -> Option<Value> {
+fn words(words: &mut Option<Vec<String>>) -> Option<Vec<String>> {
     let words = words.take_if(|words| !words.is_empty())?;
     Some(words.iter().map(|word| literal(word)).collect())
 }
 
 /// Escapes each `$` that Kubernetes would take for the start of `$$` or `$(NAME)`.
-pub(super) fn literal(text: &str) -> String {
+fn literal(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (at, character) in text.char_indices() {
         escaped.push(character);
@@ -108,71 +107,72 @@ pub(super) fn fill_all(left: &mut Remainder, facts: &Variables, is_compose: bool
             *text = fill(text)?;
         }
     }
-    if !left.mounts.is_empty() {
-        let mounts = serde_json::to_value(&left.mounts)?;
-        let mounts = crate::extras::filled(&mounts, &fill)?;
-        left.mounts = serde_json::from_value(mounts)?;
-    }
-    Ok(())
+    fill_mounts(&mut left.mounts, &fill)
 }
 
 /// What has a value and asks nothing of the task; the rest stays.
-fn environment(left: &mut Remainder) -> Vec<Value> {
-    let plain = |text: &String| {
-        let (name, _) = text.split_once('=')?;
-        let good = !asks(text) && orc_kube::names::environment(name).is_empty();
-        good.then_some(())
-    };
-    let (said, rest): (Vec<String>, Vec<String>) = std::mem::take(&mut left.env)
-        .into_iter()
-        .partition(|text| plain(text).is_some());
-    left.env = rest;
-    let variable = |text: String| {
-        let (name, value) = text.split_once('=').unwrap_or((&text, ""));
-        json!({ "name": name, "value": literal(value) })
-    };
-    said.into_iter().map(variable).collect()
+fn environment(left: &mut Remainder) -> Vec<EnvVar> {
+    extract(&mut left.env, |text| {
+        variable(text)
+            .filter(|one| !asks(text) && orc_kube::names::environment(&one.name).is_empty())
+    })
 }
 
-fn stop_signal(left: &mut Remainder) -> Option<Value> {
+/// `NAME=value`.
+pub(super) fn variable(text: &str) -> Option<EnvVar> {
+    let (name, value) = text.split_once('=')?;
+    Some(EnvVar {
+        name: name.to_owned(),
+        value: Some(literal(value)),
+        value_from: None,
+    })
+}
+
+/// Takes the items that can be converted out of a list.
+pub(super) fn extract<T, U>(items: &mut Vec<T>, convert: impl Fn(&T) -> Option<U>) -> Vec<U> {
+    let mut converted = Vec::new();
+    items.retain(|item| convert(item).map(|one| converted.push(one)).is_none());
+    converted
+}
+
+fn stop_signal(left: &mut Remainder) -> Option<Lifecycle> {
     let signal = left.stop_signal.take_if(|text| {
         let name = text.strip_prefix("SIG").unwrap_or_default();
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric())
     })?;
-    Some(json!({ "stopSignal": signal }))
+    Some(Lifecycle {
+        stop_signal: Some(signal),
+        ..Default::default()
+    })
 }
 
 /// `securityContext` of the container.
-fn security(left: &mut Remainder) -> Option<Value> {
-    let mut all = Map::new();
-    if let Some((user, group)) = left.user.as_deref().and_then(numbers) {
-        left.user = None;
-        all.insert("runAsUser".into(), user.into());
-        put(&mut all, "runAsGroup", group.map(Value::from));
+fn security(left: &mut Remainder) -> SecurityContext {
+    let (user, group) = left.user.as_deref().and_then(numbers).unzip();
+    left.user.take_if(|_| user.is_some());
+    let privileged = take(&mut left.privileged);
+    let capabilities = |names: &mut Vec<String>| {
+        let bare = |name: String| name.to_uppercase().trim_start_matches("CAP_").to_owned();
+        if_set(take(names).into_iter().map(bare).collect())
+    };
+    SecurityContext {
+        run_as_user: user.map(i64::from),
+        run_as_group: group.flatten().map(i64::from),
+        privileged: if_set(privileged),
+        read_only_root_filesystem: if_set(take(&mut left.read_only)),
+        // A pod cannot have both.
+        allow_privilege_escalation: (!privileged && take(&mut left.no_new_privileges))
+            .then_some(false),
+        seccomp_profile: take(&mut left.seccomp_unconfined).then(|| SeccompProfile {
+            type_: "Unconfined".into(),
+            localhost_profile: None,
+        }),
+        capabilities: if_set(Capabilities {
+            add: capabilities(&mut left.cap_add),
+            drop: capabilities(&mut left.cap_drop),
+        }),
+        ..Default::default()
     }
-    put(&mut all, "privileged", yes(&mut left.privileged));
-    put(&mut all, "readOnlyRootFilesystem", yes(&mut left.read_only));
-    // A pod cannot have both.
-    if !all.contains_key("privileged") && std::mem::take(&mut left.no_new_privileges) {
-        all.insert("allowPrivilegeEscalation".into(), false.into());
-    }
-    if std::mem::take(&mut left.seccomp_unconfined) {
-        all.insert("seccompProfile".into(), json!({ "type": "Unconfined" }));
-    }
-    let mut capabilities = Map::new();
-    for (field, names) in [("add", &mut left.cap_add), ("drop", &mut left.cap_drop)] {
-        let plain = |name: String| name.to_uppercase().trim_start_matches("CAP_").to_owned();
-        let names = std::mem::take(names).into_iter().map(plain);
-        put(
-            &mut capabilities,
-            field,
-            listed(names.map(Value::from).collect()),
-        );
-    }
-    if !capabilities.is_empty() {
-        all.insert("capabilities".into(), capabilities.into());
-    }
-    (!all.is_empty()).then(|| all.into())
 }
 
 /// `1000` and `1000:1000`: names are known to the image alone.
@@ -196,28 +196,30 @@ fn command(check: &Healthcheck) -> Option<Vec<String>> {
     }
 }
 
-/// A task that was never healthy is not ready, and one that is not any more is started again: as with
-/// Docker, a start probe, and one of life. Nothing is asked twice.
-fn probes(check: &Healthcheck, all: &mut Map<String, Value>) {
+/// The startup and liveness probes: as in Swarm, a task is not ready until it is healthy, and restarts when it no
+/// longer is.
+fn probes(check: &Healthcheck) -> Option<(Probe, Probe)> {
+    let command = command(check)?;
     let interval = check.interval.unwrap_or(INTERVAL);
     let grace = check.start_period.unwrap_or_default();
     let retries = check.retries.filter(|count| *count > 0).unwrap_or(RETRIES);
-    let first = match grace.is_zero() {
-        true => interval,
-        false => check.start_interval.unwrap_or(START_INTERVAL),
+    let first = if grace.is_zero() {
+        interval
+    } else {
+        check.start_interval.unwrap_or(START_INTERVAL)
     };
-    let probe = |every: Duration, failures: u64| {
-        json!({
-            "exec": { "command": command(check) },
-            "periodSeconds": seconds(every),
-            "timeoutSeconds": seconds(check.timeout.unwrap_or(INTERVAL)),
-            "failureThreshold": failures,
-        })
+    let probe = |every: Duration, failures: u64| Probe {
+        exec: Some(ExecAction {
+            command: Some(command.clone()),
+        }),
+        period_seconds: Some(clamped(seconds(every))),
+        timeout_seconds: Some(clamped(seconds(check.timeout.unwrap_or(INTERVAL)))),
+        failure_threshold: Some(clamped(failures)),
+        ..Default::default()
     };
     let early = grace.as_secs().div_ceil(seconds(first));
     let start = probe(first, early + u64::from(retries));
-    all.insert("startupProbe".into(), start);
-    all.insert("livenessProbe".into(), probe(interval, u64::from(retries)));
+    Some((start, probe(interval, u64::from(retries))))
 }
 
 /// Whole seconds, rounded up, at least one.
@@ -225,40 +227,41 @@ pub(super) fn seconds(time: Duration) -> u64 {
     (time.as_secs() + u64::from(time.subsec_nanos() > 0)).max(1)
 }
 
-/// What the pod says beside its container.
-pub(super) fn pod(left: &mut Remainder, notes: &mut Warnings) -> Map<String, Value> {
-    let mut all = Map::new();
-    // Docker gives programs neither an account of the cluster nor variables for each service.
-    all.insert("automountServiceAccountToken".into(), false.into());
-    all.insert("enableServiceLinks".into(), false.into());
-    let grace = left.stop_timeout.take().unwrap_or(STOP_TIMEOUT);
-    let grace = grace.as_secs() + u64::from(grace.subsec_nanos() > 0);
-    all.insert("terminationGracePeriodSeconds".into(), grace.into());
-    if left.network_mode == NetworkMode::Host {
-        left.network_mode = NetworkMode::default();
-        all.insert("hostNetwork".into(), true.into());
-        // Names of the cluster are found from there, too.
-        all.insert("dnsPolicy".into(), "ClusterFirstWithHostNet".into());
-    }
-    for (field, mode) in [("hostPID", &mut left.pid), ("hostIPC", &mut left.ipc)] {
-        if *mode == NamespaceMode::Host {
-            *mode = NamespaceMode::default();
-            all.insert(field.into(), true.into());
-        }
-    }
-    let hostname = left
-        .hostname
-        .take_if(|name| !asks(name) && orc_kube::names::label(name).is_empty());
-    put(&mut all, "hostname", hostname.map(Value::from));
-    put(&mut all, "hostAliases", host_aliases(left));
-    put(&mut all, "dnsConfig", dns(left));
-    put(&mut all, "securityContext", pod_security(left));
-    if !std::mem::take(&mut left.ports).is_empty() || std::mem::take(&mut left.publish_all) {
+/// The settings that the containers of a pod share.
+pub(super) fn pod(left: &mut Remainder, notes: &mut Warnings) -> PodSpec {
+    if !take(&mut left.ports).is_empty() || take(&mut left.publish_all) {
         notes.say("container ports are not published: publish them on the service instead");
     }
-    // Known ports say nothing that counts.
+    // Exposed ports have no effect.
     left.exposed_ports.clear();
-    all
+    let grace = left.stop_timeout.take().unwrap_or(STOP_TIMEOUT);
+    let grace = grace.as_secs() + u64::from(grace.subsec_nanos() > 0);
+    let host_network = take_if_equal(&mut left.network_mode, &NetworkMode::Host);
+    PodSpec {
+        // Docker gives a container neither a service account nor variables for each service.
+        automount_service_account_token: Some(false),
+        enable_service_links: Some(false),
+        termination_grace_period_seconds: Some(i64::try_from(grace).unwrap_or(i64::MAX)),
+        host_network: if_set(host_network),
+        dns_policy: host_network.then(|| "ClusterFirstWithHostNet".into()),
+        host_pid: if_set(take_if_equal(&mut left.pid, &NamespaceMode::Host)),
+        host_ipc: if_set(take_if_equal(&mut left.ipc, &NamespaceMode::Host)),
+        hostname: left
+            .hostname
+            .take_if(|name| !asks(name) && orc_kube::names::label(name).is_empty()),
+        host_aliases: if_set(host_aliases(left)),
+        dns_config: if_set(dns(left)),
+        security_context: if_set(pod_security(left)),
+        ..Default::default()
+    }
+}
+
+fn take_if_equal<T: Default + PartialEq>(value: &mut T, expected: &T) -> bool {
+    let is_equal = value == expected;
+    if is_equal {
+        take(value);
+    }
+    is_equal
 }
 
 /// Takes out of a further container what it has from its pod. What it wants of the node is the main one's to say.
@@ -273,88 +276,87 @@ pub(super) fn share(left: &mut Remainder) {
     left.exposed_ports.clear();
 }
 
-fn host_aliases(left: &mut Remainder) -> Option<Value> {
-    let (addresses, rest): (Vec<_>, Vec<_>) = std::mem::take(&mut left.extra_hosts)
-        .into_iter()
-        .partition(|(_, address)| address.parse::<std::net::IpAddr>().is_ok());
-    left.extra_hosts = rest;
-    let mut by_address = std::collections::BTreeMap::<String, Vec<String>>::new();
-    for (name, address) in addresses {
+fn host_aliases(left: &mut Remainder) -> Vec<HostAlias> {
+    let hosts = left.extra_hosts.extract_if(.., |(_, address)| {
+        address.parse::<std::net::IpAddr>().is_ok()
+    });
+    let mut by_address = BTreeMap::<String, Vec<String>>::new();
+    for (name, address) in hosts {
         by_address.entry(address).or_default().push(name);
     }
-    let aliases = by_address.iter();
-    let aliases = aliases.map(|(address, names)| json!({ "ip": address, "hostnames": names }));
-    listed(aliases.collect())
+    let alias = |(ip, names)| HostAlias {
+        ip,
+        hostnames: Some(names),
+    };
+    by_address.into_iter().map(alias).collect()
 }
 
-/// Beside the cluster's own: names of other services have to be found.
-fn dns(left: &mut Remainder) -> Option<Value> {
-    let mut all = Map::new();
-    let texts = |texts: &mut Vec<String>| {
-        listed(std::mem::take(texts).into_iter().map(Value::from).collect())
+fn dns(left: &mut Remainder) -> PodDNSConfig {
+    let option = |text: String| {
+        let mut parts = text.splitn(2, ':').map(str::to_owned);
+        PodDNSConfigOption {
+            name: parts.next(),
+            value: parts.next(),
+        }
     };
-    put(&mut all, "nameservers", texts(&mut left.dns));
-    put(&mut all, "searches", texts(&mut left.dns_search));
-    let options = std::mem::take(&mut left.dns_options);
-    let option = |text: String| match text.split_once(':') {
-        Some((name, value)) => json!({ "name": name, "value": value }),
-        None => json!({ "name": text }),
-    };
-    put(
-        &mut all,
-        "options",
-        listed(options.into_iter().map(option).collect()),
-    );
-    (!all.is_empty()).then(|| all.into())
+    PodDNSConfig {
+        nameservers: if_set(take(&mut left.dns)),
+        searches: if_set(take(&mut left.dns_search)),
+        options: if_set(
+            take(&mut left.dns_options)
+                .into_iter()
+                .map(option)
+                .collect(),
+        ),
+    }
 }
 
-fn pod_security(left: &mut Remainder) -> Option<Value> {
-    let mut all = Map::new();
-    let (numbers, names): (Vec<String>, Vec<String>) = std::mem::take(&mut left.groups)
-        .into_iter()
-        .partition(|group| group.parse::<u32>().is_ok());
-    left.groups = names;
-    let groups = numbers.iter().filter_map(|group| group.parse::<u32>().ok());
-    put(
-        &mut all,
-        "supplementalGroups",
-        listed(groups.map(Value::from).collect()),
-    );
-    let sysctls = std::mem::take(&mut left.sysctls).into_iter();
-    let sysctls = sysctls.map(|(name, value)| json!({ "name": name, "value": value }));
-    put(&mut all, "sysctls", listed(sysctls.collect()));
-    (!all.is_empty()).then(|| all.into())
+fn pod_security(left: &mut Remainder) -> PodSecurityContext {
+    let groups = extract(&mut left.groups, |group| {
+        group.parse::<u32>().ok().map(i64::from)
+    });
+    let sysctls = take(&mut left.sysctls).into_iter();
+    PodSecurityContext {
+        supplemental_groups: if_set(groups),
+        sysctls: if_set(
+            sysctls
+                .map(|(name, value)| Sysctl { name, value })
+                .collect(),
+        ),
+        ..Default::default()
+    }
 }
 
 /// `resources` of the container. A limit without a reservation reserves nothing, as in Swarm; in a pod it
 /// would reserve as much.
-pub(super) fn resources(left: &mut Remainder, reserved: &Resources) -> Option<Value> {
+pub(super) fn resources(
+    left: &mut Remainder,
+    reserved: &Resources,
+) -> Option<ResourceRequirements> {
     let most = amounts(&left.resources);
     let mut least = amounts(reserved);
     (left.resources.nano_cpus, left.resources.memory_bytes) = (None, None);
     for field in most.keys() {
-        least.entry(field.clone()).or_insert_with(|| "0".into());
+        least
+            .entry(field.clone())
+            .or_insert_with(|| Quantity("0".into()));
     }
-    let mut all = Map::new();
-    for (field, amounts) in [("limits", most), ("requests", least)] {
-        if !amounts.is_empty() {
-            all.insert(field.into(), amounts.into());
-        }
-    }
-    (!all.is_empty()).then(|| all.into())
+    if_set(ResourceRequirements {
+        limits: if_set(most),
+        requests: if_set(least),
+        claims: None,
+    })
 }
 
-fn amounts(of: &Resources) -> Map<String, Value> {
-    let mut all = Map::new();
-    let cpu = of.nano_cpus.filter(|nanos| *nanos > 0);
-    put(&mut all, "cpu", cpu.map(|nanos| processors(nanos).into()));
-    let memory = of.memory_bytes.filter(|bytes| *bytes > 0);
-    put(
-        &mut all,
-        "memory",
-        memory.map(|bytes| bytes.to_string().into()),
-    );
-    all
+fn amounts(of: &Resources) -> BTreeMap<String, Quantity> {
+    let cpu = of.nano_cpus.and_then(if_set).map(processors);
+    let memory = of
+        .memory_bytes
+        .and_then(if_set)
+        .map(|bytes| bytes.to_string());
+    let all = [("cpu", cpu), ("memory", memory)].into_iter();
+    all.filter_map(|(name, amount)| Some((name.to_owned(), Quantity(amount?))))
+        .collect()
 }
 
 /// `2`, `250m`, `1500000n`.

@@ -5,16 +5,21 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::{
+    Container, EmptyDirVolumeSource, ExecAction, ImageVolumeSource, Lifecycle, LifecycleHandler,
+    PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Volume, VolumeMount,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::Result;
 use orc_host::container::{ContainerSpec, Mount};
 use orc_host::exec::ExecSpec;
 use orc_host::swarm::{FailureAction, STACK, ServiceMode, ServiceSpec, SourceKind, TaskSpec};
 use orc_kube::Object;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::extras::non_default;
 use crate::identity::Identity;
-use crate::lower::container::{self, literal, put};
+use crate::lower::container::{self, extract, if_set, variable};
 use crate::lower::template::{self, PodContainer};
 use crate::lower::warnings::Warnings;
 use crate::lower::{mounts, placement, strategy};
@@ -78,7 +83,7 @@ pub fn workload(spec: &ServiceSpec, options: Options, warnings: &mut Warnings) -
             name: dns_label(name),
         },
         container: dns_label(name),
-        selector: options.selector.clone(),
+        selector: serde_json::from_value(options.selector.clone())?,
         iteration: 0,
         registry: None,
     };
@@ -93,9 +98,12 @@ pub fn workload(spec: &ServiceSpec, options: Options, warnings: &mut Warnings) -
         known.sources.insert(source.clone(), held);
     }
     let portable = portable(spec, &mut |key, text| warnings.service(name, key, text));
-    let (spec, mut template) = (&portable, json!({ "metadata": { "labels": me.selector } }));
-    let (pod, main, sidecars) = template::pod(spec, &me, &known, warnings)?;
-    template["spec"] = pod.into();
+    let spec = &portable;
+    let mut metadata = ObjectMeta {
+        labels: Some(me.selector.clone()),
+        ..Default::default()
+    };
+    let (mut pod, main, sidecars) = template::pod(spec, &me, &known, warnings)?;
     let names = std::iter::once(&spec.name).chain(spec.task.beside.iter().map(|one| &one.name));
     let parts = std::iter::once(main).chain(sidecars);
     for ((mut part, task), name) in parts.zip(spec.containers()).zip(names) {
@@ -105,7 +113,7 @@ pub fn workload(spec: &ServiceSpec, options: Options, warnings: &mut Warnings) -
             // This is the Job's backoff limit, or comes from `restart`.
             part.left.restart_pace.max_attempts = None;
         }
-        finish(part, task, &mut template, &mut warn)?;
+        finish(part, task, &mut metadata, &mut pod, &mut warn)?;
     }
     for (number, mut init) in (1..).zip(options.init) {
         prepare(&mut init, &mut |key, text| {
@@ -113,10 +121,14 @@ pub fn workload(spec: &ServiceSpec, options: Options, warnings: &mut Warnings) -
         });
         let mut all = container::container(&format!("pre-start-{number}"), &mut init);
         standard_fields(&mut all, &mut init);
-        let mounts = template["spec"]["containers"][0].get("volumeMounts");
-        put(&mut all, "volumeMounts", mounts.cloned());
-        push(&mut template["spec"]["initContainers"], all.into());
+        all.volume_mounts
+            .clone_from(&pod.containers[0].volume_mounts);
+        pod.init_containers.get_or_insert_default().push(all);
     }
+    let template = PodTemplateSpec {
+        metadata: Some(metadata),
+        spec: Some(pod),
+    };
     let mut object = super::workload(spec, &me, &template);
     object.remove(&["metadata"]);
     if object.number(&["spec", "minReadySeconds"]) == Some(0) {
@@ -204,34 +216,26 @@ fn prepare(container: &mut ContainerSpec, warn: &mut Warn) {
 }
 
 /// Replaces the fields that need a feature gate or that mean something else than in Compose.
-fn standard_fields(all: &mut Map<String, Value>, left: &mut ContainerSpec) {
-    for field in [
-        "imagePullPolicy",
-        "restartPolicy",
-        "lifecycle",
-        "startupProbe",
-    ] {
-        all.remove(field);
-    }
+fn standard_fields(all: &mut Container, left: &mut ContainerSpec) {
+    (all.image_pull_policy, all.restart_policy) = (None, None);
+    (all.lifecycle, all.startup_probe) = (None, None);
     // A Compose health check restarts nothing.
-    let probe = all.remove("livenessProbe");
-    put(all, "readinessProbe", probe);
+    all.readiness_probe = all.liveness_probe.take();
     // These contain `{{`, which is a template only on an orc cluster.
-    for (name, value) in left.env.iter().filter_map(|text| text.split_once('=')) {
-        let variable = json!({ "name": name, "value": literal(value) });
-        push(all.entry("env").or_insert(Value::Null), variable);
+    for one in extract(&mut left.env, |text| variable(text)) {
+        all.env.get_or_insert_default().push(one);
     }
-    left.env.retain(|text| !text.contains('='));
 }
 
 /// Adds a container to the pod template, and warns about each field that is left.
 fn finish(
     part: PodContainer,
     task: &TaskSpec,
-    template: &mut Value,
+    metadata: &mut ObjectMeta,
+    pod: &mut PodSpec,
     warn: &mut Warn,
 ) -> Result<()> {
-    let (mut all, mut left) = (part.said, part.left);
+    let (mut all, mut left) = (part.fields, part.left);
     standard_fields(&mut all, &mut left);
     for name in std::mem::take(&mut left.env) {
         let text = format!("{name} is not set, so the image's default is used");
@@ -241,7 +245,7 @@ fn finish(
         let text = "Kubernetes does not use the image's health check: set `test`";
         warn("healthcheck", text);
     }
-    put(&mut all, "lifecycle", lifecycle(task, warn));
+    all.lifecycle = if_set(lifecycle(task, warn));
     for target in part.owners.keys() {
         let text = format!("{target} is owned by root: Kubernetes cannot set its owner");
         let is_secret = task.secrets.iter().any(|file| file.target == *target);
@@ -249,30 +253,29 @@ fn finish(
     }
     for (key, value) in std::mem::take(&mut left.labels) {
         if orc_kube::names::qualified(&key).is_empty() {
-            template["metadata"]["annotations"][key] = value.into();
+            metadata
+                .annotations
+                .get_or_insert_default()
+                .insert(key, value);
         } else {
             let text = format!("`{key}` is ignored: not a valid Kubernetes annotation key");
             warn("labels", &text);
         }
     }
-    let pod = &mut template["spec"];
+
     for mount in std::mem::take(&mut left.mounts) {
-        let mount = add_volume(&mut pod["volumes"], &mount);
-        push(all.entry("volumeMounts").or_insert(Value::Null), mount);
+        let mount = add_volume(pod.volumes.get_or_insert_default(), &mount);
+        all.volume_mounts.get_or_insert_default().push(mount);
     }
-    if let Some(Value::Array(mounts)) = all.get_mut("volumeMounts") {
+    if let Some(mounts) = &mut all.volume_mounts {
         // A directory must be mounted before what is mounted inside it.
-        mounts.sort_by_key(|mount| {
-            mount["mountPath"]
-                .as_str()
-                .map(|path| path.split('/').count())
-        });
+        mounts.sort_by_key(|mount| mount.mount_path.split('/').count());
     }
     // The pause process is PID 1 then, and reaps orphans.
-    if std::mem::take(&mut left.init) && pod.get("hostPID").is_none() {
-        pod["shareProcessNamespace"] = true.into();
+    if std::mem::take(&mut left.init) && pod.host_pid.is_none() {
+        pod.share_process_namespace = Some(true);
     }
-    push(&mut pod["containers"], all.into());
+    pod.containers.push(all);
     (left.platform, left.stop_signal) = (None, task.container.stop_signal.clone());
     let resources = non_default(&std::mem::take(&mut left.resources))?;
     for field in non_default(&left)?.keys().chain(resources.keys()) {
@@ -284,19 +287,24 @@ fn finish(
     Ok(())
 }
 
-fn lifecycle(task: &TaskSpec, warn: &mut Warn) -> Option<Value> {
+fn lifecycle(task: &TaskSpec, warn: &mut Warn) -> Lifecycle {
     let is_plain = |hook: &ExecSpec| {
         hook.user.is_none() && !hook.privileged && hook.working_dir.is_none() && hook.env.is_empty()
     };
-    let mut all = Map::new();
+    let mut all = Lifecycle::default();
     for (key, field, hooks) in [
-        ("post_start", "postStart", &task.hooks.post_start),
-        ("pre_stop", "preStop", &task.hooks.pre_stop),
+        ("post_start", &mut all.post_start, &task.hooks.post_start),
+        ("pre_stop", &mut all.pre_stop, &task.hooks.pre_stop),
     ] {
         match hooks.as_slice() {
             [] => {}
             [hook] if is_plain(hook) => {
-                all.insert(field.into(), json!({ "exec": { "command": hook.command } }));
+                *field = Some(LifecycleHandler {
+                    exec: Some(ExecAction {
+                        command: Some(hook.command.clone()),
+                    }),
+                    ..Default::default()
+                });
             }
             _ => warn(
                 key,
@@ -304,11 +312,11 @@ fn lifecycle(task: &TaskSpec, warn: &mut Warn) -> Option<Value> {
             ),
         }
     }
-    (!all.is_empty()).then(|| all.into())
+    all
 }
 
 /// Adds the volume of a mount to the pod's, and returns the `volumeMounts` entry.
-fn add_volume(volumes: &mut Value, mount: &Mount) -> Value {
+fn add_volume(volumes: &mut Vec<Volume>, mount: &Mount) -> VolumeMount {
     let (mut volume, read_only, subpath) = match mount {
         Mount::Volume {
             name,
@@ -316,43 +324,50 @@ fn add_volume(volumes: &mut Value, mount: &Mount) -> Value {
             subpath,
             ..
         } => {
-            let claim = json!({ "persistentVolumeClaim": { "claimName": name } });
-            let anonymous = name.is_empty().then(|| json!({ "emptyDir": {} }));
-            (anonymous.unwrap_or(claim), *read_only, subpath)
+            let claim = |claim_name| PersistentVolumeClaimVolumeSource {
+                claim_name,
+                read_only: None,
+            };
+            let volume = Volume {
+                persistent_volume_claim: if_set(name.clone()).map(claim),
+                empty_dir: name.is_empty().then(EmptyDirVolumeSource::default),
+                ..Default::default()
+            };
+            (volume, *read_only, subpath)
         }
         Mount::Bind {
             source, read_only, ..
-        } => (json!({ "hostPath": { "path": source } }), *read_only, &None),
+        } => (mounts::host_path(source, None), *read_only, &None),
         Mount::Image { image, subpath, .. } => {
-            (json!({ "image": { "reference": image } }), false, subpath)
+            let image = Some(ImageVolumeSource {
+                reference: Some(image.clone()),
+                pull_policy: None,
+            });
+            (
+                Volume {
+                    image,
+                    ..Default::default()
+                },
+                false,
+                subpath,
+            )
         }
         Mount::Tmpfs { size_bytes, .. } => (mounts::memory(*size_bytes), false, &None),
     };
     let mut entry = mounts::place(mount.target(), read_only);
-    if let Some(subpath) = subpath {
-        entry["subPath"] = subpath.as_str().into();
-    }
+    entry.sub_path.clone_from(subpath);
     // The kubelet hangs on a pod that has one claim as two volumes.
-    let existing = volumes.as_array().map_or(&[][..], Vec::as_slice);
-    let claim = volume.get("persistentVolumeClaim");
-    let same = |other: &&Value| claim.is_some() && other.get("persistentVolumeClaim") == claim;
-    if let Some(other) = existing.iter().find(same) {
-        entry["name"] = other["name"].clone();
+    let claim = &volume.persistent_volume_claim;
+    let same = |other: &&Volume| claim.is_some() && other.persistent_volume_claim == *claim;
+    if let Some(other) = volumes.iter().find(same) {
+        entry.name.clone_from(&other.name);
     } else {
-        let own = claim.and_then(|claim| claim["claimName"].as_str().map(str::to_owned));
-        let numbered = (existing.len() + 1..).map(|number| format!("mount-{number}"));
-        let is_free = |name: &String| existing.iter().all(|other| other["name"] != *name);
-        entry["name"] = own.into_iter().chain(numbered).find(is_free).into();
-        volume["name"] = entry["name"].clone();
-        push(volumes, volume);
+        let own = claim.iter().map(|claim| claim.claim_name.clone());
+        let numbered = (volumes.len() + 1..).map(|number| format!("mount-{number}"));
+        let is_free = |name: &String| volumes.iter().all(|other| other.name != *name);
+        entry.name = own.chain(numbered).find(is_free).unwrap_or_default();
+        volume.name.clone_from(&entry.name);
+        volumes.push(volume);
     }
     entry
-}
-
-/// Appends to a list that may not exist yet.
-fn push(list: &mut Value, item: Value) {
-    match list {
-        Value::Array(items) => items.push(item),
-        _ => *list = json!([item]),
-    }
 }

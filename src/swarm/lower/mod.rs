@@ -8,6 +8,7 @@
 //! What a pod has no words for goes into its extras, so nothing is lost; what is not done at all is said in
 //! a sentence.
 
+pub mod check;
 mod container;
 pub mod export;
 mod mounts;
@@ -21,6 +22,7 @@ pub mod warnings;
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use orc_base::{Error, Result};
 use orc_host::container::RestartPolicy;
 use orc_host::swarm::autoscale::Autoscale;
@@ -64,16 +66,20 @@ pub fn lower(spec: &ServiceSpec, me: &Identity, known: &References) -> Result<Lo
 }
 
 /// The labels reach the Deployment, where a controller acts on them.
-fn check_autoscale(spec: &ServiceSpec, template: &Value) -> Result<()> {
+fn check_autoscale(spec: &ServiceSpec, template: &PodTemplateSpec) -> Result<()> {
     let Some(autoscale) = Autoscale::of(&spec.labels)? else {
         return Ok(());
     };
     if !matches!(spec.mode, ServiceMode::Replicated(_)) {
         return Err(Error::invalid("only a replicated service can autoscale"));
     }
-    let resources = &template["spec"]["containers"][0]["resources"];
-    let is_unknown =
-        |name: &&str| resources["requests"][name].is_null() && resources["limits"][name].is_null();
+    let main = template
+        .spec
+        .as_ref()
+        .and_then(|pod| pod.containers.first());
+    // Each limit has a request.
+    let requests = main.and_then(|main| main.resources.as_ref()?.requests.as_ref());
+    let is_unknown = |name: &&str| requests.is_none_or(|all| !all.contains_key(*name));
     match autoscale.targets().map(|(name, _)| name).find(is_unknown) {
         Some(name) => Err(Error::invalid(format!(
             "autoscaling on {name} needs a {name} reservation or limit"
@@ -97,7 +103,7 @@ fn object(spec: &ServiceSpec, me: &Identity, (api, kind): (&str, &str), name: &s
     object
 }
 
-fn workload(spec: &ServiceSpec, me: &Identity, template: &Value) -> Object {
+fn workload(spec: &ServiceSpec, me: &Identity, template: &PodTemplateSpec) -> Object {
     let policy = spec.update.clone().unwrap_or_else(strategy::usual);
     let selector = json!({ "matchLabels": me.selector });
     let pause = strategy::pause(&policy);
@@ -142,7 +148,7 @@ fn workload(spec: &ServiceSpec, me: &Identity, template: &Value) -> Object {
 }
 
 /// Each task has its number, and tries of its own.
-fn job(spec: &ServiceSpec, template: &Value, concurrent: u64, completions: u64) -> Value {
+fn job(spec: &ServiceSpec, template: &PodTemplateSpec, concurrent: u64, completions: u64) -> Value {
     let container = &spec.task.container;
     let limit = match container.restart {
         RestartPolicy::No => Some(0),

@@ -6,14 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use k8s_openapi::api::core::v1::{
+    ConfigMapVolumeSource, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
+    SecretVolumeSource, Volume, VolumeMount,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use orc_base::Result;
 use orc_host::container::{Mount, Submounts};
 use orc_host::swarm::{SourceFile, SourceKind, TaskSpec};
-use serde_json::{Value, json};
 
 use crate::extras::asks;
-use crate::lower::container::Remainder;
-use crate::references::References;
+use crate::lower::container::{Remainder, if_set};
+use crate::references::{References, word};
 
 /// What the key of a secret is called as a file, before it is mounted under its real name.
 const FILE: &str = "content";
@@ -21,8 +25,8 @@ const FILE: &str = "content";
 /// The volumes of a pod, the mounts of one of its containers, and who owns what of them.
 #[derive(Debug, Default)]
 pub(super) struct Mounts {
-    pub(super) volumes: Vec<Value>,
-    pub(super) mounts: Vec<Value>,
+    pub(super) volumes: Vec<Volume>,
+    pub(super) mounts: Vec<VolumeMount>,
     pub(super) owners: BTreeMap<String, (u32, u32)>,
     pub(super) templates: BTreeSet<String>,
 }
@@ -34,7 +38,7 @@ impl Mounts {
         task: &TaskSpec,
         left: &mut Remainder,
         known: &References,
-        volumes: Vec<Value>,
+        volumes: Vec<Volume>,
         is_compose: bool,
     ) -> Result<Self> {
         let mut all = Self {
@@ -51,7 +55,7 @@ impl Mounts {
         });
         if let Some(bytes) = left.shm_bytes.take() {
             let volume = memory(Some(bytes));
-            all.add("shm", volume, json!({ "mountPath": "/dev/shm" }));
+            all.add("shm", volume, place("/dev/shm", false));
         }
         for (kind, files) in [
             (SourceKind::Secret, &task.secrets),
@@ -64,29 +68,42 @@ impl Mounts {
         Ok(all)
     }
 
-    fn add(&mut self, stem: &str, mut volume: Value, mut mount: Value) {
-        let name = format!("{stem}-{}", self.volumes.len() + 1);
-        volume["name"] = name.as_str().into();
-        mount["name"] = name.into();
+    fn add(&mut self, stem: &str, mut volume: Volume, mut mount: VolumeMount) {
+        volume.name = format!("{stem}-{}", self.volumes.len() + 1);
+        mount.name.clone_from(&volume.name);
         self.volumes.push(volume);
         self.mounts.push(mount);
     }
 
     fn file(&mut self, kind: SourceKind, file: &SourceFile, known: &References) -> Result<()> {
         let held = known.source(kind, &file.source)?;
-        let items = json!([{ "key": held.key()?, "path": FILE, "mode": file.mode & 0o777 }]);
-        let (stem, volume) = match kind {
+        let items = Some(vec![KeyToPath {
+            key: held.key()?.to_owned(),
+            path: FILE.into(),
+            mode: Some((file.mode & 0o777).cast_signed()),
+        }]);
+        let (name, mut volume) = (held.name.clone(), Volume::default());
+        match kind {
             SourceKind::Secret => {
-                let secret = json!({ "secretName": held.name, "items": items });
-                ("secret", json!({ "secret": secret }))
+                volume.secret = Some(SecretVolumeSource {
+                    secret_name: Some(name),
+                    items,
+                    ..Default::default()
+                });
             }
             SourceKind::Config => {
-                let config = json!({ "name": held.name, "items": items });
-                ("config", json!({ "configMap": config }))
+                volume.config_map = Some(ConfigMapVolumeSource {
+                    name,
+                    items,
+                    ..Default::default()
+                });
             }
+        }
+        let mount = VolumeMount {
+            sub_path: Some(FILE.into()),
+            ..place(&file.target, true)
         };
-        let mount = json!({ "mountPath": file.target, "subPath": FILE, "readOnly": true });
-        self.add(stem, volume, mount);
+        self.add(word(kind), volume, mount);
         if held.is_template {
             self.templates.insert(file.target.clone());
         }
@@ -99,7 +116,7 @@ impl Mounts {
 }
 
 /// A mount as a volume of the pod and its place, when a pod can say all of it.
-fn said(mount: &Mount) -> Option<(Value, Value)> {
+fn said(mount: &Mount) -> Option<(Volume, VolumeMount)> {
     match mount {
         Mount::Bind {
             source,
@@ -114,12 +131,12 @@ fn said(mount: &Mount) -> Option<(Value, Value)> {
             } else {
                 ""
             };
-            let volume = json!({ "hostPath": { "path": source, "type": kind } });
+            let volume = host_path(source, Some(kind));
             let mut place = place(target, *read_only);
             match propagation.as_deref() {
                 None | Some("" | "rprivate") => {}
-                Some("rslave") => place["mountPropagation"] = "HostToContainer".into(),
-                Some("rshared") => place["mountPropagation"] = "Bidirectional".into(),
+                Some("rslave") => place.mount_propagation = Some("HostToContainer".into()),
+                Some("rshared") => place.mount_propagation = Some("Bidirectional".into()),
                 Some(_) => return None,
             }
             Some((volume, place))
@@ -142,19 +159,34 @@ fn is_plain(source: &Path) -> bool {
     text.is_some_and(|text| source.is_absolute() && !asks(text) && !up(text))
 }
 
-pub(super) fn place(target: &str, read_only: bool) -> Value {
-    match read_only {
-        true => json!({ "mountPath": target, "readOnly": true }),
-        false => json!({ "mountPath": target }),
+pub(super) fn place(target: &str, read_only: bool) -> VolumeMount {
+    VolumeMount {
+        mount_path: target.to_owned(),
+        read_only: if_set(read_only),
+        ..Default::default()
     }
 }
 
-pub(super) fn memory(bytes: Option<u64>) -> Value {
-    let mut directory = json!({ "medium": "Memory" });
-    if let Some(bytes) = bytes.filter(|bytes| *bytes > 0) {
-        directory["sizeLimit"] = bytes.to_string().into();
+pub(super) fn host_path(path: &Path, kind: Option<&str>) -> Volume {
+    Volume {
+        host_path: Some(HostPathVolumeSource {
+            path: path.display().to_string(),
+            type_: kind.map(str::to_owned),
+        }),
+        ..Default::default()
     }
-    json!({ "emptyDir": directory })
+}
+
+pub(super) fn memory(bytes: Option<u64>) -> Volume {
+    Volume {
+        empty_dir: Some(EmptyDirVolumeSource {
+            medium: Some("Memory".into()),
+            size_limit: bytes
+                .and_then(if_set)
+                .map(|bytes| Quantity(bytes.to_string())),
+        }),
+        ..Default::default()
+    }
 }
 
 /// An `emptyDir` has other mount options than a tmpfs and survives a restart. Only a privileged container of a pod

@@ -2,9 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::{
+    Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
+    TopologySpreadConstraint,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use orc_base::{Error, Result};
 use orc_host::swarm::TaskSpec;
-use serde_json::{Value, json};
+use orc_kube::selector::Labels;
+
+use crate::lower::container::{clamped, if_set};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 const OS: &str = "kubernetes.io/os";
@@ -12,7 +19,7 @@ const ARCH: &str = "kubernetes.io/arch";
 const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 
 /// The pod's affinity; `None` when it may run anywhere. `nodes` are names by ids.
-pub fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Option<Value>> {
+pub fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Option<Affinity>> {
     let (mut labels, mut fields) = (Vec::new(), Vec::new());
     for text in &task.constraints {
         match constraint(text, nodes)? {
@@ -21,41 +28,50 @@ pub fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Opt
         }
     }
     for (key, value) in platform(task.container.platform.as_deref()) {
-        labels.push(json!({ "key": key, "operator": "In", "values": [value] }));
+        labels.push(requirement(key, "In", Some(&value)));
     }
-    if labels.is_empty() && fields.is_empty() {
-        return Ok(None);
+    let term = NodeSelectorTerm {
+        match_expressions: if_set(labels),
+        match_fields: if_set(fields),
+    };
+    Ok(if_set(term).map(|term| Affinity {
+        node_affinity: Some(NodeAffinity {
+            required_during_scheduling_ignored_during_execution: Some(NodeSelector {
+                node_selector_terms: vec![term],
+            }),
+            ..Default::default()
+        }),
+        ..Default::default()
+    }))
+}
+
+fn requirement(key: &str, operator: &str, value: Option<&str>) -> NodeSelectorRequirement {
+    NodeSelectorRequirement {
+        key: key.to_owned(),
+        operator: operator.to_owned(),
+        values: value.map(|value| vec![value.to_owned()]),
     }
-    let mut term = json!({});
-    for (field, terms) in [("matchExpressions", labels), ("matchFields", fields)] {
-        if !terms.is_empty() {
-            term[field] = terms.into();
-        }
-    }
-    let required = json!({ "nodeSelectorTerms": [term] });
-    Ok(Some(json!({
-        "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": required },
-    })))
 }
 
 /// Whether a node meets a constraint.
 pub fn allows(text: &str, node: &orc_host::swarm::Node) -> Result<bool> {
     let names = [(node.id.clone(), node.name.clone())].into();
     let (Term::Label(term) | Term::Name(term)) = constraint(text, &names)?;
-    let value = match term["key"].as_str().unwrap_or_default() {
+    let value = match term.key.as_str() {
         HOSTNAME | "metadata.name" => Some(node.name.as_str()),
         OS => Some("linux"),
         ARCH => Some(architecture(&node.architecture)),
         MANAGER => node.spec.is_manager.then_some(""),
         key => node.spec.labels.get(key).map(String::as_str),
     };
-    let is_equal = value == Some(term["values"][0].as_str().unwrap_or_default());
-    Ok(is_equal == matches!(term["operator"].as_str(), Some("In" | "Exists")))
+    let wanted = term.values.iter().flatten().next();
+    let is_equal = value == Some(wanted.map_or("", String::as_str));
+    Ok(is_equal == matches!(term.operator.as_str(), "In" | "Exists"))
 }
 
 pub(super) enum Term {
-    Label(Value),
-    Name(Value),
+    Label(NodeSelectorRequirement),
+    Name(NodeSelectorRequirement),
 }
 
 /// `node.labels.zone == a`, `node.role != manager`.
@@ -70,14 +86,12 @@ pub(super) fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result
         return Err(wrong("missing key or value"));
     }
     let operator = if is { "In" } else { "NotIn" };
-    let label = |key: &str, value: &str| {
-        Term::Label(json!({ "key": key, "operator": operator, "values": [value] }))
-    };
+    let label = |key: &str, value: &str| Term::Label(requirement(key, operator, Some(value)));
     Ok(match left {
         "node.id" => {
             // An id of nobody is met by no name.
             let name = nodes.get(value).map_or(value, String::as_str);
-            Term::Name(json!({ "key": "metadata.name", "operator": operator, "values": [name] }))
+            Term::Name(requirement("metadata.name", operator, Some(name)))
         }
         "node.hostname" => label(HOSTNAME, value),
         "node.platform.os" => label(OS, value),
@@ -89,7 +103,7 @@ pub(super) fn constraint(text: &str, nodes: &BTreeMap<String, String>) -> Result
                 _ => return Err(wrong("the role must be `manager` or `worker`")),
             };
             let operator = if manager { "Exists" } else { "DoesNotExist" };
-            Term::Label(json!({ "key": MANAGER, "operator": operator }))
+            Term::Label(requirement(MANAGER, operator, None))
         }
         _ => {
             let key = label_of(left).ok_or_else(|| {
@@ -143,7 +157,17 @@ fn platform(platform: Option<&str>) -> impl Iterator<Item = (&'static str, Strin
 }
 
 /// How the pods of `selector` are spread. `Invalid` for what is no label of nodes.
-pub(super) fn spread(task: &TaskSpec, selector: &Value) -> Result<Vec<Value>> {
+pub(super) fn spread(task: &TaskSpec, selector: &Labels) -> Result<Vec<TopologySpreadConstraint>> {
+    let over = |key: &str, otherwise: &str| TopologySpreadConstraint {
+        max_skew: 1,
+        topology_key: key.to_owned(),
+        when_unsatisfiable: otherwise.to_owned(),
+        label_selector: Some(LabelSelector {
+            match_labels: Some(selector.clone()),
+            match_expressions: None,
+        }),
+        ..Default::default()
+    };
     let mut all = Vec::new();
     for text in &task.spread {
         let key = match text.as_str() {
@@ -157,23 +181,16 @@ pub(super) fn spread(task: &TaskSpec, selector: &Value) -> Result<Vec<Value>> {
             })?,
         };
         check(key, "").map_err(|why| Error::invalid(format!("`{text}` {why}")))?;
-        all.push(json!({
-            "maxSkew": 1,
-            "topologyKey": key,
-            "whenUnsatisfiable": "ScheduleAnyway",
-            "labelSelector": selector,
-        }));
+        all.push(over(key, "ScheduleAnyway"));
     }
     if task.max_per_node > 0 {
         // With more places asked for than there are, the emptiest counts as having none: so the skew is
         // what a node has.
-        all.push(json!({
-            "maxSkew": task.max_per_node.min(i32::MAX as u64),
-            "minDomains": i32::MAX,
-            "topologyKey": HOSTNAME,
-            "whenUnsatisfiable": "DoNotSchedule",
-            "labelSelector": selector,
-        }));
+        all.push(TopologySpreadConstraint {
+            max_skew: clamped(task.max_per_node),
+            min_domains: Some(i32::MAX),
+            ..over(HOSTNAME, "DoNotSchedule")
+        });
     }
     Ok(all)
 }

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use k8s_openapi::api::core::v1::ContainerPort;
 use orc_host::network::Protocol;
 use orc_host::swarm::{ServicePort, ServiceSpec};
+use orc_kube::selector::Labels;
 use serde_json::{Value, json};
 
 use crate::lower::warnings::Warnings;
@@ -28,7 +30,7 @@ fn upper(protocol: Protocol) -> String {
 }
 
 /// `ports` of the container: the node's own ports lead straight to it.
-pub(super) fn of_container(spec: &ServiceSpec, notes: &mut Warnings) -> Vec<Value> {
+pub(super) fn of_container(spec: &ServiceSpec, notes: &mut Warnings) -> Vec<ContainerPort> {
     let mut seen = BTreeSet::new();
     let mut all = Vec::new();
     for port in &spec.ports {
@@ -42,26 +44,25 @@ pub(super) fn of_container(spec: &ServiceSpec, notes: &mut Warnings) -> Vec<Valu
         if !seen.insert((port.target, port.protocol, on_node, port.loopback)) {
             continue;
         }
-        let mut said = json!({ "containerPort": port.target, "protocol": upper(port.protocol) });
-        if let Some(number) = on_node {
-            said["hostPort"] = number.into();
-            if port.loopback {
-                said["hostIP"] = Ipv4Addr::LOCALHOST.to_string().into();
-            }
-        }
-        all.push(said);
+        all.push(ContainerPort {
+            container_port: port.target.into(),
+            protocol: Some(upper(port.protocol)),
+            host_port: on_node.map(i32::from),
+            host_ip: (on_node.is_some() && port.loopback).then(|| Ipv4Addr::LOCALHOST.to_string()),
+            name: None,
+        });
     }
     all
 }
 
 /// `spec` of the Service by which others find the tasks.
-pub(super) fn inside(selector: &Value) -> Value {
+pub(super) fn inside(selector: &Labels) -> Value {
     json!({ "clusterIP": "None", "selector": selector })
 }
 
 /// `spec` of the Service by which the world reaches them, and the names of its ports that are for programs of
 /// the nodes alone; `None` when nothing is published.
-pub(super) fn outside(spec: &ServiceSpec, selector: &Value) -> Option<(Value, Vec<String>)> {
+pub(super) fn outside(spec: &ServiceSpec, selector: &Labels) -> Option<(Value, Vec<String>)> {
     let (mut taken, mut loopback) = (BTreeSet::new(), Vec::new());
     let mut ports = Vec::new();
     for port in spec.ports.iter().filter(|port| !port.on_host) {

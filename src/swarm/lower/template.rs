@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::api::core::v1::{
+    Container, LocalObjectReference, PodSpec, PodTemplateSpec, Volume,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, NamespaceMode, NetworkMode, RestartPolicy};
 use orc_host::stream::STOP_TIMEOUT;
 use orc_host::swarm::{STACK, ServiceMode, ServiceSpec, TaskSpec};
-use serde_json::{Map, Value, json};
 
 use crate::depends_on;
 use crate::extras::Extras;
@@ -14,7 +17,7 @@ use crate::extras::compose::ComposeTask;
 use crate::extras::variables::of_service;
 use crate::identity::Identity;
 use crate::keys::{AFTER, AT_MOST_ONE, ENDS, EXTRAS, FORCED, ITERATION, OF_TASKS};
-use crate::lower::container::{self, Remainder, listed, put};
+use crate::lower::container::{self, Remainder, if_set};
 use crate::lower::mounts::Mounts;
 use crate::lower::warnings::Warnings;
 use crate::lower::{placement, ports};
@@ -27,19 +30,15 @@ pub(super) fn template(
     me: &Identity,
     known: &References,
     notes: &mut Warnings,
-) -> Result<Value> {
+) -> Result<PodTemplateSpec> {
     let spec = &expand_templates(spec, me)?;
     let (mut pod, mut main, sidecars) = pod(spec, me, known, notes)?;
-    put(
-        &mut main.said,
-        "ports",
-        listed(ports::of_container(spec, notes)),
-    );
-    let mut containers = vec![main.said.clone()];
+    main.fields.ports = if_set(ports::of_container(spec, notes));
+    pod.containers.push(main.fields.clone());
     let mut extras = main.extras_of_pod(spec, me)?;
     extras.networks = networks(spec, known)?;
     for (one, part) in spec.task.beside.iter().zip(sidecars) {
-        containers.push(part.said.clone());
+        pod.containers.push(part.fields.clone());
         let name = |service| NamespacedName::of(service, &spec.labels).map(|it| it.name);
         let after = one.after.iter().map(|(service, healthy)| {
             if *service == me.name {
@@ -57,12 +56,14 @@ pub(super) fn template(
     if all.any(|one| !one.templates.is_empty()) || extras.to_text()?.contains(".Service") {
         extras.variables = of_service(&me.id, &me.name, &spec.labels);
     }
-    pod.insert("containers".into(), json!(containers));
-    let annotations = annotations(spec, me, &extras)?;
-    Ok(json!({
-        "metadata": { "labels": me.selector, "annotations": annotations },
-        "spec": pod,
-    }))
+    Ok(PodTemplateSpec {
+        metadata: Some(ObjectMeta {
+            labels: Some(me.selector.clone()),
+            annotations: Some(annotations(spec, me, &extras)?),
+            ..Default::default()
+        }),
+        spec: Some(pod),
+    })
 }
 
 /// Expands the `{{.Service.…}}` placeholders. Those of the task are expanded on its node.
@@ -83,7 +84,7 @@ pub(super) fn pod(
     me: &Identity,
     known: &References,
     notes: &mut Warnings,
-) -> Result<(Map<String, Value>, PodContainer, Vec<PodContainer>)> {
+) -> Result<(PodSpec, PodContainer, Vec<PodContainer>)> {
     let task = &spec.task;
     if spec.mode.is_job() && !task.beside.is_empty() {
         return Err(Error::unsupported(
@@ -119,16 +120,14 @@ pub(super) fn pod(
     }
     let mut pod = container::pod(&mut left, notes);
     if is_compose {
-        pod.insert("dnsPolicy".into(), "Default".into());
+        pod.dns_policy = Some("Default".into());
         // The extras keep their order.
-        pod.remove("hostAliases");
+        pod.host_aliases = None;
         left.extra_hosts.clone_from(&task.container.extra_hosts);
     }
-    if shares_processes {
-        pod.insert("shareProcessNamespace".into(), true.into());
-    }
+    pod.share_process_namespace = if_set(shares_processes);
     let mut main = PodContainer::of(&me.container, task, left, known, &mut volumes, is_compose)?;
-    restarts(spec, &mut main.said, &mut pod);
+    restarts(spec, &mut main.fields, &mut pod);
     let mut sidecars = Vec::new();
     for one in &task.beside {
         let mut left = one.task.container.clone();
@@ -143,25 +142,20 @@ pub(super) fn pod(
             is_compose,
         )?);
     }
-    put(&mut pod, "volumes", listed(volumes));
-    put(
-        &mut pod,
-        "affinity",
-        placement::affinity(task, &known.nodes)?,
-    );
-    let selector = json!({ "matchLabels": me.selector });
-    let spread = placement::spread(task, &selector)?;
-    put(&mut pod, "topologySpreadConstraints", listed(spread));
-    let registry = me.registry.as_ref();
-    let registry = registry.map(|name| json!([{ "name": name }]));
-    put(&mut pod, "imagePullSecrets", registry);
+    pod.volumes = if_set(volumes);
+    pod.affinity = placement::affinity(task, &known.nodes)?;
+    pod.topology_spread_constraints = if_set(placement::spread(task, &me.selector)?);
+    pod.image_pull_secrets = me
+        .registry
+        .clone()
+        .map(|name| vec![LocalObjectReference { name }]);
     Ok((pod, main, sidecars))
 }
 
 /// A container of the pods.
 pub(super) struct PodContainer {
     /// As the pods say it.
-    pub(super) said: Map<String, Value>,
+    pub(super) fields: Container,
     /// What they have no words for.
     pub(super) left: Remainder,
     /// Who owns the files that it is given.
@@ -177,24 +171,22 @@ impl PodContainer {
         task: &TaskSpec,
         mut left: Remainder,
         known: &References,
-        volumes: &mut Vec<Value>,
+        volumes: &mut Vec<Volume>,
         is_compose: bool,
     ) -> Result<Self> {
         let mounts = Mounts::of(task, &mut left, known, std::mem::take(volumes), is_compose)?;
         *volumes = mounts.volumes;
-        let mut said = container::container(name, &mut left);
+        let mut fields = container::container(name, &mut left);
         if is_compose {
             // The engine runs the check. The probe is for nodes of earlier releases.
             left.healthcheck.clone_from(&task.container.healthcheck);
-            said.remove("startupProbe");
-            let probe = said.remove("livenessProbe");
-            put(&mut said, "readinessProbe", probe);
+            fields.startup_probe = None;
+            fields.readiness_probe = fields.liveness_probe.take();
         }
-        let resources = container::resources(&mut left, &task.reservation);
-        put(&mut said, "resources", resources);
-        put(&mut said, "volumeMounts", listed(mounts.mounts));
+        fields.resources = container::resources(&mut left, &task.reservation);
+        fields.volume_mounts = if_set(mounts.mounts);
         Ok(Self {
-            said,
+            fields,
             left,
             owners: mounts.owners,
             templates: mounts.templates,
@@ -208,7 +200,7 @@ impl PodContainer {
             templates: self.templates,
             pace: Some(pace),
             hooks: task.hooks.clone(),
-            ..Extras::left_of(name, &self.left)?
+            ..Extras::left_of(name, self.left)?
         })
     }
 
@@ -263,15 +255,15 @@ fn leave_places(left: &mut Remainder, known: &References, notes: &mut Warnings) 
 
 /// When the container is started again. Pods of workloads that last say `Always`, whatever their
 /// containers say.
-fn restarts(spec: &ServiceSpec, own: &mut Map<String, Value>, pod: &mut Map<String, Value>) {
+fn restarts(spec: &ServiceSpec, own: &mut Container, pod: &mut PodSpec) {
     match spec.mode {
         // Each try is a task of its own.
         ServiceMode::ReplicatedJob { .. } => {
-            own.remove("restartPolicy");
-            pod.insert("restartPolicy".into(), "Never".into());
+            own.restart_policy = None;
+            pod.restart_policy = Some("Never".into());
         }
-        ServiceMode::GlobalJob if !own.contains_key("restartPolicy") => {
-            own.insert("restartPolicy".into(), "OnFailure".into());
+        ServiceMode::GlobalJob if own.restart_policy.is_none() => {
+            own.restart_policy = Some("OnFailure".into());
         }
         _ => {}
     }
@@ -321,17 +313,21 @@ fn is_at_most_one(spec: &ServiceSpec) -> Result<bool> {
 }
 
 /// The annotations of the pods: what they have no words for, and how they end.
-fn annotations(spec: &ServiceSpec, me: &Identity, extras: &Extras) -> Result<Map<String, Value>> {
-    let mut all = Map::new();
+fn annotations(
+    spec: &ServiceSpec,
+    me: &Identity,
+    extras: &Extras,
+) -> Result<BTreeMap<String, String>> {
+    let mut all = BTreeMap::new();
     if !extras.is_empty() {
-        all.insert(EXTRAS.into(), extras.to_text()?.into());
+        all.insert(EXTRAS.into(), extras.to_text()?);
     }
     // Another number is another template, which replaces all tasks.
     let force = spec.task.force_update;
     let again = matches!(spec.mode, ServiceMode::GlobalJob).then_some(me.iteration);
     for (key, number) in [(FORCED, force), (ITERATION, again.unwrap_or(0))] {
         if number > 0 {
-            all.insert(key.into(), number.to_string().into());
+            all.insert(key.into(), number.to_string());
         }
     }
     if is_at_most_one(spec)? {
@@ -343,7 +339,7 @@ fn annotations(spec: &ServiceSpec, me: &Identity, extras: &Extras) -> Result<Map
     let stack = spec.labels.get(STACK).map(String::as_str);
     let after = depends_on::annotation(&spec.task.container.labels, stack.unwrap_or_default());
     if let Some(after) = after {
-        all.insert(AFTER.into(), after.into());
+        all.insert(AFTER.into(), after);
     }
     Ok(all)
 }

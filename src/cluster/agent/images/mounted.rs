@@ -13,9 +13,8 @@ const POLICY: &str = "IfNotPresent";
 /// The mounts of all containers that the pod itself does not describe.
 pub(crate) fn mounts(extras: &Extras) -> Vec<Mount> {
     let containers = std::iter::once(extras).chain(&extras.beside);
-    let lists = containers.filter_map(|extras| extras.container.get("mounts").cloned());
-    lists
-        .flat_map(|list| serde_json::from_value::<Vec<Mount>>(list).unwrap_or_default())
+    containers
+        .flat_map(|extras| extras.container.mounts.clone())
         .collect()
 }
 

@@ -2,6 +2,7 @@
 
 mod heartbeats;
 mod lives;
+mod released;
 mod round_trip;
 mod town;
 mod words;

@@ -1,0 +1,62 @@
+//! The objects of a service are those that release 0.2.0 made: any difference would replace its tasks.
+
+use orc_host::swarm::SourceKind;
+use orc_kube::Object;
+use orc_swarm::extras::Extras;
+use orc_swarm::identity::Identity;
+use orc_swarm::keys::{APPLIED, EXTRAS};
+use orc_swarm::lower::{check::check, lower};
+use orc_swarm::references::{Network, References, SourceObject};
+
+use crate::swarm::applied::Applied;
+
+const RELEASED: &str = include_str!("../../../../tests/fixtures/pods-0.2.0/applied.jsonl");
+const COMPOSE_EXTRAS: &str =
+    include_str!("../../../../tests/fixtures/optional-members/extras.json");
+
+fn assert_round_trip(extras: &str) {
+    let typed: Extras = serde_json::from_str(extras).unwrap();
+    assert_eq!(typed.to_text().unwrap(), extras);
+}
+
+#[test]
+fn services_lower_to_the_released_objects() {
+    let mut known = References::default();
+    for (kind, name) in [(SourceKind::Secret, "key"), (SourceKind::Config, "conf")] {
+        let source = SourceObject {
+            namespace: "shop".into(),
+            name: name.into(),
+            keys: vec![format!("shop_{name}")],
+            is_template: false,
+        };
+        known.sources.insert((kind, format!("shop_{name}")), source);
+    }
+    assert_eq!(RELEASED.lines().count(), 6);
+    for line in RELEASED.lines() {
+        let mut holder = Object::new("apps/v1", "Deployment", "shop", "any");
+        holder.set(&["metadata", "annotations", APPLIED], line);
+        let Applied {
+            spec, objects, at, ..
+        } = Applied::of(&holder, APPLIED).unwrap();
+        for endpoint in &spec.task.container.networks {
+            let network = Network {
+                name: "shop_default".into(),
+                internal: false,
+            };
+            known.networks.insert(endpoint.network.clone(), network);
+        }
+        let workload = Object::from_value(objects[0].clone()).unwrap();
+        let lowered = lower(&spec, &Identity::of(&workload), &known).unwrap();
+        assert_eq!(
+            Applied::new(0, at, &spec, &lowered.objects).objects,
+            objects
+        );
+        assert_round_trip(workload.text(&["spec", "template", "metadata", "annotations", EXTRAS]));
+        check(&spec, &[]).unwrap();
+    }
+}
+
+#[test]
+fn the_extras_of_a_compose_task_keep_their_format() {
+    assert_round_trip(COMPOSE_EXTRAS.trim_end());
+}

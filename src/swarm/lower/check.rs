@@ -1,0 +1,74 @@
+//! Predicts whether a manager would refuse a service, so that a client can stop before it changes anything.
+
+use orc_base::{Error, Result};
+use orc_host::swarm::{ServiceSpec, SourceKind};
+use orc_kube::field::Causes;
+use orc_kube::{Object, kinds};
+
+use crate::identity::Identity;
+use crate::lower::warnings::Warnings;
+use crate::lower::{check_autoscale, template};
+use crate::names::{NamespacedName, check_name};
+use crate::references::{Network, References, SourceObject};
+
+/// Checks the name and the workload of a service that is deployed after `others`. Its networks, secrets and configs
+/// need not exist yet.
+pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
+    check_name(&spec.name)?;
+    let me = Identity::new(spec, crate::id::random())?;
+    let collides = |other: &&ServiceSpec| {
+        NamespacedName::of(&other.name, &other.labels).is_ok_and(|name| name == me.place)
+    };
+    if let Some(other) = others.iter().find(collides) {
+        return Err(Error::conflict(format!(
+            "a cluster cannot tell its name from {}: rename one of them",
+            other.name
+        )));
+    }
+    let template = template::template(spec, &me, &placeholders(spec), &mut Warnings::default())?;
+    check_autoscale(spec, &template)?;
+    let mut pod = Object::new("v1", "Pod", &me.place.namespace, &me.place.name);
+    pod.set(&["spec"], serde_json::to_value(template.spec)?);
+    let mut causes = Causes::default();
+    (kinds::POD.default)(&mut pod);
+    (kinds::POD.validate)(&pod, &mut causes);
+    Error::all(
+        causes
+            .into_list()
+            .iter()
+            .map(|cause| Error::invalid(cause.to_string())),
+    )
+}
+
+fn placeholders(spec: &ServiceSpec) -> References {
+    let mut known = References::default();
+    for endpoint in &spec.task.container.networks {
+        let name = endpoint.network.clone();
+        known.networks.insert(
+            name.clone(),
+            Network {
+                name,
+                internal: false,
+            },
+        );
+    }
+    let source = SourceObject {
+        namespace: String::new(),
+        name: "source".into(),
+        keys: vec!["content".into()],
+        is_template: false,
+    };
+    for task in spec.containers() {
+        for (kind, files) in [
+            (SourceKind::Secret, &task.secrets),
+            (SourceKind::Config, &task.configs),
+        ] {
+            known.sources.extend(
+                files
+                    .iter()
+                    .map(|file| ((kind, file.source.clone()), source.clone())),
+            );
+        }
+    }
+    known
+}
