@@ -20,6 +20,7 @@ pub mod plan;
 mod ports;
 pub mod position;
 pub mod release;
+mod resolution;
 mod service;
 pub mod settle;
 pub mod sidecars;

@@ -97,6 +97,7 @@ transcripts! {
     values: host, cluster;
     names: host, cluster;
     drain: cluster;
+    swarm_semantics: cluster;
     data: host, cluster;
     placement: cluster;
     handover: cluster;

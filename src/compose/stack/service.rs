@@ -13,8 +13,8 @@ use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::isolation::UserNamespace;
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{
-    COMPOSE, FailureAction, Hooks, Resolution, STACK, STACK_IMAGE, ServiceMode, ServiceSpec,
-    SourceFile, SourceKind, TaskSpec, UpdatePolicy, autoscale,
+    COMPOSE, FailureAction, Hooks, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
+    SourceKind, TaskSpec, UpdatePolicy, autoscale,
 };
 
 use crate::lower::{self, grants};
@@ -24,6 +24,7 @@ use crate::model::update::UpdateConfig;
 use crate::stack::contents::File;
 use crate::stack::model::{Semantics, Stack};
 use crate::stack::ports;
+use crate::stack::resolution;
 use crate::stack::sidecars;
 use crate::state::labels;
 
@@ -105,10 +106,7 @@ pub(super) fn service(
         update: deploy.update_config.as_ref().map(update),
         rollback: deploy.rollback_config.as_ref().map(update),
         ports,
-        resolution: match deploy.endpoint_mode.as_deref() {
-            Some("dnsrr") => Resolution::Dnsrr,
-            _ => Resolution::Vip,
-        },
+        resolution: resolution::of(project, service, stack.semantics),
         task,
     })
 }
