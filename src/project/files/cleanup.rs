@@ -73,7 +73,7 @@ pub async fn collect(work: &Work<'_>) {
     }
     let report = |done: Result<()>, what: &str| match done {
         Err(error) if error.kind() != Kind::Unsupported => {
-            out::warning(&format!("{what}: {error}"))
+            out::warning(&format!("{what}: {error}"));
         }
         _ => {}
     };

@@ -153,14 +153,15 @@ pub(super) async fn owner(
             return Ok(Some(node));
         }
     }
-    if let Some(own) = found
-        .get("")
-        .filter(|own| own.writer.is_some() || own.kind == PathKind::File)
-    {
+    if let Some(own) = found.get("").filter(|own| own.kind == PathKind::File) {
         let identity = own.identity;
         found.retain(|_, state| state.identity == identity);
     }
-    if found.keys().any(|node| allowed.contains(node)) {
+    // A constraint must not choose another node's data over what the host's containers are writing.
+    let is_live = found.get("").is_some_and(|own| own.writer.is_some());
+    let is_shared = BTreeSet::from_iter(found.values().map(|state| state.identity)).len() == 1;
+    if (!is_live || is_shared || allowed == [""]) && found.keys().any(|node| allowed.contains(node))
+    {
         found.retain(|node, _| allowed.contains(node));
     }
     if BTreeSet::from_iter(found.values().map(|state| state.identity)).len() > 1 {

@@ -504,11 +504,11 @@ impl Planner<'_> {
                         self.transfer.volumes.push(self.bind(&name, &node, root));
                     }
                 }
-                self.transfer.warnings.push(format!(
-                    "{} is writable and its services need several nodes, so each node keeps its own copy",
-                    names::shown(self.project, root)
-                ));
+                self.transfer.seeds.insert(seed.clone());
             }
+            self.transfer.warnings.push(format!(
+"{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
+names::shown(self.project, root)));
             seed
         };
         let labels = [(SEED.into(), seed), (PER_NODE.into(), "true".into())].into();

@@ -1,6 +1,6 @@
 //! Executes what [`crate::files::prepare`] has decided.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub struct Transfer {
     pub warnings: Vec<String>,
     pub(super) cluster: bool,
     pub(super) images: BTreeMap<String, Source>,
+    /// The images of directories that running containers may be writing to.
+    pub(super) seeds: BTreeSet<String>,
     pub(super) volumes: Vec<Placement>,
 }
 
@@ -51,7 +53,13 @@ impl Transfer {
     /// Sends the read-only files that the server does not have yet.
     pub async fn upload(&self, session: &dyn Connection) -> Result<()> {
         for (name, source) in &self.images {
-            let sent = upload(&*session.host().await?, name, source).await;
+            let sent = upload(
+                &*session.host().await?,
+                name,
+                source,
+                !self.seeds.contains(name),
+            )
+            .await;
             sent.context(|| format!("send {}", source.path.display()))?;
         }
         Ok(())
@@ -83,7 +91,7 @@ fn archive(source: &Source, root: &str) -> Stream<Bytes> {
     tar_stream(|out| send_project(source.clone(), PathBuf::from(root), out))
 }
 
-async fn upload(host: &dyn Host, name: &str, source: &Source) -> Result<()> {
+async fn upload(host: &dyn Host, name: &str, source: &Source, verify: bool) -> Result<()> {
     match host.inspect_image(name).await {
         Err(error) if error.kind() == Kind::NotFound => {}
         // The cluster could remove a mere copy before a service needs it again.
@@ -105,7 +113,7 @@ async fn upload(host: &dyn Host, name: &str, source: &Source) -> Result<()> {
     let progress: Vec<_> = import.await?.try_collect().await?;
     let id = progress.into_iter().rev().find_map(|line| line.image);
     let id = id.ok_or_else(|| Error::unavailable("the daemon closed the connection"))?;
-    if !name.ends_with(&fingerprint(source).await?) {
+    if verify && !name.ends_with(&fingerprint(source).await?) {
         host.remove_image(&id, false).await?;
         return Err(Error::conflict(
             "it changed during the deployment: try again",
