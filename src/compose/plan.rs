@@ -121,8 +121,6 @@ pub struct Up {
     pub back: bool,
     /// Start services without their data if its node is unavailable.
     pub allow_empty_volumes: bool,
-    /// On a cluster, moves volumes away from a node where their services cannot run.
-    pub move_volumes: bool,
 }
 
 impl Up {
@@ -159,7 +157,6 @@ impl Default for Up {
             renew_volumes: BTreeSet::new(),
             back: false,
             allow_empty_volumes: false,
-            move_volumes: false,
         }
     }
 }

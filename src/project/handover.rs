@@ -29,7 +29,7 @@ use crate::{journal, names, revisions, rollback, up};
 
 /// Moves the project from `from` to `to`, and brings it up there. If an earlier release left it in
 /// `both` places, the copy on `to` keeps its own data. The caller holds the project's lock.
-pub async fn hand_over(from: &Work<'_>, to: &Work<'_>, wanted: Up, both: bool) -> Outcome {
+pub(crate) async fn hand_over(from: &Work<'_>, to: &Work<'_>, wanted: Up, both: bool) -> Outcome {
     let (name, source) = (&to.project.name, from.target.location());
     let containers = from.target.containers(from, &[]).await?;
     check_scope(from, &wanted, &containers)?;
@@ -55,11 +55,7 @@ pub async fn hand_over(from: &Work<'_>, to: &Work<'_>, wanted: Up, both: bool) -
         has_left = true;
         volumes::fetch(to, lenient).await?;
         failpoint("handover", "moved");
-        let wanted = Up {
-            move_volumes: !both,
-            ..wanted.clone()
-        };
-        up::in_background(to, wanted, to.look().await?).await?;
+        up::in_background(to, wanted.clone(), to.look().await?).await?;
         Ok(OK)
     });
     let Err(Failure { code, error }) = moved.await else {
@@ -210,6 +206,15 @@ async fn restore(work: &Work<'_>, containers: &[Container]) -> Result<()> {
             running.insert(service.name.clone());
         }
     }
+    // These are up without a running container: between runs, or idle.
+    if !running.is_empty() {
+        let on_demand = work
+            .project
+            .services
+            .values()
+            .filter(|one| one.schedule.is_some() || one.route.is_some());
+        running.extend(on_demand.map(|service| service.name.clone()));
+    }
     let existing = Vec::from_iter(scale.keys().cloned());
     for (services, start) in [(existing, false), (Vec::from_iter(running), true)] {
         if services.is_empty() {
@@ -223,7 +228,6 @@ async fn restore(work: &Work<'_>, containers: &[Container]) -> Result<()> {
             recreate_dependencies: Recreate::Never,
             // A migration need not run again, but a cluster's tasks would wait for it.
             no_deps: work.target.location() == Location::Host,
-            move_volumes: true,
             ..Up::default()
         };
         work.reach(&Goal::Up(wanted), "up").await?;

@@ -1,6 +1,6 @@
-//! The anonymous volumes that a handover has taken from one target and not yet given to the other.
+//! The services that a handover has removed from one target and not yet created on the other.
 //!
-//! Only a container or a service says whose such a volume is. So the daemon keeps that in a journal from
+//! Only a container or a service says whose an anonymous volume is. So the daemon keeps that in a journal from
 //! before the old ones are removed until the new ones exist, and every plan consults it.
 
 use orc_base::{Context, Kind, Result};

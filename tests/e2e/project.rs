@@ -100,6 +100,7 @@ transcripts! {
     swarm_semantics: cluster;
     data: host, cluster;
     placement: cluster;
+    first_cluster: host;
     handover: cluster;
     handover_interrupted: cluster;
     files: host, cluster;

@@ -91,10 +91,11 @@ pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<A
         groups.sort_by_cached_key(|group| homes(cache, group).is_empty());
         let mut load = BTreeMap::new();
         for group in groups {
-            if !request.allow_empty {
+            let moves = moves(cache, &group);
+            if !request.allow_empty && moves.is_empty() {
                 check_together(cache, &group)?;
             }
-            prepared.moves.extend(moves(cache, &group));
+            prepared.moves.extend(moves);
             actions.extend(reserve(cache, &group, own, &mut load));
         }
     }
@@ -171,7 +172,11 @@ fn fits(group: &[&Service<'_>], node: &Node) -> bool {
 
 /// The volumes of a group that are on a node where it cannot run, each with a node where it can.
 fn moves(cache: &Cache, group: &[&Service<'_>]) -> Vec<(String, String)> {
-    let Some(target) = cache.nodes.all().find(|node| fits(group, node)) else {
+    let homes = homes(cache, group);
+    let candidates = cache.nodes.all().filter(|node| fits(group, node));
+    let Some(target) =
+        candidates.min_by_key(|node| !homes.values().any(|home| *home == node.name()))
+    else {
         return Vec::new();
     };
     let is_misplaced = |used: &&Use| match Record::named(cache, &used.volume)[..] {

@@ -27,8 +27,11 @@ pub type Replicas = BTreeMap<String, Vec<Replica>>;
 
 /// Adds `newer` to `all`. A replica replaces those with its number or with one of its volumes.
 pub fn merge(all: &mut Replicas, newer: impl IntoIterator<Item = (String, Replica)>) {
-    for (service, new) in newer.into_iter().filter(|(_, new)| !new.volumes.is_empty()) {
+    for (service, new) in newer {
         let replicas = all.entry(service).or_default();
+        if new.volumes.is_empty() {
+            continue;
+        }
         replicas.retain(|old| {
             old.number != new.number && !old.volumes.values().any(|name| new.has(name))
         });

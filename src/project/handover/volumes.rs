@@ -31,12 +31,19 @@ pub(super) async fn all(work: &Work<'_>) -> Result<Vec<ClusterVolume>> {
     }
 }
 
-/// The anonymous volumes of the project on its target, and those in the journal.
+/// The services on the target and in the journal, with their anonymous volumes.
 async fn anonymous(work: &Work<'_>) -> Result<Replicas> {
     let (mut seen, node) = (work.look().await?, own_node(work.session).await?.id);
     let current = match work.target.location() {
         Location::Host => of_host(&work.project.name, &seen, &node),
-        Location::Cluster => of_cluster(&deployed(work).await?, &all(work).await?, &node),
+        Location::Cluster => {
+            let deployed = deployed(work).await?;
+            let replicas = of_cluster(&deployed, &all(work).await?, &node);
+            for service in deployed.services {
+                seen.inherited.entry(service.spec.name).or_default();
+            }
+            replicas
+        }
     };
     merge(&mut seen.inherited, current);
     Ok(seen.inherited)

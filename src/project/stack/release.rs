@@ -175,7 +175,10 @@ pub(crate) async fn prepare(
     anonymous::assign_all(work, wanted, &mut stack, &deployed, &seen.inherited).await?;
     if !dry_run {
         transfer.place(work.session).await?;
-        if wanted.move_volumes {
+        let is_arriving = |spec: &ServiceSpec| {
+            seen.inherited.contains_key(&spec.name) && deployed.service(&spec.name).is_none()
+        };
+        if stack.services.iter().any(is_arriving) && !wanted.allow_empty_volumes {
             volumes::relocate(&*work.session.membership().await?, &stack.services).await?;
         }
         deployment::provision(work, &request, &mut stack, &deployed.services).await?;

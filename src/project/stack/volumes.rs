@@ -106,7 +106,7 @@ pub async fn remove(membership: &dyn Membership, project: &Project, options: &Do
             Err(error) if error.kind() == Kind::NotFound => {}
             // As on one host, another service may still use it.
             Err(error) if error.kind() == Kind::Conflict && !options.services.is_empty() => {
-                out::warning(&error.to_string())
+                out::warning(&error.to_string());
             }
             Err(error) => errors.push(error),
         }
