@@ -31,6 +31,8 @@ pub struct Source {
     pub hidden: BTreeSet<PathBuf>,
     /// Everything belongs to root, as the user's files do for a rootless daemon.
     pub as_root: bool,
+    /// It becomes the layer of an image, in which some names mean deletions.
+    pub is_layer: bool,
 }
 
 impl Source {
@@ -50,7 +52,7 @@ impl Source {
         let mut packer = Packer {
             entries,
             root,
-            hidden: &self.hidden,
+            source: self,
             bytes: 0,
         };
         let name = self.path.file_name().filter(|_| self.path.is_file());
@@ -88,14 +90,19 @@ fn bytes(path: &Path) -> Vec<u8> {
 struct Packer<'a, 'o> {
     entries: Entries<'o>,
     root: &'a Path,
-    hidden: &'a BTreeSet<PathBuf>,
+    source: &'a Source,
     bytes: u64,
 }
 
 impl Visitor for Packer<'_, '_> {
     fn meet(&mut self, met: &Met<'_>) -> Result<Next> {
-        if self.hidden.contains(met.path) {
+        if self.source.hidden.contains(met.path) {
             return Ok(Next::Pass);
+        }
+        if self.source.is_layer && met.name.to_bytes().starts_with(b".wh.") {
+            return Err(Error::invalid(
+                "an image cannot have a name that begins with `.wh.`: rename the file",
+            ));
         }
         if met.kind() == FileType::RegularFile {
             self.bytes += met.stat.st_size.cast_unsigned();

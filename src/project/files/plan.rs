@@ -172,6 +172,7 @@ impl Planner<'_> {
                 .filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned()))
                 .collect(),
             as_root: self.as_root,
+            is_layer: false,
         }
     }
 
@@ -192,6 +193,7 @@ impl Planner<'_> {
     /// The name and fingerprint of the image of `path`; `None` for a secret.
     async fn image(&mut self, path: &Path) -> Result<Option<(String, String)>> {
         let mut source = self.source(path);
+        source.is_layer = true;
         for secret in grants::secrets_in(self.project, path).into_keys() {
             if secret == Path::new("") {
                 return Ok(None);

@@ -40,10 +40,15 @@ const ERROR: usize = 30;
 pub fn service(service: &Service) -> Row {
     let spec = &service.spec;
     // A port of the tasks' own nodes is shown with the tasks.
+    let deployed = &spec.task.container.image;
+    let named = spec
+        .labels
+        .get(orc_host::swarm::STACK_IMAGE)
+        .filter(|_| deployed.starts_with("sha256:"));
     let everywhere = service.ports.iter().filter(|port| !port.on_host);
     Row::default()
         .with("ID", short_id(&service.id))
-        .with("Image", image(&spec.task.container.image))
+        .with("Image", image(named.unwrap_or(deployed)))
         .with("Mode", spec.mode.as_str().replace('-', " "))
         .with("Name", spec.name.clone())
         .with("Ports", ports(everywhere))
@@ -76,6 +81,9 @@ fn image(reference: &str) -> String {
                 .is_some_and(|last| last.contains(':')) =>
         {
             name.to_owned()
+        }
+        None if reference.starts_with("sha256:") => {
+            short_id(reference.trim_start_matches("sha256:")).into()
         }
         _ => reference.to_owned(),
     }
