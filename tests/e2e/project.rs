@@ -107,6 +107,7 @@ transcripts! {
     images: host, cluster;
     remote_files: cluster;
     copies: cluster;
+    pulled: host, cluster;
     directories: cluster;
     schedule: host, cluster;
     canary: host, cluster;
