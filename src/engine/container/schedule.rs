@@ -71,7 +71,7 @@ pub(crate) fn restore(core: &Core, cell: &Cell) {
     match FORMAT.read::<Record>(&path(core, cell), MAX_BYTES) {
         Ok(record) => set_timer(core, cell, record.and_then(|record| record.next_run)),
         Err(error) => {
-            tracing::error!(%error, container = %cell.record().name, "the schedule is suspended: start the container to resume it")
+            tracing::error!(%error, container = %cell.record().name, "the schedule is suspended: start the container to resume it");
         }
     }
 }

@@ -295,7 +295,7 @@ impl HostIngress {
         if let Ok(mut check) = self.ports.clone().try_lock_owned() {
             let (endpoints, now) = (ports::endpoints(&state.proxy), self.clock.now());
             self.tasks.spawn("check the ports of routes", async move {
-                check.refresh(endpoints, now).await
+                check.refresh(endpoints, now).await;
             });
         }
     }

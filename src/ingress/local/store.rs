@@ -137,3 +137,14 @@ fn reads_format_1() {
     );
     assert_eq!(record.idle.len(), 1);
 }
+
+#[test]
+fn reads_the_optional_members_of_a_cluster_route() {
+    use orc_host::ingress::CertificateState::{Failed, Local};
+    let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1");
+    let cluster = Store::new(&Dirs::new("/nonexistent", run)).cluster();
+    let route = &cluster.report.routes[0];
+    assert_eq!(route.upstreams, ["web.shop:80"]);
+    assert_eq!(route.certificates["shop.localhost"], Local);
+    assert_eq!(route.certificates["shop.example"], Failed("timed out".into()));
+}
