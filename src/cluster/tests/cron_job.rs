@@ -2,6 +2,7 @@
 
 use super::stateful::steps;
 use crate::control::cron_job::CronJobs;
+use crate::control::job::Jobs;
 
 #[test]
 fn the_latest_missed_run_starts_once() {
@@ -49,5 +50,40 @@ fn the_latest_missed_run_starts_once() {
             expected,
             "{state}"
         );
+    }
+}
+
+/// A decision depends only on stored objects, so it is also that of a new leader.
+#[test]
+fn a_scheduled_service_runs_once_and_never_beside_itself() {
+    let service = "label:com.docker.swarm.service.name=shop_j";
+    let pod = |fields: &str| {
+        format!(
+            "pod default/p {service} annotation:batch.kubernetes.io/job-completion-index=0 {fields}"
+        )
+    };
+    let has_run = "annotation:orc.dev/last-schedule-time=2026-01-01T00:00:01Z";
+    let retries = format!("{has_run} spec:backoffLimitPerIndex=1");
+    for (fields, pods, starts) in [
+        ("", String::new(), 1),
+        (has_run, String::new(), 0),
+        ("age=60", String::new(), 0),
+        ("completions=0", String::new(), 0),
+        ("completions=2", String::new(), 2),
+        ("", pod("owner=job/j phase=Succeeded"), 1),
+        ("", pod("owner=job/j phase=Running"), 0),
+        ("", pod("owner=job/replaced phase=Running leaving"), 0),
+        (has_run, pod("owner=job/j phase=Failed ended=30"), 0),
+        (
+            retries.as_str(),
+            pod("owner=job/j phase=Failed ended=30"),
+            1,
+        ),
+    ] {
+        let state = format!(
+            "job default/j {service} annotation:orc.dev/schedule=@hourly suspend age=86400 completions=1 {fields}\n{pods}"
+        );
+        let steps = steps(&Jobs, "job default/j", &state);
+        assert_eq!(steps.matches("create").count(), starts, "{state}: {steps}");
     }
 }

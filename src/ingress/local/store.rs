@@ -146,5 +146,8 @@ fn reads_the_optional_members_of_a_cluster_route() {
     let route = &cluster.report.routes[0];
     assert_eq!(route.upstreams, ["web.shop:80"]);
     assert_eq!(route.certificates["shop.localhost"], Local);
-    assert_eq!(route.certificates["shop.example"], Failed("timed out".into()));
+    assert_eq!(
+        route.certificates["shop.example"],
+        Failed("timed out".into())
+    );
 }

@@ -24,6 +24,11 @@ fn state(set: &ReplicaSet) -> Option<&str> {
     set.annotations().get(CANARY_STATE).map(String::as_str)
 }
 
+/// Whether this replica set runs a canary that has no verdict yet.
+pub(crate) fn is_on_trial(set: &ReplicaSet) -> bool {
+    state(set) == Some(CANARY_TESTING) && wanted(set) > 0
+}
+
 /// Why the running canary of this replica set failed.
 pub(crate) fn failure(set: &ReplicaSet) -> Option<&str> {
     state(set).filter(|state| *state != CANARY_TESTING && wanted(set) > 0)

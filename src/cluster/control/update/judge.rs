@@ -77,7 +77,14 @@ impl<'w> Course<'w> {
                 .flat_map(|set| pods_of(cache, set.uid()))
                 .collect(),
             old: usize::try_from(old).unwrap_or(0),
-            canary_failure: new.iter().find_map(|set| deployment::canary::failure(set)),
+            canary_failure: new.iter().find_map(|set| {
+                // The whole trial is monitored, however short `monitor` is.
+                let has_exited = deployment::canary::is_on_trial(set)
+                    && pods_of(cache, set.uid()).any(|pod| {
+                        !pod.is_leaving() && (pods::has_ended(pod) || pods::restarts(pod) > 0)
+                    });
+                deployment::canary::failure(set).or(has_exited.then_some("it exited"))
+            }),
         }
     }
 
