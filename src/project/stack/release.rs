@@ -246,11 +246,18 @@ async fn keep_unchanged(
             .target
             .containers(work, &[deployed.key(&spec.name).to_owned()])
             .await?;
-        let mut in_use = containers
-            .iter()
-            .map(|one| &one.image_id)
-            .filter(|id| !id.is_empty());
-        if image.is_none_or(|image| in_use.all(|id| *id == image.id)) {
+        let mut is_outdated = false;
+        for container in containers.iter().filter(|one| !one.image_id.is_empty()) {
+            // Each node may have had its own image of that name from the start, which is not a change.
+            if let Some(image) = image
+                .as_ref()
+                .filter(|image| image.id != container.image_id)
+            {
+                is_outdated |= image.created > Some(container.created)
+                    || work.host.inspect_image(&container.image_id).await.is_ok();
+            }
+        }
+        if !is_outdated {
             *wanted = spec;
         }
     }
