@@ -25,7 +25,7 @@ use orc_ui::out;
 use crate::execute::Work;
 use crate::location::Location;
 use crate::stack::removal::until_gone;
-use crate::{journal, names, revisions, rollback, up};
+use crate::{journal, names, revisions, rollback, routes, up};
 
 /// Moves the project from `from` to `to`, and brings it up there. If an earlier release left it in
 /// `both` places, the copy on `to` keeps its own data. The caller holds the project's lock.
@@ -35,7 +35,7 @@ pub(crate) async fn hand_over(from: &Work<'_>, to: &Work<'_>, wanted: Up, both: 
     check_scope(from, &wanted, &containers)?;
     let lenient = both || wanted.allow_empty_volumes;
     volumes::check(from, lenient).await?;
-    let (wanted, plan) = rehearse(to, wanted).await?;
+    let (wanted, plan) = validate(to, wanted).await?;
     if to.options.dry_run {
         let removal = from.with(&whole(from.project)).plan(&down(&wanted)).await?;
         to.carry_out(&removal.then(plan), "up").await?;
@@ -59,7 +59,13 @@ pub(crate) async fn hand_over(from: &Work<'_>, to: &Work<'_>, wanted: Up, both: 
         Ok(OK)
     });
     let Err(Failure { code, error }) = moved.await else {
-        return Ok(OK);
+        return or_interrupted(async {
+            if wanted.start {
+                routes::print(to, wanted.wait).await;
+            }
+            Ok(OK)
+        })
+        .await;
     };
     if both || containers.is_empty() {
         return Err(Failure { code, error });
@@ -106,7 +112,7 @@ fn check_scope(from: &Work<'_>, wanted: &Up, containers: &[Container]) -> Result
 }
 
 /// Builds and pulls, and plans `up` as if the source were gone, so that errors come before anything stops.
-async fn rehearse(to: &Work<'_>, wanted: Up) -> Result<(Up, Plan)> {
+async fn validate(to: &Work<'_>, wanted: Up) -> Result<(Up, Plan)> {
     let images =
         orc_compose::plan::images(to.project, &to.look().await?, &wanted, &BTreeSet::new())?;
     to.carry_out(&images, "up").await?;
@@ -226,8 +232,8 @@ async fn restore(work: &Work<'_>, containers: &[Container]) -> Result<()> {
             scale: scale.clone(),
             recreate: Recreate::Never,
             recreate_dependencies: Recreate::Never,
-            // A migration need not run again, but a cluster's tasks would wait for it.
-            no_deps: work.target.location() == Location::Host,
+            // A migration need not run again.
+            no_deps: true,
             ..Up::default()
         };
         work.reach(&Goal::Up(wanted), "up").await?;

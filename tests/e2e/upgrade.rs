@@ -1,5 +1,6 @@
 //! A daemon takes over the data root, the containers and the cluster of the earlier releases.
 
+use orc_compose::state::history::History;
 use serde_json::Value;
 
 use crate::fixtures::{self, assert_preserved, documents};
@@ -64,8 +65,12 @@ fn open_data_root(release: &str) {
         "row\n"
     );
 
-    fixtures::assert_round_trip::<orc_compose::state::history::History>(
-        "records/compose-history.json",
+    let recorded = documents(&format!("{release}/records/compose-history.json")).remove(0);
+    let history: History = serde_json::from_value(recorded.clone()).expect("a history");
+    assert_preserved(
+        "history",
+        &recorded["revisions"],
+        &serde_json::json!(history.revisions),
     );
     assert_eq!(sh("orc compose -p shop history -q"), "2\n1\n");
     assert!(sh("orc compose -p shop history 1").contains("content: welcome"));
