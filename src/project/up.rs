@@ -2,7 +2,7 @@
 
 use orc_base::Result;
 use orc_client::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
-use orc_compose::plan::{Goal, Up};
+use orc_compose::plan::{Goal, Recreate, Up};
 use orc_compose::state::observe::Observed;
 
 use crate::execute::Work;
@@ -66,8 +66,11 @@ async fn update(work: &Work<'_>, goal: &Goal, seen: &Observed) -> Result<()> {
         })
         .await?;
     }
-    // With an empty plan, the daemon may have finished the update of a client that was lost.
-    if !work.options.dry_run {
+    // With an empty plan, the daemon may have finished the update of a client that was lost. But if the
+    // plan covered only a part of the files, the rest of them may never have run.
+    let is_partial =
+        matches!(goal, Goal::Up(up) if !up.services.is_empty() || up.recreate == Recreate::Never);
+    if !(work.options.dry_run || plan.is_empty() && is_partial) {
         revisions::record(work, "up", plan.is_empty()).await;
     }
     Ok(())

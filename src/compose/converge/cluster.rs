@@ -124,7 +124,7 @@ impl Cluster {
             };
             match result {
                 Err(error) if error.kind() == Kind::Conflict && attempt < UPDATE_ATTEMPTS => {
-                    attempt += 1
+                    attempt += 1;
                 }
                 result => return result,
             }

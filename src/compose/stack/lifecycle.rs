@@ -210,7 +210,7 @@ fn in_reverse(
                 }
                 None => {
                     after =
-                        step(&mut steps, service, after.clone()).map_or(after, |last| vec![last])
+                        step(&mut steps, service, after.clone()).map_or(after, |last| vec![last]);
                 }
             }
         }

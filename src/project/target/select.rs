@@ -92,7 +92,7 @@ pub async fn all_containers(
     if only != Some(Location::Host) && location::is_manager(session).await? {
         match task_containers_of_all_projects(session).await {
             Err(error) if only.is_none() => {
-                out::warning(&format!("cannot list the cluster's projects: {error}"))
+                out::warning(&format!("cannot list the cluster's projects: {error}"));
             }
             found => all.extend(found?),
         }
