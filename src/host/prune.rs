@@ -139,6 +139,10 @@ async fn images<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) -
         .collect();
     let goes = |image: &Image| {
         !used.contains(&image.id)
+            && !filter
+                .kept_images
+                .iter()
+                .any(|name| *name == image.id || image.tags.contains(name))
             && (named || image.tags.is_empty())
             && filter.matches(image.created, &image.config.labels)
     };

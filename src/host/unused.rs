@@ -48,6 +48,8 @@ pub struct PruneFilter {
     pub labels: Vec<(String, Option<String>)>,
     /// Labels it must not have.
     pub without: Vec<(String, Option<String>)>,
+    /// IDs and tags of images that count as used. The daemon fills it in; a client cannot send it.
+    pub kept_images: Vec<String>,
 }
 
 /// What went.
@@ -88,6 +90,7 @@ mod tests {
             until: Some(Time::from_secs(100)),
             labels: vec![label("a", None)],
             without: vec![label("keep", Some("yes"))],
+            ..PruneFilter::default()
         };
         for (secs, pairs, expected) in [
             (99, &[("a", "1")][..], true),

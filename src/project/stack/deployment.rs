@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use orc_apply::connect;
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_compose::plan::{Build, Goal};
 use orc_compose::stack::contents::contents;
 use orc_compose::stack::deploy::{Options, deploy};
@@ -115,6 +115,15 @@ pub(super) async fn desired(
     };
     let mut stack = lower(project, given)?;
     super::check::services(project, &stack)?;
+    // Both earlier releases report this version, and would run the job once, immediately.
+    if let Some(spec) = stack.services.iter().find(|spec| spec.is_scheduled())
+        && host.info().await?.version == "0.1.0"
+    {
+        return Err(Error::unsupported(format!(
+            "{}: x-orc-schedule needs managers of orc 0.3.0 or later",
+            spec.name
+        )));
+    }
     for spec in &mut stack.services {
         spec.heed_image(&**host).await;
     }

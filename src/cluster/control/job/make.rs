@@ -137,7 +137,10 @@ pub(super) fn pod(view: &View<'_>, name: &str, index: Option<(i32, i32)>) -> Act
         if view.counts_each() {
             object["metadata"]["annotations"][FAILURES] = json!(failures.to_string());
         }
-        number(&mut object["spec"], &view.me.name, index);
+        // On one host, a Compose job gets neither.
+        if !view.job.labels().contains_key(orc_host::swarm::COMPOSE) {
+            number(&mut object["spec"], &view.me.name, index);
+        }
     }
     Action::Create { target, object }
 }
