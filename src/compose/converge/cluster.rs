@@ -239,11 +239,16 @@ impl Cluster {
             let is_final = timed_out || matches!(state, Rollout::Failed(_));
             let is_due =
                 is_final || diagnosed.is_none_or(|last| last.elapsed() >= DIAGNOSIS_INTERVAL);
-            if let Some(task) = suspect.filter(|_| is_due || diagnosis.is_none()) {
+            let has_cause = diagnosis.as_ref().is_some_and(|known| known.failed);
+            if let Some(task) =
+                suspect.filter(|task| is_due || !has_cause && !task.error.is_empty())
+            {
                 let container = task_containers::of_task(&now, service, task);
                 let found =
                     Diagnosis::of(host, &task_containers::inspect(host, container).await).await;
-                diagnosis = (!found.ok).then_some(found).or(diagnosis);
+                diagnosis = (found.failed || !found.ok && !has_cause)
+                    .then_some(found)
+                    .or(diagnosis);
                 diagnosed = Some(Instant::now());
             }
             let explained = |text: String| match &diagnosis {

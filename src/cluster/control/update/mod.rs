@@ -11,6 +11,8 @@
 
 mod judge;
 
+use std::time::Duration;
+
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::{Result, Time};
@@ -34,8 +36,13 @@ use orc_swarm::id;
 use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
 use orc_swarm::lower::strategy::usual;
 
+/// Precedes the cause while a failed update waits for its rollback.
+const UPDATE_FAILED: &str = "update failed ";
 /// The cause that stays in the message once the rollback is complete.
 const CANARY_FAILED: &str = "because the canary failed: ";
+
+/// How long the failed task of a Compose service stays before the rollback, so that `up` can read its log.
+const DIAGNOSIS_TIME: Duration = Duration::from_secs(3);
 
 /// The rule.
 #[derive(Debug, Default)]
@@ -100,6 +107,15 @@ impl Controller for Updates {
             back,
             now,
         };
+        if let (Some(failed), Some(cause)) =
+            (status.completed, status.message.strip_prefix(UPDATE_FAILED))
+        {
+            match failed.plus(DIAGNOSIS_TIME) {
+                due if due > now => decision.look_again(due),
+                _ => affair.fail(cache, cause, &mut decision),
+            }
+            return decision;
+        }
         // As on one host, a service without an update policy may take any time to become healthy.
         let needs_health = own.is_some() || policy.on_failure == FailureAction::Rollback;
         match judge::judge(&Course::of(cache, me), &policy, needs_health, now) {
@@ -114,7 +130,16 @@ impl Controller for Updates {
                     "due to failure or early termination of task {}",
                     id::of(&task)
                 );
-                affair.fail(cache, &cause, &mut decision);
+                if applied.spec.is_compose() && policy.on_failure == FailureAction::Rollback {
+                    let failed = UpdateStatus {
+                        completed: Some(now),
+                        message: format!("{UPDATE_FAILED}{cause}"),
+                        ..status.clone()
+                    };
+                    affair.say(&failed, true, &mut decision);
+                } else {
+                    affair.fail(cache, &cause, &mut decision);
+                }
             }
             Verdict::CanaryFailed(reason) => {
                 affair.fail(cache, &format!("{CANARY_FAILED}{reason}"), &mut decision);
