@@ -80,10 +80,12 @@ impl ProjectFiles for Engine {
         let (is_redundant, outdated) =
             blocking(move || match volume.labels.get(DIRECTORY).map(Path::new) {
                 _ if !volume.owns_data() => Ok((true, None)),
-                Some(path) if path.is_dir() && writer(&core, path).is_none() => {
+                Some(path)
+                    if path.parent().is_some_and(Path::is_dir) && writer(&core, path).is_none() =>
+                {
                     let outdated = copy_back(&volume, path);
                     let what = || format!("copy volume {} to {}", volume.name, path.display());
-                    Ok((true, Some(outdated.context(what)?)))
+                    Ok((true, outdated.context(what)?))
                 }
                 _ => Ok((is_disposable(&volume)?, None)),
             })
@@ -148,7 +150,8 @@ fn is_disposable(volume: &Volume) -> Result<bool> {
 }
 
 /// Exchanges a directory with a copy of the volume. The volume outlives this, so a crash loses nothing.
-fn copy_back(volume: &Volume, path: &Path) -> Result<PathBuf> {
+fn copy_back(volume: &Volume, path: &Path) -> Result<Option<PathBuf>> {
+    fs::create_dir_all(path, 0o755)?;
     let path = path.canonicalize()?;
     let mut aside = path.clone().into_os_string();
     aside.push(format!(".old-{}", orc_base::Id::random().short()));
@@ -168,5 +171,6 @@ fn copy_back(volume: &Volume, path: &Path) -> Result<PathBuf> {
     };
     exchange().inspect_err(|_| drop(fs::remove_dir_all(&aside)))?;
     rustix::fs::syncfs(&target)?;
-    Ok(aside)
+    // Only an empty directory can be removed.
+    Ok(std::fs::remove_dir(&aside).is_err().then_some(aside))
 }

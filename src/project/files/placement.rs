@@ -12,7 +12,7 @@ use orc_host::swarm::volumes::VolumeState;
 use orc_host::swarm::{Availability, NodeState};
 use orc_swarm::lower::placement::allows;
 
-use crate::files::mounts::users;
+use crate::files::mounts::{users, written_roots};
 use crate::files::names;
 use crate::files::server::Server;
 
@@ -172,4 +172,31 @@ pub(super) async fn owner(
         )));
     }
     Ok(found.into_keys().next())
+}
+
+/// Keeps services with their written directories by a constraint, while older nodes rule out volumes.
+pub(super) fn pin_writers(server: &Server, project: &mut Project) {
+    for root in written_roots(project, BTreeSet::new()) {
+        let [node] = &Vec::from_iter(server.binding_nodes(&root))[..] else {
+            continue;
+        };
+        let pinned = users(project, &root)
+            .into_iter()
+            .filter(|user| !needs_several_nodes(user));
+        let names = Vec::from_iter(pinned.map(|user| user.name.clone()));
+        for service in project
+            .services
+            .values_mut()
+            .filter(|one| names.contains(&one.name))
+        {
+            let placement = service
+                .deploy
+                .get_or_insert_default()
+                .placement
+                .get_or_insert_default();
+            placement
+                .constraints
+                .push(format!("node.hostname == {}", server.name(node)));
+        }
+    }
 }

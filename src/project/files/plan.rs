@@ -41,9 +41,11 @@ pub async fn prepare(
     let server = Server::observe(session, project, options).await?;
     let volumes = server.volume_names();
     let is_in_place = server.is_local && !options.cluster;
-    if is_in_place && !volumes.iter().any(|name| names::is_of(project, name))
-        || !is_supported(&server).await?
-    {
+    if is_in_place && !volumes.iter().any(|name| names::is_of(project, name)) {
+        return Ok(Transfer::default());
+    }
+    if !is_supported(&server).await? {
+        placement::pin_writers(&server, project);
         return Ok(Transfer::default());
     }
     let private = if is_in_place {

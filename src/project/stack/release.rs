@@ -66,6 +66,13 @@ pub(crate) async fn plan_images(work: &Work<'_>, wanted: &Up, seen: &Observed) -
     if pulled.any(|image| seen.image(image).is_none()) && has_cluster(work).await? {
         // Without the list, a missing image is pulled.
         available = images_of_nodes(work).await.unwrap_or_default();
+        // Other nodes have a deployed image only by its ID.
+        for service in deployed(work).await?.services {
+            if available.contains(&service.spec.task.container.image) {
+                let name = service.spec.labels.get(orc_host::swarm::STACK_IMAGE);
+                available.extend(name.map(|name| reference::normalize(name)));
+            }
+        }
     }
     plan::images(project, seen, &wanted, &available)
 }
@@ -234,7 +241,7 @@ async fn keep_unchanged(
             mode: spec.mode,
             ..started(&running.spec)
         };
-        if difference(&rescaled, &spec).is_some() || was_misread(work.project, &spec) {
+        if difference(&rescaled, &spec).is_some() || was_misread(&spec, wanted) {
             continue;
         }
         let image = work
@@ -264,9 +271,14 @@ async fn keep_unchanged(
     Ok(())
 }
 
-fn was_misread(project: &Project, spec: &ServiceSpec) -> bool {
+fn was_misread(spec: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    let stays = |mount: &Mount| {
+        wanted
+            .containers()
+            .any(|task| task.container.mounts.contains(mount))
+    };
     let mut mounts = spec.containers().flat_map(|task| &task.container.mounts);
-    mounts.any(|mount| matches!(mount, Mount::Bind { source, .. } if project.relative_binds.contains(source)))
+    mounts.any(|mount| matches!(mount, Mount::Bind { .. }) && !stays(mount))
         || serde_json::to_string(&spec.task).is_ok_and(|text| text.contains("$$"))
 }
 
