@@ -60,14 +60,16 @@ fn has_key(text: &str, key: &str) -> bool {
 
 #[test]
 fn every_attribute_is_compared_or_documented() {
-    let (page, cases, differences) = (page("compose.md"), parity_cases(), differences());
+    let (page, cases, mut differences) = (page("compose.md"), parity_cases(), differences());
     let (tables, _) = page
         .split_once("## Value-dependent")
         .expect("the attributes");
     let rows = tables
         .lines()
-        .filter(|line| !line.contains("| ignored") && !line.contains("| rejected"));
-    let paths = Vec::from_iter(rows.filter_map(|line| line.strip_prefix("| `")?.split('`').next()));
+        .filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
+    let paths = Vec::from_iter(rows.clone().map(|(path, _)| path));
+    let of_windows = rows.filter(|(_, rest)| rest.contains("only applies to Windows"));
+    differences.extend(of_windows.map(|(path, _)| path.to_owned()));
     assert!(paths.contains(&"healthcheck.interval"), "{paths:?}");
     let is_covered = |path: &str| {
         let keys = || {
