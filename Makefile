@@ -159,7 +159,7 @@ SEEDS ?= 200
 
 soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, hundreds of cycles of one, and random deployments
 	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
-	SEEDS=$(SEEDS) $(E2E) --nocapture random_sequences
+	SEEDS=$(SEEDS) LABS=4 $(E2E) --nocapture random_sequences
 
 APPS ?= wordpress django etcd sentinel
 

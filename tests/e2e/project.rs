@@ -3,6 +3,7 @@
 mod coverage;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
@@ -50,19 +51,28 @@ fn script(path: &str, arguments: &[&str]) {
     );
 }
 
-/// `SEEDS` sequences of `STEPS` operations, starting with the seed `FIRST_SEED`.
+/// `SEEDS` sequences of `STEPS` operations, starting with the seed `FIRST_SEED`, in `LABS` labs at once.
 #[test]
 fn random_sequences_lose_nothing() {
     let setting = |name, default: u32| {
         std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
     };
     let (first, steps) = (setting("FIRST_SEED", 1), setting("STEPS", 4).to_string());
-    for seed in first..first + setting("SEEDS", 3) {
-        script(
-            "tests/e2e/project/sequence.sh",
-            &[&seed.to_string(), &steps],
-        );
-    }
+    let (next, end) = (AtomicU32::new(first), first + setting("SEEDS", 3));
+    std::thread::scope(|scope| {
+        for _ in 0..setting("LABS", 1) {
+            scope.spawn(|| {
+                for seed in std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
+                    .take_while(|seed| *seed < end)
+                {
+                    script(
+                        "tests/e2e/project/sequence.sh",
+                        &[&seed.to_string(), &steps],
+                    );
+                }
+            });
+        }
+    });
 }
 
 #[test]

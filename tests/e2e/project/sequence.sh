@@ -26,7 +26,7 @@ services:
     environment: [DB]
     ports: ["8000:80"]
     volumes: [named:/v/named, /v/anonymous, ./data:/v/bound]
-    healthcheck: {test: pidof httpd, interval: 300ms, retries: 100}
+    healthcheck: {test: pidof httpd, start_period: 1m, start_interval: 300ms}
   migrate: {<<: *base, image: app, pull_policy: never, command: test ! -e /code/broken, depends_on: {db: {condition: service_healthy}}}
   web: {<<: *base, build: app, image: app, scale: 2, depends_on: &migrated {migrate: {condition: service_completed_successfully}}}
   worker: {<<: *base, image: app, pull_policy: never, depends_on: *migrated}
