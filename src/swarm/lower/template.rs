@@ -121,6 +121,8 @@ pub(super) fn pod(
     let mut pod = container::pod(&mut left, notes);
     if is_compose {
         pod.dns_policy = Some("Default".into());
+        // Without a grace period the pod is deleted before its container stops, and the next task could open its volumes.
+        pod.termination_grace_period_seconds = pod.termination_grace_period_seconds.max(Some(1));
         // The extras keep their order.
         pod.host_aliases = None;
         left.extra_hosts.clone_from(&task.container.extra_hosts);
