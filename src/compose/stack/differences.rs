@@ -80,6 +80,23 @@ fn warnings(project: &Project, service: &Service, stack: &mut Stack) {
             stack.warn(&service.name, key, text);
         }
     }
+    for resource in ["generic_resources", "pids"] {
+        let path = [
+            "services",
+            &service.name,
+            "deploy",
+            "resources",
+            "reservations",
+            resource,
+        ];
+        if project.tree.at(&path).is_some() {
+            stack.warn(
+                &service.name,
+                &path[2..].join("."),
+                "ignored: the scheduler reserves only CPU and memory",
+            );
+        }
+    }
     if service.use_api_socket {
         stack.warn_apart(
             &service.name,
