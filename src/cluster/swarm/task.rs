@@ -308,7 +308,7 @@ impl<'p> Seen<'p> {
             let error = unhealthy.and_then(|one| one["message"].as_str());
             seen(state, started, error.unwrap_or_default().to_owned())
         } else if !ended.is_null() || reason == BACKOFF {
-            seen(TaskState::Starting, finished, String::new())
+            seen(TaskState::Starting, finished, failure(ended))
         } else if !GETS_READY.contains(&reason) {
             seen(TaskState::Rejected, None, said.to_owned())
         } else if status.is_null() {
@@ -344,6 +344,7 @@ fn failure(ended: &Value) -> String {
     let message = ended["message"].as_str().unwrap_or_default();
     match (exit_code(ended), message) {
         (None | Some(0), _) => String::new(),
+        _ if ended["reason"] == "StartError" => format!("starting container failed: {message}"),
         (Some(code), "") => format!("task: non-zero exit ({code})"),
         (Some(code), message) => format!("task: non-zero exit ({code}): {message}"),
     }

@@ -5,7 +5,7 @@ use orc_host::swarm::{Service, ServiceMode, Task, TaskState, UpdateState};
 
 use crate::plan::Until;
 use crate::plan::cluster_action::ServiceWait;
-use crate::state::deployed::{Deployed, has_canary, is_idle, update_state};
+use crate::state::deployed::{Deployed, has_canary, is_idle, start_error, update_state};
 
 /// How far a service is.
 #[derive(Debug, PartialEq, Eq)]
@@ -117,7 +117,11 @@ pub(crate) fn assess<'d>(
 
 fn has_reached(task: &Task, until: Option<Until>) -> bool {
     match until {
-        None => task.state >= TaskState::Starting && task.state != TaskState::Rejected,
+        None => {
+            task.state >= TaskState::Starting
+                && task.state != TaskState::Rejected
+                && start_error(task).is_none()
+        }
         Some(Until::Healthy) => task.state == TaskState::Running,
         Some(Until::Completed) => task.state == TaskState::Complete,
         Some(Until::Ready) => matches!(task.state, TaskState::Running | TaskState::Complete),
@@ -143,7 +147,7 @@ fn has_failed(deployed: &Deployed, service: &Service, task: &Task, wait: &Servic
         }
         TaskState::Starting => {
             let is_down = task.exit_code.is_some_and(|code| code != 0);
-            is_unhealthy(task) || is_down && !wait.restarts
+            is_unhealthy(task) || start_error(task).is_some() || is_down && !wait.restarts
         }
         state => state > TaskState::Running,
     }

@@ -11,6 +11,7 @@ use orc_host::swarm::{Service, ServiceSpec, TaskState, UpdateState};
 use crate::model::Project;
 use crate::plan::cluster_action::ClusterAction;
 use crate::plan::{Plan, Recreate, Up, orphans};
+use crate::provider::given::knows_all;
 use crate::stack::job::Job;
 use crate::stack::model::Stack;
 use crate::stack::plan::{difference, keep_live_settings};
@@ -186,6 +187,17 @@ impl Release<'_> {
             };
         }
         keep_live_settings(&mut spec, &current);
+        // Providers do not run for a dry run or with `--no-deps`, so their variables are those deployed.
+        let (project, env) = (self.steps.project, &mut spec.task.container.env);
+        if project
+            .service(key)
+            .is_some_and(|service| !knows_all(project, service))
+            && env
+                .iter()
+                .all(|entry| current.task.container.env.contains(entry))
+        {
+            env.clone_from(&current.task.container.env);
+        }
         let changed = difference(&current, &spec);
         let same_task = difference(
             &ServiceSpec {

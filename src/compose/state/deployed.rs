@@ -153,3 +153,8 @@ pub(crate) fn has_canary(service: &Service) -> bool {
             .iter()
             .any(|route| route.canary.is_some())
 }
+
+/// Why the task's process could not be started, as with a missing executable. The prefix is Swarm's.
+pub(crate) fn start_error(task: &Task) -> Option<&str> {
+    task.error.strip_prefix("starting container failed: ")
+}

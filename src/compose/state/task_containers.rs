@@ -14,7 +14,7 @@ use orc_host::container::{Container, Details, Exit, RestartPolicy, SCHEDULE_LABE
 use orc_host::network::{Port, PublishedPort};
 use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, Task, TaskState};
 
-use crate::state::deployed::{Deployed, STOPPED, is_stopped};
+use crate::state::deployed::{Deployed, STOPPED, is_stopped, start_error};
 use crate::state::labels;
 
 /// After this time, a container is described by what its node last reported.
@@ -107,6 +107,14 @@ pub fn of_task(deployed: &Deployed, service: &Service, task: &Task) -> Container
         finished_at: task.since,
     };
     container.created = task.created;
+    if let Some(error) = start_error(task) {
+        let exit = Some(Exit {
+            error: Some(error.to_owned()),
+            ..exit
+        });
+        container.state = State::Created { exit };
+        return container;
+    }
     container.state = match task.state {
         TaskState::Starting if task.exit_code.is_some() => State::Restarting { exit },
         TaskState::Starting | TaskState::Running => State::Running {
@@ -198,13 +206,20 @@ fn stopped_replica(deployed: &Deployed, service: &Service, number: u64) -> Conta
         started_at: None,
         finished_at: service.updated,
     };
+    let args = spec
+        .entrypoint
+        .iter()
+        .chain(&spec.command)
+        .flatten()
+        .cloned()
+        .collect();
     Container {
         id: String::new(),
         name,
         spec,
         created: service.created,
         image_id: String::new(),
-        args: Vec::new(),
+        args,
         env: Vec::new(),
         working_dir: String::new(),
         labels,

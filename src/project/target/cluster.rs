@@ -27,7 +27,7 @@ use crate::target::attached::{Attached, Attachment};
 use crate::watch::cluster::OnCluster;
 use crate::watch::runner::{Runner, Watch};
 use crate::watch::stage::Rebuilds;
-use crate::{foreground, names, up};
+use crate::{foreground, names, providers, up};
 
 pub(super) struct ClusterTarget;
 
@@ -76,7 +76,11 @@ impl Target for ClusterTarget {
     }
 
     async fn preview(&self, work: &Work<'_>, wanted: &Up, seen: &Observed) -> Result<Plan> {
-        let images = release::plan_images(work, wanted, seen).await?;
+        let mut images = release::plan_images(work, wanted, seen).await?;
+        if providers::has_providers(work.project) {
+            let round = plan::plan(work.project, seen, &Goal::Provide(wanted.clone()))?;
+            images = round.filter(release::runs_provider).then(images);
+        }
         let wanted = Up {
             refreshed: true,
             ..wanted.clone()
@@ -113,6 +117,10 @@ impl Target for ClusterTarget {
         containers.retain(|one| names::is_among(one, services));
         for container in containers.iter_mut().filter(|one| !names::is_one_off(one)) {
             let service = work.project.service(names::service(container));
+            // A sidecar has no label with its image's name.
+            if let Some(service) = service.filter(|_| container.spec.image.starts_with("sha256:")) {
+                container.spec.image = service.image_name(&work.project.name);
+            }
             if let Some(name) = service.and_then(|service| service.container_name.clone()) {
                 container.name = name;
             }
