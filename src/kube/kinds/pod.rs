@@ -95,10 +95,14 @@ pub static POD: ObjectKind = ObjectKind {
     grace: |pod| {
         let ended = matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed");
         let runs = !ended && !pod.text(&["spec", "nodeName"]).is_empty();
-        runs.then(|| {
-            pod.number(&["spec", "terminationGracePeriodSeconds"])
-                .unwrap_or(30)
-        })
+        // A task's object must outlive its containers, because the next user of its volumes waits for it.
+        let is_task = pod.annotation("orc.dev/extras").is_some();
+        runs.then(
+            || match pod.number(&["spec", "terminationGracePeriodSeconds"]) {
+                Some(0) if is_task => 1,
+                seconds => seconds.unwrap_or(30),
+            },
+        )
     },
     ..ObjectKind::BASE
 };
