@@ -34,15 +34,16 @@ struct Service<'s> {
 pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<Action>, Prepared)> {
     let services = request.services.iter().map(|spec| service(cache, spec));
     let services: Vec<Service<'_>> = services.collect::<Result<_>>()?;
-    let mut managers = cache
+    let managers: Vec<_> = cache
         .nodes
         .all()
-        .filter(|node| node.labels().contains_key(MANAGER));
+        .filter(|node| node.labels().contains_key(MANAGER))
+        .collect();
     let mut prepared = Prepared {
         warnings: Vec::new(),
-        adopted: true,
+        adopted: !managers.iter().any(|node| predates_slot_volumes(node)),
         moves: BTreeMap::new(),
-        needs_constraints: managers.any(|node| is_outdated(node)),
+        needs_constraints: managers.iter().any(|node| is_outdated(node)),
     };
     let (mut released, mut errors) = (BTreeMap::new(), Vec::new());
     for Service {
@@ -100,6 +101,16 @@ pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<A
         }
     }
     Ok((actions, prepared))
+}
+
+/// As the leader, such a node would start a task beside the one whose volumes it adopts. Releases 0.1.0
+/// and 0.2.0 report the same version.
+fn predates_slot_volumes(node: &Node) -> bool {
+    let info = node
+        .status
+        .as_ref()
+        .and_then(|status| status.node_info.as_ref());
+    info.is_some_and(|info| info.container_runtime_version == "orc://0.1.0")
 }
 
 fn service<'s>(cache: &Cache, spec: &'s ServiceSpec) -> Result<Service<'s>> {

@@ -37,7 +37,7 @@ pub async fn prepare(
     );
     if is_outdated && let Some(spec) = services.iter().find(|spec| adopts(spec)) {
         return Err(Error::unsupported(format!(
-            "service {}: the daemon is too old to keep its anonymous volumes: run `orc daemon restart` after upgrading it",
+            "service {}: a manager is too old to keep its anonymous volumes: upgrade each one, and run `orc daemon restart`",
             spec.name
         )));
     }
