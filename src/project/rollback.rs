@@ -4,6 +4,8 @@ use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::{Goal, Recreate, Up};
 use orc_compose::state::history::Revision;
+use orc_compose::state::observe::Observed;
+use orc_host::ingress::replacement;
 use orc_ui::out;
 
 use crate::execute::Work;
@@ -78,6 +80,7 @@ async fn reach(work: &Work<'_>, revision: &Revision, wanted: Up, verb: &str) -> 
 /// says. The answer is the failure of the update, and what came of going back.
 pub(crate) async fn take_back(
     work: &Work<'_>,
+    before: &Observed,
     services: &[(String, Option<String>)],
     failure: Error,
 ) -> Error {
@@ -85,6 +88,9 @@ pub(crate) async fn take_back(
     for (service, was) in services {
         failure = match one_back(work, service, was.as_deref()).await {
             Ok(number) => failure.within(format!("{service} was rolled back to revision {number}")),
+            Err(_) if is_untouched(work, before, service).await => {
+                failure.within(format!("{service} keeps its previous version"))
+            }
             Err(error) => {
                 let text = format!("cannot roll back {service}: {error}");
                 Error::new(failure.kind(), format!("{failure}\n{text}"))
@@ -92,6 +98,23 @@ pub(crate) async fn take_back(
         };
     }
     failure
+}
+
+/// Whether a service still runs the same containers, as after a failed canary. It then needs no revision.
+async fn is_untouched(work: &Work<'_>, before: &Observed, service: &str) -> bool {
+    let running = |seen: &Observed| -> Vec<String> {
+        let all = seen.of_service(service).into_iter();
+        all.filter(|one| one.state.is_active() && !replacement::is_pending(one))
+            .map(|one| one.id.clone())
+            .collect()
+    };
+    let stable = running(before);
+    !stable.is_empty()
+        && work
+            .target
+            .observe(work)
+            .await
+            .is_ok_and(|now| running(&now) == stable)
 }
 
 async fn one_back(work: &Work<'_>, service: &str, was: Option<&str>) -> Result<u64> {

@@ -54,7 +54,7 @@ async fn update(work: &Work<'_>, goal: &Goal, seen: &Observed) -> Result<()> {
     let plan = work.decide(goal, seen).await?;
     let outcome = work.outcome(&plan, "up").await;
     if let Err(failure) = outcome.done {
-        return Err(take_back(work, &outcome.back, failure).await);
+        return Err(take_back(work, seen, &outcome.back, failure).await);
     }
     if let Goal::Up(wanted) = goal
         && !seen.inherited.is_empty()
