@@ -29,7 +29,7 @@ pub fn within(project: &Project, service: &str, error: &Error) -> Error {
 }
 
 /// Prefixes `PATH: TEXT` with the position of the path. Any other message is unchanged.
-pub(super) fn locate(project: &Project, message: &str) -> String {
+pub fn locate(project: &Project, message: &str) -> String {
     let path = message.split_once(": ").map_or("", |(path, _)| path);
     match span(&project.tree, path) {
         Some(span) => format!("{span}: {message}"),

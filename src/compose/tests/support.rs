@@ -13,9 +13,9 @@ use crate::converge::{Quiet, converge};
 use crate::load::files::Memory;
 use crate::load::{LoadOptions, Loaded, load_from};
 use crate::model::Project;
-use orc_host::ingress::replacement::final_name;
 use crate::plan::{Goal, Plan, Up, plan};
 use crate::state::observe::{Observed, observe};
+use orc_host::ingress::replacement::final_name;
 
 /// Where all projects of the tests are.
 pub(super) const HOME: &str = "/home/demo";

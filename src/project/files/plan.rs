@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
+use orc_compose::stack::position;
 use orc_compose::stack::sidecars::with_company;
 use orc_host::container::Mount;
 use orc_host::project_files::{PathKind, SEED, is_cluster_image, is_project_volume, mounted_image};
@@ -118,6 +119,19 @@ async fn is_supported(server: &Server) -> Result<bool> {
         "project files are not sent, because the server or a node runs a release before 0.3.0: bind sources are paths on that host until you upgrade it",
     );
     Ok(false)
+}
+
+/// The path for a warning, after the file and line of its first mount.
+fn located(project: &Project, path: &Path) -> String {
+    let shown = names::shown(project, path);
+    let mount = project.services.values().find_map(|service| {
+        let index = service
+            .volumes
+            .iter()
+            .position(|mount| mount.source.as_deref().map(Path::new) == Some(path))?;
+        Some(format!("services.{}.volumes.{index}: ", service.name))
+    });
+    position::locate(project, &format!("{}{shown}", mount.unwrap_or_default()))
 }
 
 struct Planner<'a> {
@@ -263,7 +277,7 @@ impl Planner<'_> {
         };
         self.transfer.warnings.push(format!(
             "{} is not sent, so its services run only on the node that has it: {why}",
-            names::shown(self.project, path)
+            located(self.project, path)
         ));
         let name = names::volume(self.project, path);
         if server.holder(&name).is_none() {
@@ -326,13 +340,13 @@ impl Planner<'_> {
         if version.is_empty() && here.has_content() && !is_shared {
             self.transfer.warnings.push(format!(
                 "{} is writable, so its data stays in volume {} and local changes are not sent: mount it with `:ro` to send them",
-                names::shown(project, root),
+                located(project, root),
                 planned.name
             ));
         } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
             self.transfer.warnings.push(format!(
                 "{} is writable, so its services stay on node {}",
-                names::shown(project, root),
+                located(project, root),
                 server.name(&node)
             ));
         }
@@ -512,7 +526,7 @@ impl Planner<'_> {
             }
             self.transfer.warnings.push(format!(
 "{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
-names::shown(self.project, root)));
+located(self.project, root)));
             seed
         };
         let labels = [(SEED.into(), seed), (PER_NODE.into(), "true".into())].into();
