@@ -101,9 +101,16 @@ fn check_scope(from: &Work<'_>, wanted: &Up, containers: &[Container]) -> Result
     for container in containers.iter().filter(|one| one.state.is_active()) {
         let service = names::service(container);
         problems.insert(match project.service(service) {
-            _ if names::is_one_off(container) => format!("one-off container {} is running: wait for it or stop it", container.name),
-            Some(_) if !scope.contains(service) => format!("service {service} is running but not selected: name it, enable its profile with `--profile`, or stop it"),
-            None if !wanted.remove_orphans => format!("service {service} is running but not in the Compose file: add `--remove-orphans`"),
+            _ if names::is_one_off(container) => format!(
+                "one-off container {} is running: wait for it or stop it",
+                container.name
+            ),
+            Some(_) if !scope.contains(service) => {
+                format!("service {service} is running but not selected: name it, enable its profile with `--profile`, or stop it")
+            }
+            None if !wanted.remove_orphans => {
+                format!("service {service} is running but not in the Compose file: add `--remove-orphans`")
+            }
             _ => continue,
         });
     }

@@ -10,7 +10,6 @@ use orc_host::swarm::Service;
 use orc_host::swarm::volumes::{VolumeState, local_volume};
 use orc_ui::out;
 
-use crate::connection::Connection;
 use crate::execute::Work;
 use crate::files::server::{Options, Server};
 use crate::files::transfer::move_volume;
@@ -19,14 +18,6 @@ use crate::location::Location;
 use crate::revisions;
 
 /// Moves written paths from the other nodes to this manager, after the project's tasks have ended.
-pub async fn bring_back(session: &dyn Connection, project: &Project) -> Result<()> {
-    move_here(
-        &Server::observe(session, project, Options::CLUSTER).await?,
-        project,
-    )
-    .await
-}
-
 pub(super) async fn move_here(server: &Server, project: &Project) -> Result<()> {
     for name in server
         .volume_names()

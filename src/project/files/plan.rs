@@ -525,8 +525,9 @@ impl Planner<'_> {
                 self.transfer.seeds.insert(seed.clone());
             }
             self.transfer.warnings.push(format!(
-"{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
-located(self.project, root)));
+                "{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
+                located(self.project, root)
+            ));
             seed
         };
         let labels = [(SEED.into(), seed), (PER_NODE.into(), "true".into())].into();
