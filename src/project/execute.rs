@@ -174,6 +174,7 @@ impl Work<'_> {
                 self.services().await?.lock_in_cluster(project).await,
             )
             .await?;
+            journal::resume(self.session, project).await?;
         }
         Ok(lock)
     }

@@ -1,7 +1,8 @@
 //! The services that a handover has removed from one target and not yet created on the other.
 //!
 //! Only a container or a service says whose an anonymous volume is. So the daemon keeps that in a journal from
-//! before the old ones are removed until the new ones exist, and every plan consults it.
+//! before the old ones are removed until the new ones exist, and every plan consults it. The cluster
+//! has a copy, so that another manager can finish the handover.
 
 use orc_base::{Context, Kind, Result};
 use orc_compose::state::replicas::Replicas;
@@ -42,12 +43,49 @@ pub(crate) async fn write(
     } else {
         json!({ REPLICAS: replicas })
     };
+    let copy = async {
+        session
+            .membership()
+            .await?
+            .services()
+            .await?
+            .set_shared_history(&copy_name(project), &stored)
+            .await
+    };
+    // A host may have left the cluster or lost its quorum, and must still be able to finish.
+    if let Err(error) = copy.await {
+        tracing::debug!(%error, "the cluster has no copy of the handover journal");
+    }
     let written = session
         .storage()
         .await?
         .set_handover(&project.parse()?, stored)
         .await;
     written.context(|| format!("write the handover journal of project {project}"))
+}
+
+/// The cluster stores the copy like a history, under a name that no project can have.
+fn copy_name(project: &str) -> String {
+    format!("{project}.handover")
+}
+
+/// Takes over the journal of a handover that another manager began. The caller holds the cluster's lock.
+pub(crate) async fn resume(session: &dyn Connection, project: &str) -> Result<()> {
+    let copy = match session
+        .membership()
+        .await?
+        .services()
+        .await?
+        .shared_history(&copy_name(project))
+        .await
+    {
+        Err(error) if error.kind() == Kind::Unsupported => return Ok(()),
+        copy => decode(copy?)?,
+    };
+    if !copy.is_empty() && read(session, project).await?.is_empty() {
+        write(session, project, &copy).await?;
+    }
+    Ok(())
 }
 
 /// Drops the entries of the services for which `is_done` holds.
