@@ -3,7 +3,9 @@
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::stack::model::Stack;
-use orc_compose::stack::position::within;
+use orc_compose::stack::position::{refusal, within};
+use orc_host::container::NetworkMode;
+use orc_host::swarm::Node;
 use orc_swarm::lower::check::check;
 use orc_swarm::lower::export::compose_name;
 
@@ -13,5 +15,29 @@ pub(crate) fn services(project: &Project, stack: &Stack) -> Result<()> {
     Error::all(all.filter_map(|(index, spec)| {
         let error = check(spec, &stack.services[..index]).err()?;
         Some(within(project, compose_name(spec, &spec.name), &error))
+    }))
+}
+
+/// A node of an earlier release ignores what only `orc up` asks for. That must not weaken isolation.
+pub(crate) fn node_versions(project: &Project, stack: &mut Stack, nodes: &[Node]) -> Result<()> {
+    // Releases 0.1.0 and 0.2.0 both report this.
+    let old = nodes.iter().filter(|node| node.engine_version == "0.1.0");
+    let old = Vec::from_iter(old.map(|node| node.name.as_str())).join(", ");
+    let services = stack
+        .services
+        .iter()
+        .filter(|spec| spec.is_compose() && !old.is_empty());
+    if services.clone().next().is_some() {
+        stack.warnings.push(format!("tasks on nodes with a release before 0.3.0 may run without health checks: upgrade {old}"));
+    }
+    let isolated = services.filter(|spec| spec.task.container.network_mode == NetworkMode::None);
+    let text = format!("`none` requires orc 0.3.0 on every node: upgrade {old}");
+    Error::all(isolated.map(|spec| {
+        refusal(
+            project,
+            compose_name(spec, &spec.name),
+            "network_mode",
+            &text,
+        )
     }))
 }

@@ -15,7 +15,7 @@ use orc_compose::stack::{deploy, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
 use orc_host::container::Mount;
-use orc_host::swarm::{LocalState, ServiceSpec};
+use orc_host::swarm::{LocalState, ServiceSpec, slot_volumes};
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Objects, Scope};
 use orc_spec::reference;
@@ -25,7 +25,7 @@ use crate::execute::Work;
 use crate::files;
 use crate::stack::deployment::{self, DeployRequest};
 use crate::stack::images::{self, Resolve};
-use crate::stack::{anonymous, routes, volumes};
+use crate::stack::{anonymous, check, routes, volumes};
 
 /// Whether the daemon is in a cluster.
 pub(crate) async fn has_cluster(work: &Work<'_>) -> Result<bool> {
@@ -179,6 +179,13 @@ pub(crate) async fn prepare(
     if wanted.recreate != Recreate::Force {
         keep_unchanged(work, &request, &mut stack, &deployed).await?;
     }
+    if has_cluster(work).await? {
+        check::node_versions(
+            &project,
+            &mut stack,
+            &work.session.membership().await?.nodes().await?,
+        )?;
+    }
     anonymous::assign_all(work, wanted, &mut stack, &deployed, &seen.inherited).await?;
     if !dry_run {
         transfer.place(work.session).await?;
@@ -265,6 +272,12 @@ async fn keep_unchanged(
             }
         }
         if !is_outdated {
+            if containers
+                .iter()
+                .any(|one| !slot_volumes::of_container(one).is_empty())
+            {
+                stack.warnings.push(format!("service {} would start with empty anonymous volumes after a drain or a node failure: run `orc up --force-recreate` once to tie them to it", spec.name));
+            }
             *wanted = spec;
         }
     }
