@@ -44,7 +44,12 @@ pub(crate) struct Down {
 impl Down {
     /// Works by name alone when the files are gone.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&self.services)?;
+        // Only the file says which of a cluster's volumes are external, so an invalid one is an error.
+        let project = if flags.cluster && self.volumes {
+            flags.load_or_name(&self.services)?
+        } else {
+            flags.load_existing(&self.services)?
+        };
         let work = flags.work(session, &project).await?;
         let wanted = Wanted {
             services: self.services,
