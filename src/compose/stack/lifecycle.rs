@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use orc_base::{Error, Result};
-use orc_host::swarm::{Service, TaskState};
+use orc_host::swarm::{Service, ServiceSpec, TaskState};
 
 use crate::model::Project;
 use crate::plan::cluster_action::ClusterAction;
@@ -153,6 +153,22 @@ pub fn abort_canaries(project: &Project, deployed: &Deployed) -> Plan {
     for service in deployed.workloads().filter(|one| has_canary(one)) {
         steps.abort_canary(deployed.key(&service.spec.name), Vec::new());
     }
+    steps.plan
+}
+
+/// Updates a service to `spec`, which names the anonymous volumes of its tasks.
+pub fn adopt_volumes(project: &Project, deployed: &Deployed, spec: ServiceSpec) -> Plan {
+    let (mut steps, key) = (
+        Steps::new(project, deployed, None),
+        deployed.key(&spec.name).to_owned(),
+    );
+    steps.change(
+        &key,
+        ClusterAction::Update(spec),
+        "keeping its anonymous volumes",
+        Vec::new(),
+    );
+    steps.wait_for_all(&[key], false);
     steps.plan
 }
 

@@ -6,11 +6,13 @@ use std::slice;
 use orc_base::{Error, Id, Kind, Result};
 use orc_compose::plan::cluster_action::ClusterAction;
 use orc_compose::plan::{Goal, Plan, Recreate, Up};
+use orc_compose::stack::lifecycle;
 use orc_compose::stack::model::Stack;
 use orc_compose::stack::volumes::{self, Known, containers};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::replicas::{Replica, Replicas};
 use orc_host::Host;
+use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::{Service, ServiceMode, ServiceSpec, TaskState, slot_volumes};
 use orc_ui::out;
 
@@ -104,6 +106,45 @@ pub(crate) async fn amend(
             Err(error) if error.kind() == Kind::Unsupported => {}
             copies => volumes::remove_replaced(plan, deployed, &copies?),
         }
+    }
+    Ok(())
+}
+
+/// Ties a running service to the anonymous volumes that only its tasks know of: those of an earlier
+/// release, and those of an image that this manager lacks. Replicated tasks keep running.
+pub(crate) async fn adopt(work: &Work<'_>, deployed: &Deployed, service: &Service) -> Result<()> {
+    let mut spec = service.spec.clone();
+    if spec.mode.is_job() || deployed.active(service).next().is_none() {
+        return Ok(());
+    }
+    assign(&*work.host, &mut spec, deployed, &Replicas::new(), |_| {
+        false
+    })
+    .await?;
+    if spec == service.spec {
+        return Ok(());
+    }
+    retain(work, &spec).await?;
+    work.carry_out(
+        &lifecycle::adopt_volumes(work.project, deployed, spec),
+        "up",
+    )
+    .await
+}
+
+/// Gives `spec` the volumes that the `running` service has adopted.
+pub(crate) async fn keep_adopted(
+    host: &dyn Host,
+    spec: &mut ServiceSpec,
+    deployed: &Deployed,
+    running: &Service,
+) -> Result<()> {
+    if running
+        .spec
+        .mounts()
+        .any(|mount| SlotVolumes::of(mount).is_some())
+    {
+        assign(host, spec, deployed, &Replicas::new(), |_| false).await?;
     }
     Ok(())
 }

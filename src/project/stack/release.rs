@@ -15,7 +15,7 @@ use orc_compose::stack::{deploy, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
 use orc_host::container::Mount;
-use orc_host::swarm::{LocalState, ServiceSpec, slot_volumes};
+use orc_host::swarm::{LocalState, ServiceSpec};
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Objects, Scope};
 use orc_spec::reference;
@@ -244,6 +244,7 @@ async fn keep_unchanged(
             continue;
         };
         spec.task.force_update = running.spec.task.force_update;
+        anonymous::keep_adopted(&*work.host, &mut spec, deployed, running).await?;
         let rescaled = ServiceSpec {
             mode: spec.mode,
             ..started(&running.spec)
@@ -272,12 +273,6 @@ async fn keep_unchanged(
             }
         }
         if !is_outdated {
-            if containers
-                .iter()
-                .any(|one| !slot_volumes::of_container(one).is_empty())
-            {
-                stack.warnings.push(format!("service {} would start with empty anonymous volumes after a drain or a node failure: run `orc up --force-recreate` once to tie them to it", spec.name));
-            }
             *wanted = spec;
         }
     }
@@ -311,12 +306,22 @@ pub(crate) async fn finish(work: &Work<'_>, wanted: &Up) -> Result<()> {
     files::collect(work).await;
     if wanted.start {
         let (scope, deployed) = (wanted.scope(work.project)?, deployed(work).await?);
-        let specs = deployed
-            .workloads()
-            .filter(|one| scope.contains(deployed.key(&one.spec.name)));
+        let specs = || {
+            deployed
+                .workloads()
+                .filter(|one| scope.contains(deployed.key(&one.spec.name)))
+        };
+        for service in specs() {
+            if let Err(error) = anonymous::adopt(work, &deployed, service).await {
+                out::warning(&format!(
+                    "service {} would start with empty anonymous volumes after a drain or a node failure: {error}",
+                    service.spec.name
+                ));
+            }
+        }
         routes::wait(
             &*work.host,
-            &Vec::from_iter(specs.map(|one| one.spec.clone())),
+            &Vec::from_iter(specs().map(|one| one.spec.clone())),
         )
         .await?;
         orc_client::ufw::warn(&*work.host, None).await;

@@ -4,6 +4,7 @@
 //! the next step. Order: annotations and revisions, then sizes, then status. Steps and texts are those of
 //! Kubernetes' controller, since `kubectl rollout` reads them.
 
+mod adoption;
 pub(crate) mod canary;
 mod scaling;
 mod sets;
@@ -88,6 +89,10 @@ impl Controller for Deployments {
 
 /// One step towards what is wanted.
 fn step(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
+    if let Some(operation) = adoption::in_place(cache, family) {
+        decision.operations.push(operation);
+        return;
+    }
     let wait_for_pods = family.recreates() && sets::old_pods_remain(cache, family);
     family.revise(decision);
     if !decision.operations.is_empty() {

@@ -291,7 +291,7 @@ pub(crate) fn bare(template: Option<&PodTemplateSpec>) -> Option<PodTemplateSpec
 
 /// What a template's pods would be. Templates that differ only in empty values, or in defaults that earlier
 /// releases stored in them, need no rollout.
-fn effective(template: Option<&PodTemplateSpec>) -> Value {
+pub(super) fn effective(template: Option<&PodTemplateSpec>) -> Value {
     fn drop_empty(value: &mut Value) {
         match value {
             Value::Object(fields) => {

@@ -1,0 +1,134 @@
+//! A template that only names the anonymous volumes which the pods already have needs no rollout.
+
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use orc_host::container::Mount;
+use orc_host::swarm::slot_volumes::{SlotVolumes, origin};
+use orc_swarm::extras::Extras;
+use orc_swarm::keys::EXTRAS;
+use serde_json::json;
+
+use crate::cache::Cache;
+use crate::control::deployment::sets::{Family, effective};
+use crate::control::{pods, slots};
+use crate::object::Facts;
+use crate::operation::{Action, Operation};
+use crate::reference::Ref;
+
+/// Gives the running ReplicaSet and its pods the Deployment's template, if that changes no container.
+pub(super) fn in_place(cache: &Cache, family: &Family<'_>) -> Option<Operation> {
+    let wanted = &family.spec.template;
+    let text = wanted
+        .metadata
+        .as_ref()?
+        .annotations
+        .as_ref()?
+        .get(EXTRAS)?;
+    let mut running = family.old.iter().filter(|set| {
+        set.spec
+            .as_ref()
+            .is_some_and(|spec| spec.replicas != Some(0))
+    });
+    let (None, Some(set), None) = (family.new, running.next(), running.next()) else {
+        return None;
+    };
+    let (before, after) = (
+        Parts::of(set.spec.as_ref()?.template.as_ref()?)?,
+        Parts::of(wanted)?,
+    );
+    let added = after
+        .anonymous
+        .iter()
+        .filter(|mount| !before.anonymous.contains(mount));
+    let added: Vec<SlotVolumes> = added.map(SlotVolumes::of).collect::<Option<_>>()?;
+    let stays = |old: &Mount| {
+        after
+            .anonymous
+            .iter()
+            .any(|new| new == old || is_named_version(old, new))
+    };
+    let own = cache.pods_around(set.uid(), set.namespace());
+    let own =
+        Vec::from_iter(own.filter(|pod| pod.is_governed_by(set.uid()) && pods::is_active(pod)));
+    let is_adopted = |pod: &Pod| {
+        added
+            .iter()
+            .all(|volumes| volumes.adopted.contains_key(&slots::of(pod).to_string()))
+    };
+    if added.is_empty()
+        || before.rest != after.rest
+        || !before.anonymous.iter().all(stays)
+        || !own.iter().all(|pod| is_adopted(pod))
+    {
+        return None;
+    }
+    let patch = json!({ "metadata": { "annotations": { EXTRAS: text } } });
+    let target = Ref::to::<ReplicaSet>(set.namespace(), set.name());
+    let mut actions = vec![Action::patch(
+        target,
+        &***set,
+        json!({ "spec": { "template": patch } }),
+    )];
+    for pod in own {
+        actions.push(Action::patch(
+            Ref::to::<Pod>(pod.namespace(), pod.name()),
+            &**pod,
+            patch.clone(),
+        ));
+    }
+    Some(Operation {
+        actions,
+        cause: "its pods already have these volumes".into(),
+        note: None,
+    })
+}
+
+fn is_named_version(old: &Mount, new: &Mount) -> bool {
+    let mut named = old.clone();
+    if let (
+        Mount::Volume { name, labels, .. },
+        Mount::Volume {
+            name: given,
+            labels: added,
+            ..
+        },
+    ) = (&mut named, new)
+        && name.is_empty()
+    {
+        name.clone_from(given);
+        labels.clone_from(added);
+    }
+    named == *new
+}
+
+/// A template, split into its anonymous volumes and everything else.
+struct Parts {
+    anonymous: Vec<Mount>,
+    rest: (serde_json::Value, Vec<Extras>),
+}
+
+impl Parts {
+    fn of(template: &PodTemplateSpec) -> Option<Self> {
+        let mut template = template.clone();
+        let annotations = template.metadata.as_mut()?.annotations.as_mut()?;
+        let mut main = Extras::read(annotations).ok()??;
+        annotations.remove(EXTRAS);
+        let mut containers = std::mem::take(&mut main.beside);
+        containers.push(main);
+        let mut anonymous = Vec::new();
+        for extras in &mut containers {
+            anonymous.extend(
+                extras
+                    .container
+                    .mounts
+                    .extract_if(.., |mount| origin(mount).is_some()),
+            );
+            // They come with the first templated name.
+            extras.variables.clear();
+        }
+        Some(Self {
+            anonymous,
+            rest: (effective(Some(&template)), containers),
+        })
+    }
+}
