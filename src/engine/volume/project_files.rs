@@ -10,9 +10,7 @@ use async_trait::async_trait;
 use orc_base::{Context, Kind, Result, fs};
 use orc_host::Volumes as _;
 use orc_host::container::Mount;
-use orc_host::project_files::{
-    Attach, DIRECTORY, FILE_VOLUME, PathKind, PathState, ProjectFiles, SEED,
-};
+use orc_host::project_files::{Attach, DIRECTORY, FILE_VOLUME, PathKind, PathState, ProjectFiles};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
 use orc_image::pack::project::{Source, kind};
@@ -137,16 +135,14 @@ fn bind(name: &str, path: &Path) -> Result<VolumeSpec> {
     Ok(spec)
 }
 
-/// Whether a volume is a node's scratch copy of a file, or a version that nobody has modified.
+/// Whether a volume is a copy of a file that nobody has modified.
 fn is_disposable(volume: &Volume) -> Result<bool> {
     if !volume.name.contains(FILE_VOLUME) {
         return Ok(false);
     }
     let data = Path::new(&volume.mountpoint);
     let is_same = |path: &Path| fingerprint(path).is_some_and(|text| volume.name.ends_with(&text));
-    Ok(volume.labels.contains_key(SEED)
-        || matches!(&fs::list(data)?[..], [file] if file.is_file() && is_same(file))
-        || is_same(data))
+    Ok(matches!(&fs::list(data)?[..], [file] if file.is_file() && is_same(file)) || is_same(data))
 }
 
 /// Exchanges a directory with a copy of the volume. The volume outlives this, so a crash loses nothing.
