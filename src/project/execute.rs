@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use futures_util::TryStreamExt;
-use orc_base::{Kind, Result};
+use orc_base::Result;
 use orc_compose::converge::cluster::Cluster;
 use orc_compose::converge::{Observer, Outcome, execute};
 use orc_compose::model::Project;
@@ -28,6 +27,7 @@ use orc_ui::{out, terminal};
 
 use crate::connection::Connection;
 use crate::location::{self, Copies, Location};
+use crate::lock::{Expiry, ProjectLock};
 use crate::options::RunOptions;
 use crate::programs::{self, OfThisMachine};
 use crate::{dry_run, journal};
@@ -91,29 +91,7 @@ pub struct Work<'a> {
     pub host: Arc<dyn Host>,
     /// Where the project runs.
     pub target: &'a dyn Target,
-}
-
-/// Keeps other commands from changing a project until it is dropped.
-#[must_use]
-pub struct ProjectLock {
-    connections: Vec<Stream<bool>>,
-}
-
-impl ProjectLock {
-    async fn acquire(&mut self, project: &str, request: Result<Stream<bool>>) -> Result<()> {
-        let mut lock = match request {
-            // The daemon of an earlier release has no such lock.
-            Err(error) if error.kind() == Kind::Unsupported => return Ok(()),
-            lock => lock?,
-        };
-        while lock.try_next().await? == Some(false) {
-            out::note(&format!(
-                "Waiting for another command on project {project} to finish"
-            ));
-        }
-        self.connections.push(lock);
-        Ok(())
-    }
+    pub(crate) expiry: Expiry,
 }
 
 impl Work<'_> {
@@ -154,14 +132,12 @@ impl Work<'_> {
 
     /// The same wherever the project runs. A dry run does not wait.
     pub(crate) async fn lock_anywhere(&self) -> Result<ProjectLock> {
-        let mut lock = ProjectLock {
-            connections: Vec::new(),
-        };
+        let mut lock = ProjectLock::default();
         let project = &self.project.name;
         let (false, Ok(name)) = (self.options.dry_run, project.parse()) else {
             return Ok(lock);
         };
-        lock.acquire(
+        lock.acquire_on_host(
             project,
             self.session.storage().await?.lock_project(&name).await,
         )
@@ -169,9 +145,10 @@ impl Work<'_> {
         if location::is_manager(self.session).await?
             && (self.target.location() == Location::Cluster || self.runs_elsewhere().await?)
         {
-            lock.acquire(
+            lock.acquire_in_cluster(
                 project,
                 self.services().await?.lock_in_cluster(project).await,
+                self.expiry.clone(),
             )
             .await?;
             journal::resume(self.session, project).await?;
@@ -308,19 +285,19 @@ impl Work<'_> {
             }
         };
         let display = Progress::new(self.options.progress, self.options.ansi, verb);
-        let done = ticking(
+        let steps = execute(
+            plan,
+            &*self.host,
+            cluster.as_ref(),
+            &OfThisMachine,
             &display,
-            execute(
-                plan,
-                &*self.host,
-                cluster.as_ref(),
-                &OfThisMachine,
-                &display,
-            ),
-        )
-        .await;
+        );
+        let done = self.expiry.guard(ticking(&display, steps)).await;
         display.finish();
-        done
+        done.unwrap_or_else(|error| Outcome {
+            done: Err(error),
+            ..nothing
+        })
     }
 
     /// Executes the plan and reports only to `observer`.

@@ -21,9 +21,10 @@ use orc_ui::progress::{Mode, Progress};
 use orc_ui::{escape, out};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::execute::{ProjectLock, Work};
+use crate::execute::Work;
 use crate::follow::{Exited, Follower, Services};
 use crate::hook_output::HookOutput;
+use crate::lock::ProjectLock;
 use crate::menu::{self, Key, Menu};
 use crate::names;
 use crate::revisions;

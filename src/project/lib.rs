@@ -24,6 +24,7 @@ mod hook_output;
 mod journal;
 pub mod kubernetes;
 pub mod location;
+pub mod lock;
 pub mod logs;
 mod menu;
 pub mod names;

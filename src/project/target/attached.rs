@@ -9,9 +9,10 @@ use orc_compose::one_off::RunOptions;
 use orc_compose::plan::Up;
 use orc_compose::state::observe::Observed;
 
-use crate::execute::{ProjectLock, Target, Work};
+use crate::execute::{Target, Work};
 use crate::follow::Services;
 use crate::foreground;
+use crate::lock::ProjectLock;
 use crate::watch::runner::Watch;
 use crate::watch::stage::Rebuilds;
 

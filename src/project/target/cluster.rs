@@ -19,8 +19,9 @@ use orc_host::volume::{LOCAL, Volume};
 use orc_ui::out;
 use orc_ui::prefix::Prefixes;
 
-use crate::execute::{ProjectLock, Target, Work};
+use crate::execute::{Target, Work};
 use crate::location::Location;
+use crate::lock::ProjectLock;
 use crate::stack::release::{self, deployed};
 use crate::stack::{anonymous, events, follow, job, removal};
 use crate::target::attached::{Attached, Attachment};

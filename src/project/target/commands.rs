@@ -8,8 +8,9 @@ use orc_compose::model::Project;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{Down, Goal, Up};
 
-use crate::execute::{ProjectLock, Work};
+use crate::execute::Work;
 use crate::location::{self, Copies, Location};
+use crate::lock::ProjectLock;
 use crate::target::attached::Attachment;
 use crate::target::select::implementation;
 use crate::watch::runner::Watch;
@@ -148,6 +149,14 @@ pub async fn down(work: &Work<'_>, requested: Option<Location>, options: Down) -
             "project {name} is on the cluster: add `--cluster` to remove its volumes from all nodes"
         ))
         .into());
+    }
+    let mut work = work.clone();
+    // Scripts for releases 0.1.0 and 0.2.0 use the flag to remove a project wherever it runs.
+    if requested == Some(Location::Cluster)
+        && location::is_manager(work.session).await?
+        && work.runs_elsewhere().await?
+    {
+        work.target = implementation(Location::Host);
     }
     let _lock = work.lock().await?;
     let named = options.services.clone();

@@ -16,9 +16,10 @@ use orc_host::stream::{LogOptions, Stream};
 use orc_host::volume::Volume;
 use orc_ui::prefix::Prefixes;
 
-use crate::execute::{ProjectLock, Target, Work};
+use crate::execute::{Target, Work};
 use crate::foreground::{Exit, Foreground};
 use crate::location::Location;
+use crate::lock::ProjectLock;
 use crate::target::attached::{Attached, Attachment};
 use crate::watch::host::OnHost;
 use crate::watch::runner::{Runner, Watch};

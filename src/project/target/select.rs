@@ -12,6 +12,7 @@ use orc_ui::progress::Mode;
 use crate::connection::Connection;
 use crate::execute::Work;
 use crate::location::{self, Copies, Location};
+use crate::lock::Expiry;
 use crate::options::RunOptions;
 use crate::target::attached::Attached;
 use crate::target::cluster::ClusterTarget;
@@ -37,6 +38,7 @@ pub async fn at<'a>(
         session,
         host: session.host().await?,
         target: implementation(location),
+        expiry: Expiry::default(),
     })
 }
 

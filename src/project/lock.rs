@@ -1,0 +1,76 @@
+//! The client's side of a project's locks. Each is held for as long as its connection is open.
+
+use futures_util::TryStreamExt;
+use orc_base::{Error, Kind, Result};
+use orc_host::stream::Stream;
+use orc_ui::out;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// Keeps other commands from changing a project until it is dropped.
+#[must_use]
+#[derive(Default)]
+pub struct ProjectLock {
+    host: Option<Stream<bool>>,
+    cluster: JoinSet<()>,
+}
+
+impl ProjectLock {
+    pub(crate) async fn acquire_on_host(
+        &mut self,
+        project: &str,
+        request: Result<Stream<bool>>,
+    ) -> Result<()> {
+        self.host = acquire(project, request).await?;
+        Ok(())
+    }
+
+    /// The cluster's lock expires while its manager is cut off, and another command can then take it.
+    pub(crate) async fn acquire_in_cluster(
+        &mut self,
+        project: &str,
+        request: Result<Stream<bool>>,
+        expiry: Expiry,
+    ) -> Result<()> {
+        if let Some(mut lock) = acquire(project, request).await? {
+            expiry.0.send_replace(false);
+            self.cluster.spawn(async move {
+                while let Ok(Some(_)) = lock.try_next().await {}
+                expiry.0.send_replace(true);
+            });
+        }
+        Ok(())
+    }
+}
+
+async fn acquire(project: &str, request: Result<Stream<bool>>) -> Result<Option<Stream<bool>>> {
+    let mut lock = match request {
+        // The daemon of an earlier release has no such lock.
+        Err(error) if error.kind() == Kind::Unsupported => return Ok(None),
+        lock => lock?,
+    };
+    while lock.try_next().await? == Some(false) {
+        out::note(&format!(
+            "Waiting for another command on project {project} to finish"
+        ));
+    }
+    Ok(Some(lock))
+}
+
+/// Whether a command has lost the cluster's lock.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Expiry(watch::Sender<bool>);
+
+impl Expiry {
+    /// Cancels `work` once the lock is lost.
+    pub(crate) async fn guard<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let mut expired = self.0.subscribe();
+        tokio::select! {
+            biased;
+            _ = expired.wait_for(|expired| *expired) => Err(Error::conflict(
+                "lost the project's lock, so another command may be changing it: run this one again",
+            )),
+            done = work => Ok(done),
+        }
+    }
+}
