@@ -1,6 +1,7 @@
 #!/bin/bash
 # Takes one application through deploy, change, crash, failed update, drain, rollback, handover and `down`,
 # once from one host and once from three nodes. After each step it writes a record, and counts all of them.
+# On the cluster, the containers must also observe what they did on the host.
 #
 #   run.sh NAME
 #
@@ -13,11 +14,22 @@ name=$1
 import() { quiet orc import "${@:2}" "$SOURCE/target/images/$1.tar" "example/$1"; }
 deploy() { quiet orc up --build --wait --wait-timeout 240 "$@" || fail "up $*"; }
 
+# What each running container sees of its configuration.
+observe() {
+    local container
+    for container in $(orc compose ps --format '{{.Name}}' | sort); do
+        echo "${container#"$name-$place-"}"
+        orc exec "$container" sh -c 'id; pwd; env | grep -v ^HOSTNAME= | sort; ls /run/secrets 2>/dev/null; true'
+    done
+}
+
 check() { # STEP VERSION
     records=$((records + 1))
     retry write "$records" || fail "$1: cannot write"
     expect "$records" count
     expect "$2" version
+    [ -e "observed-$2" ] || observe >"observed-$2"
+    expect "$(cat "observed-$2")" observe
     echo "$name on $place: $1: $records records, version $2"
 }
 

@@ -76,6 +76,11 @@ fn random_sequences_lose_nothing() {
 }
 
 #[test]
+fn a_project_has_the_same_life_on_both_targets() {
+    script("tests/apps/run.sh", &["guestbook"]);
+}
+
+#[test]
 #[ignore = "needs the images of `make apps`"]
 fn real_applications() {
     let names = std::env::var("APPS").expect("the applications");
@@ -123,4 +128,5 @@ transcripts! {
     canary: host, cluster;
     urls: host, cluster;
     recovery: host;
+    stored_labels: cluster;
 }

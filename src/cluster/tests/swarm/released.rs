@@ -1,10 +1,12 @@
 //! The objects of a service are those that release 0.2.0 made: any difference would replace its tasks.
 
+use k8s_openapi::api::core::v1::Pod;
+use orc_base::Time;
 use orc_host::swarm::SourceKind;
 use orc_kube::Object;
 use orc_swarm::extras::Extras;
 use orc_swarm::identity::Identity;
-use orc_swarm::keys::{APPLIED, EXTRAS};
+use orc_swarm::keys::{APPLIED, EXTRAS, RELOCATING};
 use orc_swarm::lower::{check::check, lower};
 use orc_swarm::references::{Network, References, SourceObject};
 
@@ -59,4 +61,15 @@ fn services_lower_to_the_released_objects() {
 #[test]
 fn the_extras_of_a_compose_task_keep_their_format() {
     assert_round_trip(COMPOSE_EXTRAS.trim_end());
+}
+
+#[test]
+fn a_relocating_pod_keeps_its_annotation() {
+    let pod: Pod = serde_json::from_str(include_str!(
+        "../../../../tests/fixtures/optional-members/relocating-pod.json"
+    ))
+    .unwrap();
+    assert!(crate::control::pods::is_relocating(&pod));
+    let since = &pod.metadata.annotations.unwrap()[RELOCATING];
+    assert_eq!(since.parse::<Time>().unwrap().to_string(), *since);
 }
