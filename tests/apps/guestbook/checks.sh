@@ -6,5 +6,5 @@ count() {
         at curl -fsS --max-time 10 -H 'Host: guestbook.localhost' "http://127.0.0.1/cgi-bin/rows?$volume" | sort -u | wc -l
     done | sort -u
 }
-version() { everywhere web printenv V | sed -n 's/^2 //p'; }
+version() { everywhere web sh -c "echo \$V" | sed -n 's/^2 //p'; }
 crash() { orc compose exec db kill 1 || true; }
