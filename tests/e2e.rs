@@ -34,6 +34,7 @@ mod log_driver;
 mod mounts;
 mod network;
 mod newcomer;
+mod operations;
 mod project;
 mod providers;
 mod recreate;

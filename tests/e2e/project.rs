@@ -23,16 +23,16 @@ fn play(lab: &Lab, target: &str, name: &str) {
     replay(&mut shell, lab.path().join("work"), &texts);
 }
 
-fn host(name: &str) {
+pub(super) fn host(name: &str) {
     play(&Lab::with_busybox("project"), "host", name);
 }
 
-fn cluster(name: &str) {
+pub(super) fn cluster(name: &str) {
     play(Cluster::new("project", 1, 2).host(), "cluster", name);
 }
 
 /// Runs a script of the repository on a new lab.
-fn script(path: &str, arguments: &[&str]) {
+pub(super) fn script(path: &str, arguments: &[&str]) {
     let cluster = Cluster::new("project", 1, 2);
     let mut command = cluster.host().command(["timeout", "1200"]);
     command
