@@ -77,11 +77,16 @@ impl Directory {
             fs::remove_leftovers(path)
         };
         directory().context(|| format!("open store directory {}", path.display()))?;
-        Ok(Self {
+        Ok(Self::read_only(path))
+    }
+
+    /// The directory as it is, beside whoever has locked it.
+    pub(crate) fn read_only(path: &Path) -> Self {
+        Self {
             path: path.to_owned(),
             open: Mutex::default(),
             _lock: None,
-        })
+        }
     }
 
     /// [`Directory::open`], for nobody else. `Conflict` when someone has it; one who is about to stop is

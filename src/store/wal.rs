@@ -6,6 +6,7 @@
 //! Segments grow in steps of zeros: a sync that changes no length is twice as fast.
 //!
 //! On opening, a last frame that was never written to its end is cut off: it was never acknowledged.
+//! A log that ends before what `durable.rs` has recorded was truncated.
 //! Anything else that is not as it was written stops the node, with the file and the place.
 //! What entries and notes say is the business of `raft/`.
 
@@ -18,6 +19,7 @@ use orc_base::{Context as _, Error, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::Disk;
+use crate::durable;
 use crate::frame::{self, Head};
 use crate::keys::Keys;
 use crate::metrics::SYNCS;
@@ -171,16 +173,38 @@ impl Wal {
     /// Reads what is there; begins a log when there is none. `Invalid` when something in it is not as
     /// it was written, with the file and the place.
     pub(crate) fn open(disk: Arc<dyn Disk>, keys: Arc<Keys>) -> Result<(Self, Contents)> {
-        let (log, contents, torn) = Self::read(disk, keys)?;
+        let (log, contents, torn) = Self::read_complete(disk, keys)?;
         if let Some(name) = torn {
             log.disk.cut(&name, log.offset)?;
         }
         Ok((log, contents))
     }
 
-    /// Reads what is there and changes nothing: what the log of a stopped member says.
+    /// Reads what is there and changes nothing: what is left of the log, even of a truncated one.
     pub(crate) fn look(disk: Arc<dyn Disk>, keys: Arc<Keys>) -> Result<Contents> {
         Self::read(disk, keys).map(|(_, contents, _)| contents)
+    }
+
+    /// Fails as [`Wal::open`] would, but changes nothing.
+    pub(crate) fn verify(disk: Arc<dyn Disk>, keys: Arc<Keys>) -> Result<Contents> {
+        Self::read_complete(disk, keys).map(|(_, contents, _)| contents)
+    }
+
+    fn read_complete(
+        disk: Arc<dyn Disk>,
+        keys: Arc<Keys>,
+    ) -> Result<(Self, Contents, Option<String>)> {
+        let expected = durable::read(&*disk);
+        let (log, contents, torn) = Self::read(disk, keys)?;
+        if log.next <= expected {
+            let name = log.segments.back().map_or("log-*", |segment| &segment.name);
+            return Err(Error::invalid(format!(
+                "the raft log {}/{name} is truncated or missing: it ends after write {} of {expected}",
+                log.disk.place(),
+                log.next - 1
+            )));
+        }
+        Ok((log, contents, torn))
     }
 
     /// The log, what it says, and the file whose end is torn.
@@ -307,6 +331,8 @@ impl Wal {
         self.disk.write(&segment.name, self.offset, &frame)?;
         self.disk.sync(&segment.name)?;
         SYNCS.observe(&[], began.elapsed());
+        // The frame is durable, whether or not that can be recorded.
+        let _ = durable::write(&*self.disk, self.next);
         self.offset = end;
         self.next += 1;
         Ok(())
@@ -403,9 +429,7 @@ impl Reading {
 }
 
 fn damage(file: &str, offset: usize, why: &str) -> Error {
-    Error::invalid(format!(
-        "corrupt raft log {file} at byte {offset}: {why}; remove this member from the cluster and rejoin it with an empty directory, or restore a backup"
-    ))
+    Error::invalid(format!("corrupt raft log {file} at byte {offset}: {why}"))
 }
 
 #[cfg(test)]
@@ -452,7 +476,9 @@ mod tests {
         }
 
         fn files(&self) -> Vec<std::path::PathBuf> {
-            orc_base::fs::list(self.directory.path()).unwrap()
+            let mut files = orc_base::fs::list(self.directory.path()).unwrap();
+            files.retain(|path| !path.ends_with(durable::FILE));
+            files
         }
     }
 
@@ -522,7 +548,7 @@ mod tests {
         }
         let files = place.files();
         assert!(files.len() > 2);
-        for gone in &files[..files.len() - 1] {
+        for gone in &files {
             let bytes = std::fs::read(gone).unwrap();
             std::fs::remove_file(gone).unwrap();
             let error = place.open().err().expect("a part is missing");
@@ -538,6 +564,7 @@ mod tests {
         let (mut log, _) = place.open().unwrap();
         log.write(&[append(1, "one")]).unwrap();
         let before = log.offset as usize;
+        let synced = durable::read(&*log.disk);
         log.write(&[append(2, &"two".repeat(400))]).unwrap();
         let after = log.offset as usize;
         let file = place.files().remove(0);
@@ -546,6 +573,9 @@ mod tests {
             let mut torn = whole.clone();
             torn[length..after].fill(0);
             std::fs::write(&file, &torn).unwrap();
+            assert!(place.open().is_err(), "this write was acknowledged");
+            assert_eq!(std::fs::read(&file).unwrap(), torn);
+            durable::write(&*log.disk, synced).unwrap();
             let (mut log, contents) = place.open().unwrap();
             assert_eq!(told(&contents), ["1=one"], "{length}");
             log.write(&[append(2, "again")]).unwrap();

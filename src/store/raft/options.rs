@@ -101,6 +101,8 @@ impl Options {
             // A leader sends entries before its own disk has them. After a crash that lost them it would
             // give others the same place in the same term: the simulation found it (seed 10).
             enable_leader_restore: Some(false),
+            // A follower that returned to a VM snapshot gets the entries again, as from any new leader.
+            allow_log_reversion: Some(true),
             // A leader that can send and not hear lets go of its followers.
             quorum_loss_probe_interval: Some(2 * millis(timing.lease)),
             backoff: "20ms 50ms 100ms 100ms 100ms".to_owned(),

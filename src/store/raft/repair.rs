@@ -252,14 +252,61 @@ async fn read_all(
     key: &KeySource,
     limits: Limits,
 ) -> Result<(Option<Image>, Kept)> {
-    let disk = Arc::new(Directory::lock(directory).await?);
-    let keys = Arc::new(Keys::open(&directory.join("keys"), key)?);
+    read(
+        Directory::lock(directory).await?,
+        directory,
+        key,
+        limits,
+        Wal::look,
+    )
+}
+
+/// Reads a member's files, and names the first that is damaged or missing. It changes nothing, and blocks.
+/// The member may be running, in which case an error can be transient.
+pub fn verify(directory: &Path, key: &KeySource) -> Result<()> {
+    fs::read_json::<Belongs>(&Belongs::path(directory), BELONGS_BYTES)?;
+    read(
+        Directory::read_only(directory),
+        directory,
+        key,
+        Limits::default(),
+        Wal::verify,
+    )
+    .map(drop)
+}
+
+fn read(
+    disk: Directory,
+    directory: &Path,
+    key: &KeySource,
+    limits: Limits,
+    log: fn(Arc<dyn Disk>, Arc<Keys>) -> Result<Contents>,
+) -> Result<(Option<Image>, Kept)> {
+    let (disk, keys) = (Arc::new(disk), Arc::new(existing_keys(directory, key)?));
+    let contents = log(disk.clone(), keys.clone())?;
     let name = snapshot::newest(&*disk)?;
+    if name.is_none() && contents.purged.is_some() {
+        return Err(Error::invalid(format!(
+            "{}/snapshot-* is missing",
+            disk.place()
+        )));
+    }
     let image = name
         .map(|name| snapshot::read(&*disk, &keys, &name, limits))
         .transpose()?;
-    let contents: Contents = Wal::look(disk, keys)?;
     Ok((image, Kept::read(&contents)?))
+}
+
+/// The keyring of a store that has data, which new keys could not decrypt.
+pub(crate) fn existing_keys(directory: &Path, key: &KeySource) -> Result<Keys> {
+    let ring = directory.join("keys");
+    if !ring.try_exists()? {
+        return Err(Error::not_found(format!(
+            "the keyring {} is missing",
+            ring.display()
+        )));
+    }
+    Keys::open(&ring, key)
 }
 
 /// What beginning again from survivors keeps and may lose.

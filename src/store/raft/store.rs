@@ -81,7 +81,11 @@ impl RaftStore {
     pub async fn open(options: Options, transport: Arc<dyn Transport>) -> Result<Self> {
         let disk = Directory::lock(&options.directory).await?;
         repair::belongs(&options)?;
-        let keys = Keys::open(&options.directory.join("keys"), &options.key)?;
+        let keys = if disk.list()?.iter().any(|name| name.starts_with("log-")) {
+            repair::existing_keys(&options.directory, &options.key)?
+        } else {
+            Keys::open(&options.directory.join("keys"), &options.key)?
+        };
         Self::start(
             options,
             transport,
