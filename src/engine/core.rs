@@ -42,6 +42,8 @@ use crate::volume::volumes::Volumes;
 pub(crate) struct Core {
     /// Records on disk.
     pub store: Store,
+    /// A container whose record could not be loaded, and the volumes that it may therefore use.
+    pub unreadable: std::sync::OnceLock<(Id, Vec<String>)>,
     /// What time it is.
     pub clock: Arc<dyn Clock>,
     /// From a name to a directory.
@@ -234,6 +236,14 @@ impl Core {
 
     /// The name of a container other than `own` that mounts the volume `name`.
     pub(crate) fn volume_user_but(&self, name: &str, own: Option<&Id>) -> Option<String> {
+        if let Some((id, volumes)) = self.unreadable.get()
+            && volumes.iter().any(|volume| volume == name)
+        {
+            return Some(format!(
+                "{}, possibly: its record is unreadable, see `orc system check`",
+                id.short()
+            ));
+        }
         self.containers.all().into_iter().find_map(|cell| {
             if own == Some(cell.id()) {
                 return None;

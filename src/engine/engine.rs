@@ -110,7 +110,18 @@ impl Options {
 /// A machine that runs containers. Dropping it ends its work and no container.
 pub struct Engine {
     pub(crate) core: Arc<Core>,
+    pub(crate) other_checks: std::sync::OnceLock<FileCheck>,
 }
+
+/// Checks files of the data root, and repairs them if its argument is set.
+pub(crate) type FileCheck = Box<
+    dyn Fn(
+            bool,
+        )
+            -> futures_util::future::BoxFuture<'static, Result<Vec<orc_host::storage::CheckFinding>>>
+        + Send
+        + Sync,
+>;
 
 impl Engine {
     /// Opens the engine at `options.dirs`, which nobody else may have open, takes over the containers
@@ -126,6 +137,11 @@ impl Engine {
         let stopped = crate::container::shutdown::stop_all(&engine.core).await;
         engine.release().await;
         stopped
+    }
+
+    /// Extends `system check` to the files of the layers above the engine. Only the first call counts.
+    pub fn set_file_check(&self, check: FileCheck) {
+        let _ = self.other_checks.set(check);
     }
 
     /// Its data root and run root.
@@ -178,6 +194,7 @@ impl Engine {
             events: Events::new(options.clock.clone()),
             containers: Registry::default(),
             sandboxes: Sandboxes::default(),
+            unreadable: Default::default(),
             pauses: Default::default(),
             replicas: Mutex::default(),
             final_readings: Mutex::default(),
@@ -216,7 +233,10 @@ impl Engine {
         overlays::publish(&core).await?;
         cluster::restore(&core).await;
         core.spawn("engine loop", act(core.clone(), wished));
-        Ok(Arc::new(Self { core }))
+        Ok(Arc::new(Self {
+            core,
+            other_checks: Default::default(),
+        }))
     }
 }
 

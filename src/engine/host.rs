@@ -102,7 +102,11 @@ impl orc_host::System for Engine {
     async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
         let core = self.core.clone();
         let check = async move { check::check(&core, options).await };
-        whole(Proxies::of_request().scope(check)).await
+        let mut report = whole(Proxies::of_request().scope(check)).await?;
+        if let Some(check) = self.other_checks.get() {
+            report.findings.extend(check(options.repair).await?);
+        }
+        Ok(report)
     }
 }
 

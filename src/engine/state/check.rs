@@ -111,7 +111,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             "record",
             path.display().to_string(),
             error.to_string(),
-            "the container is unusable, but its data is preserved: restore the file, or remove the container's directory and restart the daemon",
+            "the container is unusable, but its data is preserved: restore the file, or remove the container's directory, and restart the daemon; until then no older volume can be removed",
         ));
         unreadable.insert(id);
     }
@@ -140,7 +140,7 @@ fn strays(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
 fn records(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
     let mut findings = Vec::new();
     for (path, error) in core.store.other_problems()? {
-        let hint = "it will be unusable after the daemon restarts: run `orc system check --repair` to rewrite it, if the daemon still has it in memory";
+        let hint = "run `orc system check --repair` to rewrite it, if the daemon still has it in memory; otherwise restore it, or create the network or volume again, which keeps a volume's data";
         let mut finding = CheckFinding::new(
             "record",
             path.display().to_string(),

@@ -87,7 +87,13 @@ struct Unloaded {
 fn load(core: &Core) -> Result<Unloaded> {
     let (ids, strangers) = core.store.containers()?;
     for path in strangers {
-        remove_stranger(&path);
+        // Anything else may be somebody's copy of a container's directory.
+        if path
+            .file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with('.'))
+        {
+            remove_stranger(&path);
+        }
     }
     let mut unloaded = Unloaded {
         halves: Vec::new(),
@@ -106,6 +112,10 @@ fn load(core: &Core) -> Result<Unloaded> {
                 unloaded.unreadable.push(id);
             }
         }
+    }
+    if let Some(id) = unloaded.unreadable.first() {
+        let volumes = core.volumes.list().into_iter().map(|volume| volume.name);
+        let _ = core.unreadable.set((id.clone(), volumes.collect()));
     }
     Ok(unloaded)
 }

@@ -1,7 +1,7 @@
 //! Records on disk: where they are, and how they are read and replaced.
 //!
-//! Knows files, not meanings. A container's directory is whole when it has a `container.json`; what
-//! is without one was never acknowledged and is removed by `recover.rs`.
+//! Knows files, not meanings. A directory without its record is a leftover only if nobody can have written
+//! to it; otherwise the record was lost, and the data stays.
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +12,7 @@ use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::cluster::ClusterNetwork;
 use serde::de::DeserializeOwned;
 
+use crate::container::lifecycle::Phase;
 use crate::state::records::{
     ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord, check_format,
 };
@@ -19,6 +20,8 @@ use crate::stdio::log_config::writes_json;
 
 /// What a sandbox's directory has once it is whole.
 const SANDBOX: &str = "sandbox.json";
+/// The name of a volume's record while its data is being deleted.
+pub(crate) const REMOVING: &str = "removing";
 /// The most bytes of a record.
 const MAX_RECORD: u64 = 16 << 20;
 /// The most bytes of what is told of a cluster.
@@ -155,8 +158,9 @@ impl Store {
         for directory in fs::list(&self.dirs.volumes())? {
             let path = directory.join("volume.json");
             match fs::read_json::<VolumeRecord>(&path, MAX_RECORD) {
-                // One that is being made, or removed.
-                Err(error) if error.kind() == Kind::NotFound => {}
+                Err(_)
+                    if is_leftover(&directory)
+                        || !path.exists() && !directory.join("_data").exists() => {}
                 Err(error) => problems.push((path, error)),
                 Ok(_) => {}
             }
@@ -187,7 +191,10 @@ impl Store {
 
     /// Whether a container's directory was acknowledged.
     pub(crate) fn is_whole(&self, id: &Id) -> bool {
-        self.container_file(id).exists()
+        let has_run = |state: StateRecord| !matches!(state.life.phase, Phase::Created { .. });
+        self.container_file(id).try_exists().unwrap_or(true)
+            || self.log(id).exists()
+            || self.load_state(id).ok().flatten().is_some_and(has_run)
     }
 
     /// The log of a container.
@@ -309,11 +316,12 @@ impl Store {
         self.volume_dir(name).join("_data")
     }
 
-    /// All volumes, and directories that have no record.
+    /// All volumes, and what interrupted operations left.
     pub(crate) fn volumes(&self) -> Result<(Vec<VolumeRecord>, Vec<PathBuf>)> {
         let (whole, rest): (Vec<PathBuf>, Vec<PathBuf>) = fs::list(&self.dirs.volumes())?
             .into_iter()
-            .partition(|path| path.join("volume.json").exists());
+            .filter(|path| path.is_dir())
+            .partition(|path| !is_leftover(path));
         for directory in &whole {
             fs::remove_leftovers(directory)?;
         }
@@ -348,6 +356,23 @@ impl Store {
     pub(crate) fn volume_file(&self, name: &str) -> PathBuf {
         self.volume_dir(name).join("volume.json")
     }
+}
+
+/// Whether a directory of `volumes/` is from an unfinished creation, transfer or removal.
+fn is_leftover(directory: &Path) -> bool {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    let is_unused = |entry: &PathBuf| {
+        entry.extension().is_some_and(|end| end == "tmp")
+            || entry
+                .read_dir()
+                .is_ok_and(|mut entries| entries.next().is_none())
+    };
+    let has_record = directory.join("volume.json").try_exists().unwrap_or(true);
+    name.starts_with(".incoming-")
+        || !has_record
+            && name != "lost+found"
+            && (directory.join(REMOVING).exists()
+                || fs::list(directory).is_ok_and(|entries| entries.iter().all(is_unused)))
 }
 
 fn ids(paths: Vec<PathBuf>) -> (Vec<Id>, Vec<PathBuf>) {

@@ -21,7 +21,7 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, RenameFlags};
 
 use crate::container::names::shown;
 use crate::state::records::{FORMAT, VolumeRecord};
-use crate::state::store::Store;
+use crate::state::store::{REMOVING, Store};
 use crate::volume::backing::{self, Backing, backing};
 use crate::volume::copy;
 use crate::volume::plugin::volumes::PluginVolumes;
@@ -70,6 +70,7 @@ impl Volumes {
             }
             let directory = store.volume_dir(&record.volume.name);
             fs::remove_dir_all(&directory.join(FILLING))?;
+            fs::remove_file(&directory.join(REMOVING))?;
             move_in(&directory)?;
         }
         let records = records
@@ -190,6 +191,7 @@ impl Volumes {
         fs::create_dir_all(directory, 0o700)?;
         // As Docker: whoever the container runs as may write only what the image or root allows.
         fs::create_dir_all(&directory.join("_data"), 0o755)?;
+        fs::remove_file(&directory.join(REMOVING))?;
         self.store.save_volume(record)
     }
 
@@ -218,6 +220,8 @@ impl Volumes {
             failpoint("install", "renamed");
             return fs::sync_directory(&directory).map(|()| false);
         }
+        // Until it has a record, a crash removes it.
+        std::fs::File::create(staged.join(REMOVING))?;
         rustix::fs::renameat_with(CWD, staged, CWD, &directory, RenameFlags::NOREPLACE)?;
         failpoint("install", "renamed");
         let record = VolumeRecord {
@@ -239,7 +243,7 @@ impl Volumes {
         }
         saved?;
         records.insert(name, record);
-        Ok(true)
+        fs::remove_file(&directory.join(REMOVING)).map(|()| true)
     }
 
     /// Turns an anonymous volume into a named one. Returns whether it was anonymous.
@@ -439,9 +443,17 @@ impl Volumes {
     fn discard(&self, name: &str) -> Result<()> {
         self.put_away(name)?;
         let directory = self.store.volume_dir(name);
-        fs::remove_file(&directory.join("volume.json"))?;
+        let record = directory.join("volume.json");
+        // On a full disk even a rename can fail. What a crash then leaves is reported, not removed.
+        if std::fs::rename(&record, directory.join(REMOVING)).is_err() {
+            fs::remove_file(&record)?;
+        }
         match Root::open(&self.store.dirs().volumes()) {
-            Ok(root) => root.remove_all(name),
+            Ok(root) => {
+                // The marker goes last.
+                let _ = root.remove_all(format!("{name}/_data"));
+                root.remove_all(name)
+            }
             Err(error) if error.kind() == Kind::NotFound => Ok(()),
             Err(error) => Err(error),
         }
