@@ -22,6 +22,8 @@ const UNITS: [(&str, &str); 2] = [
 const USER_UNIT: &str = include_str!("../../packaging/orc-user.service");
 const APPARMOR: &str = include_str!("../../packaging/apparmor");
 const APPARMOR_PATH: &str = "/etc/apparmor.d/orc";
+const NEEDRESTART: &str = include_str!("../../packaging/needrestart.conf");
+const NEEDRESTART_PATH: &str = "/etc/needrestart/conf.d/orc.conf";
 const PACKAGED_BINARY: &str = "/usr/bin/orc";
 const PACKAGED_UNITS: &str = "/lib/systemd/system";
 const LOCAL_UNITS: &str = "/etc/systemd/system";
@@ -51,6 +53,10 @@ pub(crate) fn install() -> Result<Vec<String>> {
         let text = text.replace(PACKAGED_BINARY, &systemd::quote(&binary));
         warnings.extend(write_unit(name, &text)?);
     }
+    // Also without needrestart, which may be installed later.
+    let exemption = Path::new(NEEDRESTART_PATH);
+    fs::create_dir_all(&exemption.with_file_name(""), 0o755)?;
+    std::fs::write(exemption, NEEDRESTART).context(|| format!("write {NEEDRESTART_PATH}"))?;
     systemctl(&["daemon-reload"])?;
     systemctl(&["reenable", SOCKET, SERVICE])?;
     if systemctl(&["is-active", SOCKET]).is_err() {
@@ -144,6 +150,19 @@ pub(crate) fn install_apparmor() -> Result<()> {
     .map(drop)
 }
 
+/// The profile of [`install_apparmor`] also attaches to root's daemon, but most profiles of containers accept
+/// signals only from `unconfined`. A profile belongs to a thread, so call this before there are others.
+pub(crate) fn leave_apparmor_profile() {
+    const CURRENT: &str = "/proc/self/attr/apparmor/current";
+    if !systemd::is_user()
+        && std::fs::read_to_string(CURRENT)
+            .is_ok_and(|profile| profile.trim_end() == "orc (unconfined)")
+        && let Err(error) = std::fs::write(CURRENT, "changeprofile unconfined")
+    {
+        tracing::warn!(%error, "leave the AppArmor profile orc");
+    }
+}
+
 fn write_unit(name: &str, text: &str) -> Result<Option<String>> {
     let path = Path::new(LOCAL_UNITS).join(name);
     let mut warning = None;
@@ -200,6 +219,7 @@ pub(crate) fn uninstall() -> Result<()> {
         )?;
     }
     fs::remove_file(&dirs.socket())?;
+    fs::remove_file(Path::new(NEEDRESTART_PATH))?;
     for (name, _) in UNITS {
         remove_unit(&Path::new(LOCAL_UNITS).join(name))?;
     }
