@@ -3,6 +3,7 @@
 //! One daemon runs under a run root. Containers keep running when it stops.
 
 pub(crate) mod autostart;
+mod check;
 pub(crate) mod config;
 mod exporter;
 pub(crate) mod ingress;
@@ -61,6 +62,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
         systemd::enter_user_manager();
     }
     log::init(config.log_level);
+    install::leave_apparmor_profile();
     dirs.create()?;
     orc_base::failpoint::init(|| Some(dirs.run().to_owned()));
     match mode {
@@ -169,6 +171,7 @@ async fn serve(
     let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
     let engine = Engine::open(options).await?;
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
+    check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     let tasks = orc_base::task::Tasks::default();
     let storage = Arc::new(crate::storage::DiskStorage::open(&dirs, engine.clone()));

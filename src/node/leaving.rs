@@ -6,7 +6,7 @@ use orc_apiserver::join;
 use orc_base::Result;
 use orc_engine::Engine;
 use orc_host::Host;
-use orc_host::container::{ContainerFilter, RemoveOptions};
+use orc_host::container::{Container, ContainerFilter, RemoveOptions};
 
 use crate::record::Identity;
 
@@ -37,17 +37,21 @@ pub(crate) async fn clear(engine: &Engine) {
     }
 }
 
-async fn remove_pods(host: &dyn Host) -> Result<()> {
+pub(crate) async fn pod_containers(host: &dyn Host) -> Result<Vec<Container>> {
     let filter = ContainerFilter {
         all: true,
         labels: vec![(POD.to_owned(), None)],
         ..ContainerFilter::default()
     };
-    let options = RemoveOptions {
-        force: true,
-        volumes: true,
-    };
-    for container in host.list_containers(&filter).await? {
+    host.list_containers(&filter).await
+}
+
+async fn remove_pods(host: &dyn Host) -> Result<()> {
+    for container in pod_containers(host).await? {
+        let options = RemoveOptions {
+            force: true,
+            volumes: !orc_cluster::agent::keeps_volumes(&container),
+        };
         host.remove_container(&container.id, options).await?;
     }
     for sandbox in host.list_sandboxes().await? {

@@ -6,6 +6,7 @@
 //!                        ▼
 //!                      halted ──left──▶ none      (what only could not begin is tried again)
 //! locked ──unlock──▶ at work                    (a manager with autolock, after a restart)
+//! damaged ──left──▶ none, ──restore──▶ at work  (its record cannot be read; pods keep running)
 //! ```
 //!
 //! What it is stands in one file (`record`); everything else follows from that and from the cluster's objects,
@@ -15,6 +16,7 @@ mod address;
 mod addresses;
 pub mod allocator;
 mod autolock;
+mod damage;
 mod duty;
 #[cfg(test)]
 #[path = "../../tests/fixtures/mod.rs"]
@@ -91,6 +93,8 @@ pub struct Member {
     meter: Arc<Meter>,
     part: Mutex<Part>,
     is_ending: AtomicBool,
+    /// The cluster has removed this node, so leaving loses nothing.
+    is_removed: AtomicBool,
     tokens: Tokens,
     options: ManagerOptions,
     turns: mpsc::Sender<Turn>,
@@ -102,9 +106,26 @@ enum Part {
     AtWork(Running),
     Halted(Arc<Identity>, Error),
     Locked,
+    Damaged(Error),
 }
 
 impl Part {
+    async fn load(directory: &Path, engine: &Engine, clock: Arc<dyn Clock>) -> Result<Self> {
+        if Identity::is_locked(directory)? {
+            tracing::warn!("this manager is locked: run `orc swarm unlock`");
+            return Ok(Self::Locked);
+        }
+        match Identity::load(directory, None, clock)? {
+            Some(identity) => Ok(Self::starting(identity)),
+            None if store_directory(directory).exists()
+                || directory.exists() && !leaving::pod_containers(engine).await?.is_empty() =>
+            {
+                Err(damage::missing_record(directory))
+            }
+            None => Ok(Self::None),
+        }
+    }
+
     fn starting(identity: Arc<Identity>) -> Self {
         Self::Halted(identity, Error::unavailable("the node is starting"))
     }
@@ -120,11 +141,12 @@ impl Member {
     ) -> Result<Arc<Self>> {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let directory = dirs.cluster();
-        let part = if Identity::is_locked(&directory)? {
-            tracing::warn!("this manager is locked: run `orc swarm unlock`");
-            Part::Locked
-        } else {
-            Identity::load(&directory, None, clock.clone())?.map_or(Part::None, Part::starting)
+        let part = match Part::load(&directory, &engine, clock.clone()).await {
+            Err(error) if error.kind() != orc_base::Kind::Unsupported => {
+                tracing::error!("{}", damage::unreadable_record(&error));
+                Part::Damaged(error)
+            }
+            part => part?,
         };
         let begins = matches!(part, Part::Halted(..));
         let (turns, taken) = mpsc::channel(TURNS);
@@ -136,6 +158,7 @@ impl Member {
             clock,
             part: Mutex::new(part),
             is_ending: AtomicBool::new(false),
+            is_removed: AtomicBool::new(false),
             tokens: Tokens::default(),
             options,
             turns,
@@ -153,6 +176,23 @@ impl Member {
     pub async fn scrape(&self) -> Result<String> {
         let store = self.manager().await.ok().map(|manager| manager.store);
         Ok(metrics::of(store)() + &orc_telemetry::cadvisor::scrape(self.engine.clone()).await?)
+    }
+
+    /// `system check` for the cluster's files.
+    pub async fn check_files(&self, repair: bool) -> Vec<orc_host::storage::CheckFinding> {
+        let (identity, is_running) = match &*self.part.lock().await {
+            Part::None | Part::Locked => return Vec::new(),
+            Part::Damaged(error) => {
+                return vec![damage::record_finding(
+                    &self.directory,
+                    error,
+                    damage::RECORD_FIX,
+                )];
+            }
+            Part::AtWork(running) => (running.identity.clone(), true),
+            Part::Halted(identity, _) => (identity.clone(), false),
+        };
+        damage::check(&self.directory, &identity, is_running, repair).await
     }
 
     /// Stops the cluster components; a leader hands over. The node still reports that it is a member.
@@ -200,7 +240,8 @@ impl Member {
             return true;
         }
         let (identity, logged) = (identity.clone(), why.to_string());
-        match self.start(identity.clone(), Beginning::Again).await {
+        let start = self.start(identity.clone(), Beginning::Again);
+        match damage::diagnose(&self.directory, &identity.record(), start).await {
             Ok(running) => *part = Part::AtWork(running),
             Err(error) => {
                 if error.to_string() != logged {
@@ -231,6 +272,7 @@ impl Member {
                 false
             }
             Turn::Removed => {
+                self.is_removed.store(true, Ordering::Relaxed);
                 let why = Error::denied(
                     "this node was removed from the cluster: run `orc swarm leave` before joining another",
                 );
@@ -288,6 +330,7 @@ impl Member {
                 "this node is currently unavailable for cluster operations: {why}"
             ))),
             Part::Locked => Err(record_file::locked()),
+            Part::Damaged(error) => Err(damage::unreadable_record(error)),
             Part::None => Err(Error::unavailable(
                 "This node is not a swarm manager. Use \"orc swarm init\" or \"orc swarm join\" to connect this node to swarm and try again.",
             )),

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -37,8 +38,8 @@ use crate::record::{Identity, Record};
 use crate::running::{Beginning, Running};
 use crate::telemetry::Sources;
 use crate::{
-    Member, Part, address, addresses, autolock, founding, joining, leaving, nodes, record_file,
-    recovery, settings, vip,
+    Member, Part, address, addresses, autolock, damage, founding, joining, leaving, nodes,
+    record_file, recovery, settings, vip,
 };
 
 /// How long an administrator's certificate lasts.
@@ -47,6 +48,7 @@ const ADMINISTRATOR: Duration = Duration::from_secs(365 * 24 * 3600);
 fn taken(part: &Part) -> Result<()> {
     match part {
         Part::None => Ok(()),
+        Part::Damaged(error) => Err(damage::unreadable_record(error)),
         _ => Err(Error::unavailable(
             "This node is already part of a swarm. Use \"orc swarm leave\" to leave this swarm and join another one.",
         )),
@@ -58,6 +60,13 @@ impl Membership for Member {
     async fn state(&self) -> Result<LocalState> {
         let (identity, why, manager) = match &*self.part.lock().await {
             Part::None => return Ok(LocalState::Inactive),
+            Part::Damaged(error) => {
+                let (node, error) = (
+                    LocalNode::default(),
+                    damage::unreadable_record(error).to_string(),
+                );
+                return Ok(LocalState::Error { node, error });
+            }
             Part::Locked => {
                 let node = LocalNode {
                     is_locked: true,
@@ -250,7 +259,14 @@ impl Membership for Member {
                     "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.",
                 ));
             }
-            Part::Halted(..) | Part::Locked => None,
+            Part::Damaged(error) if !force => return Err(damage::unreadable_record(error)),
+            Part::Halted(identity, _)
+                if identity.record().role() == Role::Manager
+                    && !self.is_removed.load(Ordering::Relaxed) =>
+            {
+                Some(identity.managers().len())
+            }
+            Part::Halted(..) | Part::Locked | Part::Damaged(_) => None,
         };
         if let (Some(managers), false) = (is_manager, force) {
             let what = match managers {
@@ -272,6 +288,7 @@ impl Membership for Member {
             tracing::debug!(%error, "stop cluster components before leaving");
         }
         leaving::clear(&self.engine).await;
+        self.is_removed.store(false, Ordering::Relaxed);
         fs::remove_dir_all(&self.directory).context(|| "remove the local cluster state")
     }
 
@@ -443,6 +460,7 @@ impl Membership for Member {
             Part::AtWork(running) => (running.identity.clone(), running.manager.clone()),
             Part::Halted(identity, _) => (identity.clone(), None),
             Part::Locked => return Err(record_file::locked()),
+            Part::Damaged(error) => return Err(damage::unreadable_record(error)),
         };
         let (listen, address) = address::choose(&identity.record(), spec)?;
         let is_alone = match &manager {
@@ -509,7 +527,7 @@ impl Membership for Member {
 
     async fn telemetry(&self) -> Result<Arc<dyn Telemetry>> {
         let (node, manager) = match &*self.part.lock().await {
-            Part::None | Part::Locked => (String::new(), None),
+            Part::None | Part::Locked | Part::Damaged(_) => (String::new(), None),
             Part::Halted(identity, _) => (identity.record().node, None),
             Part::AtWork(running) => (running.identity.record().node, running.collector.clone()),
         };
@@ -527,6 +545,9 @@ impl Membership for Member {
     }
 
     async fn recover(&self, meant: bool) -> Result<Survivors> {
+        if let Some(found) = self.salvage(meant).await? {
+            return Ok(found);
+        }
         let Outreach {
             manager, identity, ..
         } = self.outreach().await?;
@@ -547,7 +568,15 @@ impl Membership for Member {
 
     async fn restore(&self, spec: &InitSpec, key: &str, backup: Stream<Bytes>) -> Result<()> {
         let mut part = self.part.lock().await;
-        taken(&part)?;
+        let is_damaged = match &*part {
+            Part::Halted(identity, _) => damage::verify_store(&self.directory, &identity.record())
+                .await
+                .is_err(),
+            other => matches!(other, Part::Damaged(_)),
+        };
+        if !is_damaged {
+            taken(&part)?;
+        }
         let (listen, address) = addresses::choose(&Wanted {
             listen: spec.listen,
             advertise: spec.advertise,
@@ -558,6 +587,9 @@ impl Membership for Member {
             listen,
             address,
         };
+        let aside = is_damaged
+            .then(|| damage::set_aside(&self.directory))
+            .transpose()?;
         let clock = self.clock.clone();
         let begun = async {
             let directory = &self.directory;
@@ -569,6 +601,9 @@ impl Membership for Member {
             Ok(running) => *part = Part::AtWork(running),
             Err(error) => {
                 let _ = fs::remove_dir_all(&self.directory);
+                if let Some(aside) = aside {
+                    std::fs::rename(aside, &self.directory)?;
+                }
                 return Err(error.within("restore the cluster"));
             }
         }
@@ -577,6 +612,25 @@ impl Membership for Member {
 }
 
 impl Member {
+    /// `swarm recover` on the only manager, if its store is damaged: goes on with what can be read.
+    async fn salvage(&self, confirmed: bool) -> Result<Option<Survivors>> {
+        let part = self.part.lock().await;
+        let Part::Halted(identity, _) = &*part else {
+            return Ok(None);
+        };
+        let Some(found) = damage::remains(&self.directory, &identity.record()).await else {
+            return Ok(None);
+        };
+        if confirmed {
+            recovery::begin_again(&self.directory, identity)
+                .await
+                .context(|| "recover the cluster")?;
+            drop(part);
+            self.resume().await;
+        }
+        Ok(Some(found))
+    }
+
     /// Stops this manager, lets its store begin again without the others, and goes on, also when that failed.
     async fn begin_again(&self) -> Result<()> {
         let why = Error::unavailable("cluster recovery is in progress");

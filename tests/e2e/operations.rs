@@ -1,5 +1,19 @@
 //! What time, maintenance and damage do to a host or a cluster. The transcripts use the helpers of `project`.
 
+use super::project::script_on;
+use crate::support::lab::Lab;
+
+#[test]
+fn a_damaged_file_is_recovered_or_named() {
+    script_on(
+        &Lab::with_busybox("damage"),
+        "host",
+        3600,
+        "tests/e2e/operations/damage.sh",
+        &[],
+    );
+}
+
 macro_rules! transcripts {
     ($($name:ident: $target:ident;)*) => {
         $(#[test]
@@ -9,4 +23,7 @@ macro_rules! transcripts {
     };
 }
 
-transcripts! {}
+transcripts! {
+    damaged_store: host;
+    reverted_follower: cluster;
+}

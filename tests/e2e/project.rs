@@ -33,14 +33,23 @@ pub(super) fn cluster(name: &str) {
 
 /// Runs a script of the repository on a new lab.
 pub(super) fn script(path: &str, arguments: &[&str]) {
-    let cluster = Cluster::new("project", 1, 2);
-    let mut command = cluster.host().command(["timeout", "1200"]);
+    script_on(
+        Cluster::new("project", 1, 2).host(),
+        "cluster",
+        1200,
+        path,
+        arguments,
+    );
+}
+
+pub(super) fn script_on(lab: &Lab, target: &str, seconds: u32, path: &str, arguments: &[&str]) {
+    let mut command = lab.command(["timeout", &seconds.to_string()]);
     command
         .arg(Path::new(crate::REPOSITORY).join(path))
         .args(arguments);
     let output = command
         .env("SOURCE", crate::REPOSITORY)
-        .env("TARGET", "cluster")
+        .env("TARGET", target)
         .output()
         .expect("a shell");
     print!("{}", String::from_utf8_lossy(&output.stdout));

@@ -88,7 +88,7 @@ fn create(path: &Path) -> Result<File> {
 /// Shows the state of each manager and, after confirmation, makes this node the only manager. Tasks and
 /// workers are kept. Other managers rejoin as workers; use `orc node promote` to make them managers again.
 ///
-/// With --from, restores a backup on a node that is not in a cluster and makes it the only manager.
+/// With --from, restores a backup on a node that is not in a cluster, or whose state is damaged, and makes it the only manager.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc swarm recover                         show the managers' state and ask to recover\n  \

@@ -41,5 +41,6 @@ mod tell;
 mod unit;
 mod worker;
 
+pub use execute::anonymous::are_kept as keeps_volumes;
 pub use parts::{Manifests, Parts, Peers, Settings};
 pub use run::Agent;

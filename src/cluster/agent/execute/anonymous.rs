@@ -22,7 +22,7 @@ fn is_task(spec: &ContainerSpec) -> bool {
 }
 
 /// Whether a container's anonymous volumes outlive it.
-pub(super) fn are_kept(container: &Container) -> bool {
+pub fn are_kept(container: &Container) -> bool {
     is_task(&container.spec) && !container.spec.labels.contains_key(DISPOSABLE)
 }
 

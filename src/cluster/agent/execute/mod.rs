@@ -1,6 +1,6 @@
 //! Carries operations out. Decides nothing but whether a step failed, and in which words.
 
-mod anonymous;
+pub(crate) mod anonymous;
 mod given;
 mod hooks;
 pub(crate) mod make;

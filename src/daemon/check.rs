@@ -1,0 +1,133 @@
+//! `system check` for the files of the data root that are not the engine's.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use orc_base::task::blocking;
+use orc_base::{Kind, Result, fs};
+use orc_engine::Engine;
+use orc_host::ingress::table::KeyPair;
+use orc_host::storage::{CheckFinding, CheckOutcome};
+use orc_node::Member;
+
+const MAX_BYTES: u64 = 256 << 20;
+const DAMAGED: &str = "damaged";
+
+/// A path whose components may start with `*`, and what follows if such a file is set aside. The first match counts.
+const FILES: [(&str, Option<&str>); 14] = [
+    ("compose/handover/*.json", None),
+    (
+        "compose/history/*.json",
+        Some("the project loses its revisions"),
+    ),
+    (
+        "containers/*/schedule.json",
+        Some("start the service again"),
+    ),
+    ("containers/*/volumes.json", Some(RECREATED)),
+    (
+        "cluster/task-logs/*.json",
+        Some("the task's saved log lines are lost"),
+    ),
+    (
+        "ingress/routes.json",
+        Some("restart the daemon, and run `orc up` for each project with routes"),
+    ),
+    (
+        "ingress/local-ca",
+        Some("restart the daemon, and trust its new CA"),
+    ),
+    ("ingress/*", Some(RECREATED)),
+    (
+        "usage/current.json",
+        Some("restart the daemon; the latest usage is lost"),
+    ),
+    ("images/cache.json", Some("builds start without a cache")),
+    ("alerts.json", Some(RECREATED)),
+    ("cluster-images.json", Some(RECREATED)),
+    ("format.json", Some(RECREATED)),
+    ("pulled.json", Some(RECREATED)),
+];
+const RECREATED: &str = "orc creates it again when it needs it";
+
+pub(super) fn register(engine: &Engine, member: &Arc<Member>) {
+    let (root, member) = (engine.dirs().data().to_owned(), Arc::downgrade(member));
+    engine.set_file_check(Box::new(move |repair| {
+        let (root, member) = (root.clone(), member.upgrade());
+        Box::pin(async move {
+            let mut findings = blocking(move || Ok(files(&root, repair))).await?;
+            if let Some(member) = member {
+                findings.extend(member.check_files(repair).await);
+            }
+            Ok(findings)
+        })
+    }));
+}
+
+/// With `repair`, renames the damaged files that orc can do without. Blocks.
+fn files(root: &Path, repair: bool) -> Vec<CheckFinding> {
+    let mut findings: Vec<CheckFinding> = Vec::new();
+    for (pattern, consequence) in FILES {
+        for path in expand(root, pattern) {
+            let name = path.display().to_string();
+            let error = verify(&path)
+                .err()
+                .filter(|error| error.kind() != Kind::NotFound);
+            let Some(error) = error.filter(|_| findings.iter().all(|other| other.name != name))
+            else {
+                continue;
+            };
+            let fix = match consequence {
+                Some(then) => format!("restore it, or set it aside with `orc system check --repair`; then {then}"),
+                None => "restore it: without it, the project's services start with new anonymous volumes".to_owned(),
+            };
+            let mut finding = CheckFinding::new("file", name, error.to_string(), &fix);
+            if let Some(then) = consequence.filter(|_| repair)
+                && std::fs::rename(&path, path.with_added_extension(DAMAGED)).is_ok()
+            {
+                finding.resolve(
+                    CheckOutcome::Dropped,
+                    format!("renamed to *.{DAMAGED}; {then}"),
+                );
+            }
+            findings.push(finding);
+        }
+    }
+    findings
+}
+
+fn verify(path: &Path) -> Result<()> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if name == "local-ca" || name.starts_with("certificate-") {
+        let text = fs::read_limited(path, MAX_BYTES)?;
+        orc_proxy::check_certificate(&KeyPair::from_bundle(&String::from_utf8_lossy(&text)))
+    } else {
+        fs::read_json::<serde::de::IgnoredAny>(path, MAX_BYTES).map(drop)
+    }
+}
+
+fn expand(root: &Path, pattern: &str) -> Vec<PathBuf> {
+    pattern
+        .split('/')
+        .fold(vec![root.to_owned()], |parents, part| {
+            let Some(suffix) = part.strip_prefix('*') else {
+                return parents
+                    .iter()
+                    .map(|parent| parent.join(part))
+                    .filter(|path| path.exists())
+                    .collect();
+            };
+            let entries = parents
+                .iter()
+                .flat_map(|parent| fs::list(parent).unwrap_or_default());
+            let matches = |name: &str| {
+                name.ends_with(suffix) && !name.starts_with('.') && !name.ends_with(DAMAGED)
+            };
+            entries
+                .filter(|path| {
+                    path.file_name()
+                        .is_some_and(|name| matches(&name.to_string_lossy()))
+                })
+                .collect()
+        })
+}

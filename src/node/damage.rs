@@ -1,0 +1,167 @@
+//! Finds damage in a node's cluster state, and says how to go on.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::task::blocking;
+use orc_base::{Context, Error, Id, Kind, Result, fs};
+use orc_host::storage::{CheckFinding, CheckOutcome};
+use orc_host::swarm::Survivors;
+use orc_kube::pki::identity::Role;
+use orc_store::{KeySource, Survivor};
+
+use crate::manager::store_directory;
+use crate::record::{Identity, Record};
+
+pub(crate) const RECORD_FIX: &str = "restore the file and restart the daemon, or run `orc swarm leave --force` and join again; the only manager needs `orc swarm recover --from BACKUP`";
+const ONLY_MANAGER_FIX: &str = "restore the file, run `orc swarm recover --from BACKUP`, or go on with what is left of a truncated log with `orc swarm recover`";
+const MANAGER_FIX: &str =
+    "the other managers have the state: run `orc swarm leave --force` here, and join again";
+const RUNNING_FIX: &str =
+    "this manager still has the state in memory: run `orc swarm backup` before its daemon restarts";
+/// A running store may change while it is read.
+const READ_ATTEMPTS: usize = 3;
+
+pub(crate) fn is_only_manager(record: &Record) -> bool {
+    record.role() == Role::Manager
+        && record
+            .welcome
+            .managers
+            .iter()
+            .all(|manager| manager.node == record.node)
+}
+
+pub(crate) fn store_fix(record: &Record) -> &'static str {
+    if is_only_manager(record) {
+        ONLY_MANAGER_FIX
+    } else {
+        MANAGER_FIX
+    }
+}
+
+pub(crate) fn store_key(directory: &Path, record: &Record) -> KeySource {
+    let file = KeySource::File(store_directory(directory).with_extension("key"));
+    record.store_key.clone().map_or(file, KeySource::Memory)
+}
+
+/// Reads a manager's whole store. It changes nothing.
+pub(crate) async fn verify_store(directory: &Path, record: &Record) -> Result<()> {
+    let (store, key) = (store_directory(directory), store_key(directory, record));
+    // A manager that is joining gets its store from the others.
+    if record.role() != Role::Manager || !store.exists() && !is_only_manager(record) {
+        return Ok(());
+    }
+    blocking(move || {
+        let verify = || orc_store::verify(&store, &key);
+        (1..READ_ATTEMPTS).fold(verify(), |last, _| last.or_else(|_| verify()))
+    })
+    .await
+}
+
+/// Runs `start`. If a damaged store makes it fail, the error names the file and the fix.
+pub(crate) async fn diagnose<T>(
+    directory: &Path,
+    record: &Record,
+    start: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let store = store_directory(directory);
+    // Otherwise the only manager would create an empty one.
+    let started = if is_only_manager(record) && !store.exists() {
+        Err(Error::not_found(format!("{} is missing", store.display())))
+    } else {
+        start.await
+    };
+    let error = match started {
+        Err(error) if !matches!(error.kind(), Kind::Exhausted | Kind::Unsupported) => error,
+        other => return other,
+    };
+    let damage = verify_store(directory, record).await.err();
+    Err(damage.map_or(error, |damage| {
+        Error::invalid(format!("{damage}: {}", store_fix(record)))
+    }))
+}
+
+/// What is left of the only manager's store, if its log is truncated.
+pub(crate) async fn remains(directory: &Path, record: &Record) -> Option<Survivors> {
+    let damage = verify_store(directory, record)
+        .await
+        .err()
+        .filter(|_| is_only_manager(record))?;
+    let left = Survivor::look(&store_directory(directory), &store_key(directory, record))
+        .await
+        .ok()?;
+    Some(Survivors {
+        managers: vec![(record.node.clone(), Some(left.extent.last))],
+        best: record.node.clone(),
+        outlook: format!(
+            "The store is damaged: {damage}. Later changes are lost, and their tasks are stopped."
+        ),
+    })
+}
+
+pub(crate) fn missing_record(directory: &Path) -> Error {
+    Error::not_found(format!(
+        "{} is missing",
+        directory.join("member.json").display()
+    ))
+}
+
+/// The error of cluster commands while the record cannot be read.
+pub(crate) fn unreadable_record(error: &Error) -> Error {
+    Error::unavailable(format!(
+        "this node's cluster role has stopped: {error}: {RECORD_FIX}"
+    ))
+}
+
+pub(crate) fn record_finding(directory: &Path, error: &Error, fix: &str) -> CheckFinding {
+    CheckFinding::new(
+        "record",
+        directory.join("member.json").display().to_string(),
+        error.to_string(),
+        fix,
+    )
+}
+
+/// `system check` for a node whose record was loaded.
+pub(crate) async fn check(
+    directory: &Path,
+    identity: &Identity,
+    is_running: bool,
+    repair: bool,
+) -> Vec<CheckFinding> {
+    let (record, mut findings) = (identity.record(), Vec::new());
+    let stored = Identity::load(
+        directory,
+        record.welcome.unlock_key.as_ref(),
+        identity.clock(),
+    );
+    if let Err(error) = stored.and_then(|stored| stored.ok_or_else(|| missing_record(directory))) {
+        let fix = "run `orc system check --repair` to rewrite it from the daemon's in-memory copy";
+        let mut finding = record_finding(directory, &error, fix);
+        if repair && identity.update(|_| ()).is_ok() {
+            finding.resolve(CheckOutcome::Mended, "rewritten");
+        }
+        findings.push(finding);
+    }
+    if let Err(error) = verify_store(directory, &record).await {
+        let fix = if is_running {
+            RUNNING_FIX
+        } else {
+            store_fix(&record)
+        };
+        findings.push(CheckFinding::new(
+            "store",
+            store_directory(directory).display().to_string(),
+            error.to_string(),
+            fix,
+        ));
+    }
+    findings
+}
+
+/// Renames damaged state, which may have more than the backup that replaces it.
+pub(crate) fn set_aside(directory: &Path) -> Result<PathBuf> {
+    let aside = directory.with_extension(format!("damaged-{}", Id::random().short()));
+    std::fs::rename(directory, &aside).context(|| format!("rename {}", directory.display()))?;
+    fs::sync_directory(&directory.with_file_name("."))?;
+    Ok(aside)
+}
