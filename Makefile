@@ -33,7 +33,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl prometheus images app-images clean
+.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -119,7 +119,7 @@ all-targets:
 
 quick: check unit ## Format, lints and unit tests
 
-SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging tests -name '*.sh')
+SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging src/client tests -name '*.sh')
 
 format:
 	$(call install,pyflakes3 shellcheck)
@@ -179,7 +179,12 @@ target/previous/%/orc:
 	tar --extract --file target/previous/$(COMMIT).tar --directory target/previous/$(COMMIT)
 	cd target/previous/$(COMMIT) && $(CARGO) build --locked --bin orc --target-dir target --profile $(subst debug,dev,$(notdir $*))
 
-upgrade: deps-test images $(RELEASES:%=target/previous/%/target/debug/orc) ## Upgrades a host and two labs from each earlier release, under load
+# Where systemd runs, installing the server would open this machine to logins.
+sshd:
+	@[ -x /usr/sbin/sshd ] || [ ! -d /run/systemd/system ] || { echo "install openssh-server first"; exit 1; }
+	@[ -x /usr/sbin/sshd ] || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends openssh-server >/dev/null; }
+
+upgrade: deps-test sshd images $(RELEASES:%=target/previous/%/target/debug/orc) ## Upgrades a host and several labs from each earlier release, under load
 	for release in $(RELEASES); do \
 		ORC_PREVIOUS=$(CURDIR)/target/previous/$$release/target/debug/orc $(E2E) --include-ignored e2e::upgrade || exit; \
 	done

@@ -1,6 +1,7 @@
 //! `swarm …`: this machine's part in a cluster.
 
 pub(crate) mod nodes;
+mod provision;
 pub(crate) mod recovery;
 pub(crate) mod sources;
 mod unlock;
@@ -49,6 +50,8 @@ pub(crate) enum Swarm {
     Backup(recovery::Backup),
     /// Recover a cluster that has lost quorum
     Recover(recovery::Recover),
+    /// Upgrade the nodes one at a time over SSH
+    Upgrade(provision::Upgrade),
 }
 
 impl Swarm {
@@ -64,6 +67,7 @@ impl Swarm {
             Self::Unlock(verb) => verb.run(session).await,
             Self::UnlockKey(verb) => verb.run(session).await,
             Self::Backup(verb) => verb.run(session).await,
+            Self::Upgrade(verb) => verb.run(session).await,
             Self::Recover(verb) => verb.run(session).await,
         }
     }

@@ -20,6 +20,7 @@ pub mod image;
 pub mod input;
 pub mod log_search;
 pub mod login;
+pub mod provision;
 pub mod prune;
 pub mod remote;
 pub mod settings;

@@ -158,6 +158,12 @@ fn anonymous_volumes_and_duplicate_projects_survive_an_upgrade() {
 }
 
 #[test]
+#[ignore = "run `make upgrade`"]
+fn nodes_are_added_and_upgraded_over_ssh() {
+    replay_upgrade(&Lab::new("upgrade-ssh"), "work", &["upgrade_ssh"]);
+}
+
+#[test]
 fn a_newer_format_is_refused_by_name_and_left_untouched() {
     let lab = Lab::with_busybox("newer");
     lab.script(

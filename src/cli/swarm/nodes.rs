@@ -14,7 +14,7 @@ use crate::cli::format_flags::{FormatFlags, Listing};
 use crate::cli::inspect::{self, InspectFlags};
 use crate::cli::service::tasks::TaskFlags;
 use crate::cli::session::Session;
-use crate::cli::swarm::{NodeAvailability, Role};
+use crate::cli::swarm::{NodeAvailability, Role, provision};
 
 /// Manage cluster nodes
 #[derive(Debug, Subcommand)]
@@ -26,6 +26,8 @@ pub(crate) enum Nodes {
     Inspect(Inspect),
     /// List the tasks on nodes
     Ps(Ps),
+    /// Install orc on a host over SSH and join it
+    Add(provision::Add),
     /// Promote nodes to managers
     Promote(SetRole),
     /// Demote nodes to workers
@@ -44,6 +46,7 @@ impl Nodes {
             Self::Ls(verb) => verb.run(session).await,
             Self::Inspect(verb) => verb.run(session).await,
             Self::Ps(verb) => verb.run(session).await,
+            Self::Add(verb) => verb.run(session).await,
             Self::Promote(verb) => set_role(session, &verb.nodes, true).await,
             Self::Demote(verb) => set_role(session, &verb.nodes, false).await,
             Self::Update(verb) => verb.run(session).await,

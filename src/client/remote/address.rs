@@ -63,6 +63,19 @@ impl FromStr for Address {
     }
 }
 
+/// A login: `[ssh://][USER@]HOST[:PORT]`.
+impl FromStr for SshAddress {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match ssh(text.trim_start_matches("ssh://")) {
+            Ok(address) if address.socket.is_some() => Err(Error::invalid("a path is not allowed")),
+            other => other,
+        }
+        .map_err(|error| error.within("invalid SSH login"))
+    }
+}
+
 fn tcp(text: &str) -> Result<Address> {
     let (host, port) = host_and_port(text.trim_end_matches('/'))?;
     let host = if host.is_empty() {

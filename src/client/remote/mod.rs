@@ -3,5 +3,5 @@
 pub mod address;
 pub mod context;
 pub mod endpoint;
-mod ssh;
+pub(crate) mod ssh;
 pub mod tcp;

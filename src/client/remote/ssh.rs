@@ -56,12 +56,7 @@ impl Ssh {
     }
 
     async fn start(&self) -> Result<(Tunnel, Child)> {
-        let mut child = self.command().spawn().map_err(|error| match error.kind() {
-            std::io::ErrorKind::NotFound => {
-                Error::unavailable("ssh is not installed: install the OpenSSH client")
-            }
-            _ => Error::from(error).within("run ssh"),
-        })?;
+        let mut child = spawn(&mut self.command())?;
         let pipes = child.stdout.take().zip(child.stdin.take());
         let (output, input) = pipes.ok_or_else(|| Error::internal("ssh has no pipes"))?;
         match timeout(LOGIN_TIMEOUT, Tunnel::open(tokio::io::join(output, input))).await {
@@ -83,32 +78,12 @@ impl Ssh {
     }
 
     fn command(&self) -> Command {
-        let SshAddress {
-            user,
-            host,
-            port,
-            socket,
-        } = &self.address;
-        let mut command = Command::new("ssh");
-        command.args([
-            "-T",
-            "-o",
-            "ConnectTimeout=30",
-            "-o",
-            "ServerAliveInterval=30",
-        ]);
-        if let Some(user) = user {
-            command.args(["-l", user.as_str()]);
-        }
-        if let Some(port) = port {
-            command.arg("-p").arg(port.to_string());
-        }
+        let mut command = command(&self.address);
         // The remote user's current context must not lead on to a third host.
-        let daemon = match socket {
-            Some(socket) => format!("--host 'unix://{}'", socket.replace('\'', r"'\''")),
+        let daemon = match &self.address.socket {
+            Some(socket) => format!("--host {}", quote(&format!("unix://{socket}"))),
             None => "--context default".to_owned(),
         };
-        command.args(["--", host.as_str()]);
         command.arg(format!("orc {daemon} system dial-stdio --multiplex"));
         command
             .stdin(Stdio::piped())
@@ -125,6 +100,43 @@ impl Ssh {
         unsafe { command.pre_exec(prepare) };
         command
     }
+}
+
+/// `ssh` with everything but the remote command.
+pub(crate) fn command(address: &SshAddress) -> Command {
+    let SshAddress {
+        user, host, port, ..
+    } = address;
+    let mut command = Command::new("ssh");
+    command.args([
+        "-T",
+        "-o",
+        "ConnectTimeout=30",
+        "-o",
+        "ServerAliveInterval=30",
+    ]);
+    if let Some(user) = user {
+        command.args(["-l", user.as_str()]);
+    }
+    if let Some(port) = port {
+        command.arg("-p").arg(port.to_string());
+    }
+    command.args(["--", host.as_str()]);
+    command
+}
+
+pub(crate) fn spawn(command: &mut Command) -> Result<Child> {
+    command.spawn().map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => {
+            Error::unavailable("ssh is not installed: install the OpenSSH client")
+        }
+        _ => Error::from(error).within("run ssh"),
+    })
+}
+
+/// One word for the remote user's shell.
+pub(crate) fn quote(word: &str) -> String {
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[async_trait]

@@ -1,0 +1,116 @@
+//! `node add` and `swarm upgrade`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use orc_base::{Error, units};
+use orc_client::cluster::local_node;
+use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_client::provision::{self, Binary, NewNode};
+use orc_host::swarm::find;
+use orc_ui::out;
+
+use crate::cli::session::Session;
+use crate::cli::swarm::Role;
+
+#[derive(Debug, Args)]
+struct InstallFlags {
+    /// The orc binary to install [default: this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Maximum time for a node to become ready
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = units::parse_duration)]
+    timeout: Duration,
+}
+
+/// Install orc on a host over SSH and join it
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc node add admin@10.0.0.6                  add a worker\n  \
+    orc node add root@10.0.0.7 --role manager    add a manager")]
+pub(crate) struct Add {
+    /// Node role
+    #[arg(long, value_enum, default_value = "worker")]
+    role: Role,
+    /// Node name [default: the hostname]
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// Address advertised to other nodes, as for `orc swarm join`
+    #[arg(long, value_name = "ADDRESS")]
+    advertise_addr: Option<String>,
+    #[command(flatten)]
+    install: InstallFlags,
+    /// SSH login of root, or of a user with passwordless sudo
+    #[arg(value_name = "[USER@]HOST[:PORT]")]
+    login: String,
+}
+
+impl Add {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let binary = Binary::open(self.install.binary.as_deref())?;
+        let new = NewNode {
+            login: self.login,
+            is_manager: self.role == Role::Manager,
+            name: self.name,
+            advertise: self.advertise_addr,
+            timeout: self.install.timeout,
+        };
+        or_interrupted(async {
+            out::line(&provision::add(&*session.membership().await?, &new, &binary).await?);
+            Ok(OK)
+        })
+        .await
+    }
+}
+
+/// Upgrade the nodes one at a time over SSH
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    ./orc swarm upgrade --user admin          install this binary on every node\n  \
+    orc swarm upgrade --binary ./orc n3 n4    upgrade two nodes")]
+pub(crate) struct Upgrade {
+    /// SSH user [default: that of `node add`, or of ssh's configuration]
+    #[arg(short, long, value_name = "USER")]
+    user: Option<String>,
+    /// Check the nodes and print the order, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    install: InstallFlags,
+    /// Nodes to upgrade [default: all]
+    #[arg(value_name = "NODE")]
+    nodes: Vec<String>,
+}
+
+impl Upgrade {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        let binary = Binary::open(self.install.binary.as_deref())?;
+        let membership = session.membership().await?;
+        let mut nodes = membership.nodes().await?;
+        let mut selected = Vec::new();
+        for typed in &self.nodes {
+            let node = find(&nodes, typed, |node| (&node.id, &node.name));
+            selected.push(
+                node.ok_or_else(|| Error::not_found(format!("node {typed} not found")))?
+                    .id
+                    .clone(),
+            );
+        }
+        nodes.retain(|node| selected.is_empty() || selected.contains(&node.id));
+        let is_remote = session.client().await?.is_remote();
+        let wanted = provision::Upgrade {
+            nodes,
+            local: Some(local_node(&*membership).await?).filter(|_| !is_remote),
+            user: self.user,
+            timeout: self.install.timeout,
+            dry_run: self.dry_run,
+        };
+        or_interrupted(async {
+            Ok(provision::upgrade(&*membership, wanted, &binary)
+                .await
+                .map(|()| OK)?)
+        })
+        .await
+    }
+}

@@ -1,0 +1,139 @@
+//! `node add`.
+
+use std::time::Duration;
+
+use orc_base::clock::SystemClock;
+use orc_base::{Clock, Context, Error, Result};
+use orc_host::swarm::{Invitation, Membership, Node};
+use orc_ui::out;
+
+use crate::provision::machine::{Binary, Facts, Machine, labels, wait_until_ready};
+
+const TOKEN_LIFE: Duration = Duration::from_mins(10);
+const MAX_CLOCK_SKEW_S: u64 = 300;
+
+/// A host that is to join.
+#[derive(Debug)]
+pub struct NewNode {
+    /// `[USER@]HOST[:PORT]`.
+    pub login: String,
+    /// Otherwise a worker.
+    pub is_manager: bool,
+    /// By default its hostname.
+    pub name: Option<String>,
+    /// As for `swarm join`.
+    pub advertise: Option<String>,
+    /// How long it may take to become ready.
+    pub timeout: Duration,
+}
+
+/// Checks the host, installs `binary` and joins it. Returns the node's name.
+pub async fn add(membership: &dyn Membership, new: &NewNode, binary: &Binary) -> Result<String> {
+    let machine = Machine(Some(new.login.parse()?));
+    let nodes = membership.nodes().await?;
+    let managers = nodes
+        .iter()
+        .filter_map(|node| Some(node.manager.as_ref()?.address));
+    let managers = Vec::from_iter(
+        managers
+            .filter(|address| !address.ip().is_loopback())
+            .map(|address| address.to_string()),
+    );
+    if managers.is_empty() {
+        return Err(Error::conflict(
+            "this cluster listens only on loopback: run `orc swarm update --advertise-addr ADDRESS` first",
+        ));
+    }
+    let added = async {
+        let facts = machine.probe().await?;
+        let (name, version) = if let Some(node) = nodes.iter().find(|node| facts.is(node)) {
+            if node.spec.is_manager != new.is_manager {
+                return Err(Error::conflict(format!(
+                    "it is already node {}, with another role: use `orc node promote` or `orc node demote`",
+                    node.name
+                )));
+            }
+            out::note(&format!("{} is already a node of this cluster", node.name));
+            let versions = [node.engine_version.as_str(), facts.get("version")];
+            (
+                node.name.clone(),
+                versions[usize::from(node.engine_version.is_empty())].to_owned(),
+            )
+        } else {
+            let name = check(&facts, new, &nodes)?;
+            if !facts.has(binary) {
+                out::note(&format!("Installing orc on {name}"));
+                machine.install(binary).await?;
+            }
+            machine.restart(true).await?;
+            if facts.get("systemd").is_empty() {
+                out::warning(&format!(
+                    "{name} does not run systemd: configure its init system to run `orc daemon run` at boot"
+                ));
+            }
+            out::note(&format!("Joining {name}"));
+            join(membership, &machine, new, &name, &managers).await?;
+            (name, machine.probe().await?.get("version").to_owned())
+        };
+        let mut node = wait_until_ready(membership, &machine, &name, &version, new.timeout).await?;
+        node.spec.labels.extend(labels(&new.login.parse()?));
+        membership.update_node(&node.id, &node.spec).await?;
+        Ok(name)
+    };
+    added.await.context(|| format!("add {}", new.login))
+}
+
+/// Refuses a host before anything on it changes. Returns the name that it gets.
+fn check(facts: &Facts, new: &NewNode, nodes: &[Node]) -> Result<String> {
+    let name = new
+        .name
+        .as_deref()
+        .unwrap_or(facts.get("hostname"))
+        .to_ascii_lowercase()
+        .replace('_', "-");
+    let skew = facts
+        .get("time")
+        .parse()
+        .map_or(0, |time: i64| time.abs_diff(SystemClock.now().secs()));
+    let problem = if !facts.get("system").starts_with("Linux ") {
+        format!(
+            "a node needs Linux, but this host runs `{}`",
+            facts.get("system")
+        )
+    } else if !matches!(facts.get("state"), "" | "inactive") {
+        "it belongs to another cluster, or was removed from this one: run `orc swarm leave` there"
+            .to_owned()
+    } else if nodes.iter().any(|node| node.name == name) {
+        format!(
+            "the cluster already has a node {name}: choose another name with `--name`, or run `orc node rm {name}`"
+        )
+    } else if skew > MAX_CLOCK_SKEW_S {
+        format!("its clock differs from this one by {skew}s: turn on time synchronization")
+    } else {
+        return Ok(name);
+    };
+    Err(Error::conflict(problem))
+}
+
+async fn join(
+    membership: &dyn Membership,
+    machine: &Machine,
+    new: &NewNode,
+    name: &str,
+    managers: &[String],
+) -> Result<()> {
+    let invitation = Invitation {
+        is_manager: new.is_manager,
+        life: Some(TOKEN_LIFE),
+        uses: Some(1),
+    };
+    let token = membership.invite(&invitation).await?;
+    let mut arguments = vec!["swarm", "join", "--token-file", "-", "--name", name];
+    arguments.extend(
+        new.advertise
+            .iter()
+            .flat_map(|address| ["--advertise-addr", address]),
+    );
+    arguments.extend(managers.iter().map(String::as_str));
+    machine.orc(&arguments, &token).await.map(drop)
+}

@@ -1,0 +1,238 @@
+//! A host on which `host.sh` runs as root.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use orc_base::{Context, Error, Result};
+use orc_host::swarm::{Membership, Node, NodeState};
+use orc_spec::digest::Hasher;
+use orc_ui::escape;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::remote::address::SshAddress;
+use crate::remote::ssh;
+
+const SCRIPT: &str = include_str!("host.sh");
+const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@""#;
+/// Includes ssh's prompts, and an upload over a slow link.
+const STEP_TIMEOUT: Duration = Duration::from_mins(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_OUTPUT: u64 = 1 << 20;
+/// The labels of a node that say how to log in to it.
+pub(super) const SSH_LABELS: [&str; 3] = ["orc.ssh.user", "orc.ssh.host", "orc.ssh.port"];
+
+/// The parts of a login that a label can hold. ssh's configuration has to supply the others.
+pub(super) fn labels(login: &SshAddress) -> impl Iterator<Item = (String, String)> + use<> {
+    let values = [
+        login.user.clone(),
+        Some(login.host.clone()),
+        login.port.map(|port| port.to_string()),
+    ];
+    let is_valid = |value: &String| {
+        value.len() < 64
+            && value.trim_matches(['.', '_', '-']) == value
+            && value
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    };
+    SSH_LABELS
+        .into_iter()
+        .zip(values)
+        .filter_map(move |(key, value)| Some((key.to_owned(), value.filter(is_valid)?)))
+}
+
+/// The program to install. It stays open, because upgrading this host replaces the file.
+#[derive(Debug)]
+pub struct Binary {
+    file: File,
+    digest: String,
+}
+
+impl Binary {
+    /// The file at `path`, or this program.
+    pub fn open(path: Option<&Path>) -> Result<Self> {
+        let path = path.map_or_else(std::env::current_exe, |path| Ok(PathBuf::from(path)))?;
+        let read = || -> Result<Self> {
+            let (mut file, mut hasher) = (File::open(&path)?, Hasher::sha256());
+            if !file.metadata()?.is_file() {
+                return Err(Error::invalid("not a regular file"));
+            }
+            std::io::copy(&mut file, &mut hasher)?;
+            Ok(Self {
+                file,
+                digest: hasher.finish().hex().to_owned(),
+            })
+        };
+        read().context(|| format!("read {}", path.display()))
+    }
+}
+
+/// What `probe` of the script prints.
+pub(super) struct Facts(BTreeMap<String, String>);
+
+impl Facts {
+    pub(super) fn get(&self, key: &str) -> &str {
+        self.0.get(key).map_or("", String::as_str)
+    }
+
+    pub(super) fn has(&self, binary: &Binary) -> bool {
+        self.get("digest") == binary.digest
+    }
+
+    /// IDs are derived from names, so other clusters have the same ones.
+    pub(super) fn is(&self, node: &Node) -> bool {
+        self.get("id") == node.id && self.get("address").parse().ok() == node.address
+    }
+}
+
+/// This host, or one that `ssh` reaches with the user's configuration and known hosts.
+pub(super) struct Machine(pub(super) Option<SshAddress>);
+
+impl Machine {
+    pub(super) async fn probe(&self) -> Result<Facts> {
+        let output = self.run(&["probe"], Stdio::null()).await;
+        let output =
+            output.context(|| "check the host, as root or through sudo without a password")?;
+        let pairs = output.lines().filter_map(|line| line.split_once('='));
+        Ok(Facts(
+            pairs
+                .map(|(key, value)| (key.to_owned(), escape::line(value).to_string()))
+                .collect(),
+        ))
+    }
+
+    pub(super) async fn install(&self, binary: &Binary) -> Result<()> {
+        let mut file = binary.file.try_clone()?;
+        std::io::Seek::rewind(&mut file)?;
+        self.run(&["install", &binary.digest], file.into())
+            .await
+            .map(drop)
+            .context(|| "install orc")
+    }
+
+    /// With `enable`, the daemon also becomes a service.
+    pub(super) async fn restart(&self, enable: bool) -> Result<()> {
+        let mode = if enable { "enable" } else { "keep" };
+        self.run(&["restart", mode], Stdio::null())
+            .await
+            .map(drop)
+            .context(|| "restart the daemon")
+    }
+
+    /// Runs the host's orc. A short `secret` is its standard input, which keeps it out of process lists.
+    pub(super) async fn orc(&self, arguments: &[&str], secret: &str) -> Result<String> {
+        let (reader, mut writer) = std::io::pipe()?;
+        writeln!(writer, "{secret}")?;
+        drop(writer);
+        self.run(&[&["run"], arguments].concat(), reader.into())
+            .await
+    }
+
+    async fn run(&self, arguments: &[&str], input: Stdio) -> Result<String> {
+        let words = ["sh", "-c", AS_ROOT, "sh", "sh", "-c", SCRIPT, "sh"]
+            .iter()
+            .chain(arguments);
+        let line = Vec::from_iter(words.map(|word| ssh::quote(word))).join(" ");
+        let mut command = self
+            .0
+            .as_ref()
+            .map_or_else(|| Command::new("sh"), ssh::command);
+        command.args(self.0.is_none().then_some("-c")).arg(line);
+        command
+            .stdin(input)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        let mut child = ssh::spawn(&mut command)?;
+        let (output, errors) = (read(child.stdout.take()), read(child.stderr.take()));
+        let done = timeout(STEP_TIMEOUT, async {
+            tokio::try_join!(output, errors, child.wait())
+        })
+        .await;
+        let (output, errors, status) = done.map_err(|_| {
+            Error::timeout(format!("no response within {}s", STEP_TIMEOUT.as_secs()))
+        })??;
+        if status.success() {
+            return Ok(output);
+        }
+        let lines = Vec::from_iter(
+            errors
+                .lines()
+                .map(|line| escape::line(line.trim_start_matches("orc: ")).to_string()),
+        );
+        Err(Error::unavailable(if lines.is_empty() {
+            status.to_string()
+        } else {
+            lines.join(" ")
+        }))
+    }
+}
+
+async fn read(pipe: Option<impl AsyncRead + Unpin>) -> std::io::Result<String> {
+    let mut bytes = Vec::new();
+    if let Some(pipe) = pipe {
+        pipe.take(MAX_OUTPUT).read_to_end(&mut bytes).await?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Waits until the cluster has the node as ready with `version`, and a manager serves requests itself.
+pub(super) async fn wait_until_ready(
+    membership: &dyn Membership,
+    machine: &Machine,
+    name: &str,
+    version: &str,
+    limit: Duration,
+) -> Result<Node> {
+    let check = async || {
+        let node = membership
+            .nodes()
+            .await?
+            .into_iter()
+            .find(|node| node.name == name);
+        let node = node.ok_or_else(|| Error::not_found("the cluster does not list it"))?;
+        if node.state != NodeState::Ready || node.engine_version != version {
+            return Err(Error::unavailable(format!(
+                "it has not reported as ready with version {version}"
+            )));
+        }
+        // A node counts as ready until its heartbeat expires.
+        let state = machine
+            .orc(
+                &[
+                    "info",
+                    "--format",
+                    "{{.Swarm.Error}} {{.Swarm.LocalNodeState}}",
+                ],
+                "",
+            )
+            .await?;
+        if !state.trim_end().ends_with(" active") {
+            return Err(Error::unavailable(escape::line(state.trim()).to_string()));
+        }
+        if node.spec.is_manager {
+            machine.orc(&["node", "ls", "--quiet"], "").await?;
+        }
+        Ok(node)
+    };
+    let (deadline, mut last) = (Instant::now() + limit, Error::timeout("no response"));
+    while let Ok(checked) = timeout_at(deadline, check()).await {
+        match checked {
+            Ok(node) => return Ok(node),
+            Err(error) => last = error,
+        }
+        if timeout_at(deadline, sleep(POLL_INTERVAL)).await.is_err() {
+            break;
+        }
+    }
+    Err(Error::timeout(format!(
+        "not ready after {}s: {last}: run `orc doctor` on it",
+        limit.as_secs()
+    )))
+}

@@ -1,0 +1,11 @@
+//! Installs orc on hosts over SSH, for `node add` and `swarm upgrade`.
+//!
+//! Neither keeps state: each step looks at the host first, so an interrupted command can be repeated.
+
+mod add;
+mod machine;
+mod upgrade;
+
+pub use add::{NewNode, add};
+pub use machine::Binary;
+pub use upgrade::{Upgrade, upgrade};

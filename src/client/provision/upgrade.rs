@@ -1,0 +1,155 @@
+//! `swarm upgrade`.
+
+use std::time::Duration;
+
+use orc_base::{Context, Error, Result};
+use orc_host::swarm::{Membership, Node, NodeState};
+use orc_ui::out;
+
+use crate::provision::machine::{Binary, Facts, Machine, SSH_LABELS, wait_until_ready};
+use crate::remote::address::SshAddress;
+
+/// Which nodes to upgrade, and how to reach them.
+#[derive(Debug)]
+pub struct Upgrade {
+    /// In any order.
+    pub nodes: Vec<Node>,
+    /// The ID of the node that this program runs on, which needs no SSH.
+    pub local: Option<String>,
+    /// Replaces the users of the nodes' labels and of ssh's configuration.
+    pub user: Option<String>,
+    /// How long each node may take to return.
+    pub timeout: Duration,
+    /// Only check the nodes, and print the order.
+    pub dry_run: bool,
+}
+
+/// Upgrades one node at a time: followers, the leader, then workers. Stops at the first failure.
+pub async fn upgrade(
+    membership: &dyn Membership,
+    mut wanted: Upgrade,
+    binary: &Binary,
+) -> Result<()> {
+    // A node that an earlier attempt left down comes before the others of its role.
+    wanted.nodes.sort_by_key(|node| {
+        (
+            !node.spec.is_manager,
+            node.state == NodeState::Ready,
+            node.manager
+                .as_ref()
+                .is_some_and(|manager| manager.is_leader),
+        )
+    });
+    let mut pending = Vec::new();
+    for node in &wanted.nodes {
+        let (machine, facts) = reach(node, &wanted)
+            .await
+            .context(|| format!("nothing was changed: node {}", node.name))?;
+        if facts.has(binary)
+            && facts.get("version") == node.engine_version
+            && facts.get("state") == "active"
+            && node.state == NodeState::Ready
+        {
+            out::line(&format!("{}: up to date", node.name));
+        } else {
+            pending.push((node, machine, facts));
+        }
+    }
+    let unlock_key = if membership.cluster().await?.autolock {
+        membership.unlock_key().await?
+    } else {
+        None
+    };
+    for (node, machine, facts) in pending {
+        if wanted.dry_run {
+            out::line(&format!(
+                "{}: would upgrade from {}",
+                node.name, node.engine_version
+            ));
+            continue;
+        }
+        out::note(&format!("Upgrading {}", node.name));
+        let upgraded = async {
+            if check_quorum(&membership.nodes().await?, node)? {
+                out::warning(
+                    "with fewer than three managers, the cluster's API pauses while this one restarts",
+                );
+            }
+            if !facts.has(binary) {
+                machine.install(binary).await?;
+                // An upload can take minutes.
+                check_quorum(&membership.nodes().await?, node)?;
+            }
+            machine.restart(false).await?;
+            let facts = machine.probe().await?;
+            if let Some(key) = unlock_key
+                .as_ref()
+                .filter(|_| facts.get("state") == "locked")
+            {
+                machine.orc(&["swarm", "unlock"], key).await?;
+            }
+            wait_until_ready(
+                membership,
+                &machine,
+                &node.name,
+                facts.get("version"),
+                wanted.timeout,
+            )
+            .await
+        };
+        let now = upgraded
+            .await
+            .context(|| format!("the upgrade stopped at node {}", node.name))?;
+        out::line(&format!(
+            "{}: upgraded from {} to {}",
+            node.name, node.engine_version, now.engine_version
+        ));
+    }
+    Ok(())
+}
+
+async fn reach(node: &Node, wanted: &Upgrade) -> Result<(Machine, Facts)> {
+    let is_local = wanted.local.as_ref() == Some(&node.id);
+    let machine = Machine(
+        (!is_local)
+            .then(|| login(node, wanted.user.as_ref()))
+            .transpose()?,
+    );
+    let facts = machine.probe().await?;
+    // A daemon that is locked or does not start cannot say which node it is.
+    let is_silent = matches!(facts.get("state"), "" | "locked") && !facts.get("digest").is_empty();
+    if !facts.is(node) && !is_silent {
+        return Err(Error::conflict(format!(
+            "root's orc on {} is not this node: set its address with `orc node update --label-add {}=HOST`",
+            facts.get("hostname"),
+            SSH_LABELS[1]
+        )));
+    }
+    Ok((machine, facts))
+}
+
+fn login(node: &Node, user: Option<&String>) -> Result<SshAddress> {
+    let [own_user, host, port] = SSH_LABELS.map(|key| node.spec.labels.get(key));
+    let host = host
+        .cloned()
+        .or(node.address.map(|address| address.to_string()));
+    let [user, port] = [user.or(own_user), port].map(|part| part.map_or("", String::as_str));
+    format!("{user}@[{}]:{port}", host.unwrap_or_default()).parse()
+}
+
+/// Fails if restarting `node` would cost a quorum that the cluster could keep. Returns whether it cannot.
+fn check_quorum(nodes: &[Node], node: &Node) -> Result<bool> {
+    let others = nodes
+        .iter()
+        .filter(|other| other.spec.is_manager && other.id != node.id);
+    let (ready, down): (Vec<&Node>, Vec<&Node>) =
+        others.partition(|other| other.state == NodeState::Ready);
+    let keeps_quorum = !node.spec.is_manager || ready.len() > down.len() + 1;
+    if !keeps_quorum && !down.is_empty() {
+        let down = Vec::from_iter(down.iter().map(|other| other.name.as_str())).join(", ");
+        return Err(Error::conflict(format!(
+            "restarting it would cost the quorum: bring back or demote {down} first"
+        )));
+    }
+    Ok(!keeps_quorum)
+}
