@@ -4,7 +4,10 @@
 //! tokio and never compare two wall-clock readings.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
@@ -33,33 +36,57 @@ impl Clock for SystemClock {
         reason = "the one place that reads the wall clock"
     )]
     fn now(&self) -> Time {
-        SystemTime::now().into()
+        let Time(now) = SystemTime::now().into();
+        Time(now.saturating_add(Time::from_secs(offset_secs()).0))
     }
+}
+
+/// The environment variable that names a file with seconds to add to [`SystemClock`], and its value, to pass on to
+/// orc's other processes. Only test builds, which have the `failpoints` feature, read it.
+pub fn offset_variable() -> Option<(&'static str, &'static Path)> {
+    const NAME: &str = "ORC_CLOCK_OFFSET_FILE";
+    static FILE: LazyLock<Option<PathBuf>> =
+        LazyLock::new(|| std::env::var_os(NAME).map(PathBuf::from));
+    if !cfg!(feature = "failpoints") {
+        return None;
+    }
+    Some((NAME, FILE.as_deref()?))
+}
+
+fn offset_secs() -> i64 {
+    // The file is empty for a moment while a shell rewrites it.
+    static LAST: AtomicI64 = AtomicI64::new(0);
+    let Some((_, file)) = offset_variable() else {
+        return 0;
+    };
+    if let Ok(Ok(secs)) = std::fs::read_to_string(file).map(|text| text.trim().parse()) {
+        LAST.store(secs, Ordering::Relaxed);
+    }
+    LAST.load(Ordering::Relaxed)
 }
 
 /// A clock that a test sets by hand.
 #[cfg(any(test, feature = "fake"))]
 #[derive(Debug, Default)]
-pub struct FakeClock(std::sync::atomic::AtomicI64);
+pub struct FakeClock(AtomicI64);
 
 #[cfg(any(test, feature = "fake"))]
 impl FakeClock {
     /// A clock that shows `now` until it is moved.
     pub fn at(now: Time) -> Self {
-        Self(std::sync::atomic::AtomicI64::new(now.0))
+        Self(AtomicI64::new(now.0))
     }
 
     /// Moves the clock forward.
     pub fn advance(&self, by: Duration) {
-        self.0
-            .fetch_add(nanos(by), std::sync::atomic::Ordering::SeqCst);
+        self.0.fetch_add(nanos(by), Ordering::SeqCst);
     }
 }
 
 #[cfg(any(test, feature = "fake"))]
 impl Clock for FakeClock {
     fn now(&self) -> Time {
-        Time(self.0.load(std::sync::atomic::Ordering::SeqCst))
+        Time(self.0.load(Ordering::SeqCst))
     }
 }
 

@@ -106,6 +106,7 @@ fn spawn(flags: &[OsString], log: &File) -> std::io::Result<Child> {
         .args(flags)
         .args(["daemon", "run", "--detached"])
         .envs(kept)
+        .envs(orc_base::clock::offset_variable())
         .current_dir("/")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)

@@ -214,6 +214,9 @@ pub(crate) fn environment(record: &Record, node: &Node) -> BTreeMap<&'static str
     if let Some(file) = &record.registries.file {
         all.insert("ORC_REGISTRIES", file.display().to_string());
     }
+    if let Some((name, file)) = orc_base::clock::offset_variable() {
+        all.insert(name, file.display().to_string());
+    }
     all
 }
 

@@ -46,6 +46,7 @@ impl Launcher {
             .arg0("orc")
             .arg("launcher")
             .env_clear()
+            .envs(orc_base::clock::offset_variable())
             .envs(is_nested().then_some((process::CGROUP_PARENT, cgroup_parent)))
             .current_dir("/")
             .stdin(Stdio::from(theirs))
