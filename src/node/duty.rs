@@ -83,7 +83,7 @@ async fn govern(outreach: &Outreach, dirs: &Dirs) -> Result<()> {
     };
     tokio::select! {
         ended = driver.run() => ended,
-        ended = keep(manager, identity, heartbeat) => ended,
+        ended = keep(manager, identity, heartbeat, &roots) => ended,
         ended = outreach.run() => ended,
         ended = autoscale(&*manager.objects, &outreach.calls, &rates, &*clock) => ended,
         never = ingress::run(manager.objects.clone(), dirs, &daemon, &rates, &*clock) => never,
@@ -122,8 +122,13 @@ async fn restore_quotas(manager: &Manager) -> Result<()> {
     }
 }
 
-/// Keeps up what follows from the records, and tries again what fails, until there is another heartbeat.
-async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Result<()> {
+/// Keeps up what follows from the records, and tries again what fails, until the heartbeat or the roots change.
+async fn keep(
+    manager: &Manager,
+    identity: &Identity,
+    heartbeat: Duration,
+    roots: &str,
+) -> Result<()> {
     let mut revision = manager.known.revision();
     loop {
         revision.mark_unchanged();
@@ -145,7 +150,9 @@ async fn keep(manager: &Manager, identity: &Identity, heartbeat: Duration) -> Re
         if let Err(error) = begin(manager).await {
             tracing::warn!(%error, "reconcile the cluster's built-in objects");
         }
-        if manager.members.cluster().await?.heartbeat != heartbeat {
+        if manager.members.cluster().await?.heartbeat != heartbeat
+            || manager.members.roots().await?.trusted().concat() != roots
+        {
             return Ok(());
         }
         // Its sender lives as long as this manager.

@@ -14,21 +14,18 @@ use orc_engine::Engine;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::Role;
-use orc_kube::pki::peer::Peer;
-use orc_kube::pki::renewal;
 use orc_kube::remote::RemoteObjects;
 use orc_kube::{
     ListOptions, Object, Objects, Patch, Scope, Target, WatchEvent, WatchOptions, WriteOptions,
 };
 use orc_store::RaftStore;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::node::{address, members, silence};
 use crate::record::{Fellow, Identity};
+use crate::renewal::{self, Outcome, Renewer};
 
 /// A pause after a failure.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -39,6 +36,8 @@ const FAILURES: u32 = 3;
 const DOUBT: Duration = Duration::from_secs(3);
 /// How often a manager asks whether the cluster has begun again without it.
 const LOOK: Duration = Duration::from_secs(15);
+/// If the clock is set back by less, timers are only delayed by that much.
+const MAX_STEP_BACK: Duration = Duration::from_secs(60);
 
 /// The age at which a node replaces its WireGuard key, as often as Docker Swarm replaces its own.
 const KEY_LIFE: Duration = Duration::from_secs(12 * 3600);
@@ -58,6 +57,18 @@ pub(crate) enum Turn {
     Again,
     /// Its store has stopped, as it does when the disk is full.
     StoreFailed,
+    /// The wall clock was set back, so the deadlines of the controllers and the agent are too far away.
+    ClockSetBack,
+}
+
+impl Turn {
+    fn after(renewal: &Outcome) -> Option<Self> {
+        match renewal {
+            Outcome::Renewed | Outcome::ClockSkew(_) => None,
+            Outcome::RoleChanged => Some(Self::Role),
+            Outcome::Removed => Some(Self::Removed),
+        }
+    }
 }
 
 /// What this node knows of the others, and how it keeps that.
@@ -77,16 +88,27 @@ pub(crate) struct Follower {
 impl Follower {
     /// Follows until the node has to become something else.
     pub(crate) async fn follow(&self) -> Turn {
-        let chance = u16::from_be_bytes(orc_base::id::random_bytes());
+        tokio::select! {
+            turn = self.follow_cluster() => turn,
+            () = self.clock_set_back() => Turn::ClockSetBack,
+        }
+    }
+
+    async fn clock_set_back(&self) {
+        let clock = self.identity.clock();
+        loop {
+            let before = clock.now();
+            tokio::time::sleep(AGAIN).await;
+            if before.since(clock.now()) > MAX_STEP_BACK {
+                return;
+            }
+        }
+    }
+
+    async fn follow_cluster(&self) -> Turn {
+        let mut renewer = Renewer::new(self.identity.clone());
         let mut failures = 0;
         loop {
-            let due = match self.renewal_due(chance) {
-                Ok(due) => due,
-                Err(error) => {
-                    tracing::error!(%error, "read this node's certificate");
-                    DOUBT
-                }
-            };
             let wants_renewal = tokio::select! {
                 heard = self.hear() => match heard {
                     Ok(wants) => {
@@ -100,22 +122,15 @@ impl Follower {
                         error.kind() == Kind::Denied || failures % FAILURES == 0
                     }
                 },
-                () = tokio::time::sleep(due.max(AGAIN)) => true,
+                () = renewer.due() => true,
                 () = self.is_left_out() => true,
                 () = self.is_refused() => true,
                 turn = self.is_outdated() => return turn,
             };
-            if !wants_renewal {
-                continue;
-            }
-            let renewed = async { self.renew(&self.identity.door()?).await };
-            match renewed.await {
-                Ok(None) => {}
-                Ok(Some(turn)) => return turn,
-                Err(error) => {
-                    tracing::debug!(%error, "renew this node's certificate");
-                    tokio::time::sleep(AGAIN).await;
-                }
+            if wants_renewal
+                && let Some(turn) = renewer.attempt().await.as_ref().and_then(Turn::after)
+            {
+                return turn;
             }
         }
     }
@@ -152,15 +167,6 @@ impl Follower {
                 return;
             }
         }
-    }
-
-    fn renewal_due(&self, chance: u16) -> Result<Duration> {
-        let record = self.identity.record();
-        let leaf = CertificateDer::from_pem_slice(record.welcome.answer.chain.as_bytes())
-            .map_err(|_| Error::internal("invalid PEM data"))?;
-        let peer = Peer::read(&leaf)?;
-        let due = renewal::due(peer.not_before, peer.not_after, chance);
-        Ok(due.since(self.identity.clock().now()))
     }
 
     /// Listens to the Nodes; whether they say that this one needs another certificate.
@@ -230,6 +236,9 @@ impl Follower {
         let Some(own) = own else {
             return Ok(true);
         };
+        if let Err(error) = renewal::report(&self.identity, &*self.objects, own).await {
+            tracing::debug!(%error, "report the state of certificate renewal");
+        }
         if is_manager(own) != (record.role() == Role::Manager) {
             return Ok(true);
         }
@@ -309,23 +318,10 @@ impl Follower {
                 .await
                 .is_ok_and(|theirs| theirs > own)
             {
-                return self.renew(&other).await;
+                return Ok(Turn::after(&renewal::renew(&self.identity, &other).await?));
             }
         }
         Ok(None)
-    }
-
-    /// Gets the next certificate.
-    async fn renew(&self, door: &join::ManagerClient) -> Result<Option<Turn>> {
-        let record = self.identity.record();
-        let renewed = join::renew(door, record.place()).await?;
-        let Some((welcome, key)) = renewed else {
-            return Ok(Some(Turn::Removed));
-        };
-        let is_same =
-            welcome.answer.role == record.role() && welcome.member == record.welcome.member;
-        self.identity.take(welcome, key)?;
-        Ok((!is_same).then_some(Turn::Role))
     }
 }
 

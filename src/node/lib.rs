@@ -43,6 +43,7 @@ mod pipe;
 mod record;
 mod record_file;
 mod recovery;
+mod renewal;
 mod running;
 mod settings;
 mod task_logs;
@@ -270,6 +271,11 @@ impl Member {
                 self.halt(why).await;
                 tokio::time::sleep(AGAIN).await;
                 false
+            }
+            Turn::ClockSetBack => {
+                tracing::warn!("the clock was set back: restarting the cluster components");
+                let why = Error::unavailable("the node is restarting after a clock change");
+                self.halt(why).await.is_none()
             }
             Turn::Removed => {
                 self.is_removed.store(true, Ordering::Relaxed);

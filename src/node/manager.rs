@@ -154,17 +154,21 @@ impl Manager {
                 answer,
             })
         };
-        let gate = self.known.gate();
         let api = Arc::new(listen::Api(service));
         let part = Arc::new(raft_transport::Serve(Arc::new(self.store.clone())));
         Ok(vec![
             door(
                 orc_kube::pki::tls::API_PROTOCOLS,
-                gate.clone(),
+                self.known.gate(),
                 Accepted,
                 api,
             )?,
-            door(&[raft_transport::PROTOCOL], gate, Required, part)?,
+            door(
+                &[raft_transport::PROTOCOL],
+                self.known.raft_gate(),
+                Required,
+                part,
+            )?,
             door(&[join::PROTOCOL], open_gate(), Accepted, Arc::new(porter))?,
         ])
     }

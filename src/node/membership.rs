@@ -96,7 +96,7 @@ impl Membership for Member {
             },
             name: record.node,
         };
-        Ok(match why {
+        Ok(match why.or_else(|| crate::renewal::lockout(&identity)) {
             None => LocalState::Active(node),
             Some(error) => LocalState::Error { node, error },
         })

@@ -12,10 +12,11 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 /// Everything, layer by layer.
-static ALL: [&[&dyn Collector]; 4] = [
+static ALL: [&[&dyn Collector]; 5] = [
     orc_apiserver::metrics::METRICS,
     orc_cluster::metrics::METRICS,
     orc_store::metrics::METRICS,
+    crate::renewal::METRICS,
     &[&BUILD, &Process],
 ];
 

@@ -84,7 +84,7 @@ impl Outreach {
         }));
         let worker =
             NodeIdentity::new(self.identity.record().cluster(), node.name(), Role::Worker)?;
-        announce::send(self.identity.client()?, &worker, address, &managers).await
+        announce::send(self.identity.announcer()?, &worker, address, &managers).await
     }
 
     async fn report_volumes(&self, node: &Object) -> Result<()> {

@@ -18,8 +18,15 @@ use orc_kube::pki::tls::{self, ClientCertificates};
 use orc_kube::pki::trust::{Gate, Trust, open_gate};
 use orc_store::{KeySource, NodeId, SecretKey};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use crate::record_file;
+
+/// Nodes ignore the dates of a manager's certificate: its holder has the CA's key and could sign any dates, and
+/// managers that were off for long must form a quorum before anything can be renewed.
+const MANAGERS: &[Role] = &[Role::Manager];
+/// An expired worker can only use the join protocol, to renew, and be told where the managers are.
+const ALL_NODES: &[Role] = &[Role::Manager, Role::Worker];
 
 /// The file as it is written.
 #[derive(Clone, Serialize, Deserialize)]
@@ -94,6 +101,8 @@ pub(crate) struct Identity {
     local: RwLock<Option<SocketAddr>>,
     /// Held while the cluster's unlock key is read and applied.
     pub(crate) unlock_key_turn: tokio::sync::Mutex<()>,
+    /// Why the certificate cannot be renewed, with the fix.
+    pub(crate) renewal_failure: watch::Sender<Option<Error>>,
     live: Arc<Live>,
     trust: Arc<Trust>,
     clock: Arc<dyn Clock>,
@@ -141,6 +150,7 @@ impl Identity {
             nodes: Arc::default(),
             local: RwLock::default(),
             unlock_key_turn: tokio::sync::Mutex::default(),
+            renewal_failure: watch::Sender::new(None),
             clock,
         }))
     }
@@ -158,16 +168,18 @@ impl Identity {
 
     /// Takes over what the cluster says now; connections that begin from now on show it.
     pub(crate) fn take(&self, mut welcome: JoinResponse, key: String) -> Result<()> {
-        // The trust first: whoever shows the new certificate is believed already.
-        self.trust.replace([welcome.answer.roots.as_str()])?;
-        self.live.replace(&welcome.answer.chain, &key)?;
+        let (answer, private_key) = (welcome.answer.clone(), key.clone());
+        Live::new(&answer.chain, &key)?;
+        self.trust.replace([answer.roots.as_str()])?;
+        // Stored before it is used: renewing with an unsaved certificate would supersede the one on disk.
         self.update(|record| {
             // A manager follows the unlock key in its store, which may be newer than this answer.
             if record.role() == welcome.answer.role {
                 welcome.unlock_key = record.welcome.unlock_key.take();
             }
             (record.welcome, record.key) = (welcome, key);
-        })
+        })?;
+        self.live.replace(&answer.chain, &private_key)
     }
 
     /// Changes the record, on disk first.
@@ -237,7 +249,16 @@ impl Identity {
 
     /// What this machine asks others with.
     pub(crate) fn client(&self) -> Result<rustls::ClientConfig> {
-        let (live, trust) = (self.live.clone(), self.trust.clone());
+        self.client_ignoring_dates_of(MANAGERS)
+    }
+
+    /// For telling a worker where the managers are.
+    pub(crate) fn announcer(&self) -> Result<rustls::ClientConfig> {
+        self.client_ignoring_dates_of(ALL_NODES)
+    }
+
+    fn client_ignoring_dates_of(&self, roles: &'static [Role]) -> Result<rustls::ClientConfig> {
+        let (live, trust) = (self.live.clone(), self.trust.ignoring_dates_of(roles));
         tls::client(Some(live), trust, open_gate(), &[], self.clock())
     }
 
@@ -248,7 +269,12 @@ impl Identity {
         clients: ClientCertificates,
         protocols: &[&str],
     ) -> Result<Arc<rustls::ServerConfig>> {
-        let (live, trust) = (self.live.clone(), self.trust.clone());
+        let roles = if protocols == [join::PROTOCOL] {
+            ALL_NODES
+        } else {
+            MANAGERS
+        };
+        let (live, trust) = (self.live.clone(), self.trust.ignoring_dates_of(roles));
         let config = tls::server(live, trust, gate, clients, protocols, self.clock())?;
         Ok(Arc::new(config))
     }

@@ -90,7 +90,8 @@ impl JoinServer {
             }
             Question::Renew { request, place } => {
                 let peer = node()?;
-                if !self.members.knows(peer).await? {
+                // A node that gets this answer removes its tasks.
+                if self.members.was_removed(peer).await? {
                     return Ok(Value::Null);
                 }
                 let networks = self.members.cluster().await?.networks;
@@ -128,7 +129,9 @@ impl JoinServer {
         let node = name(peer)?;
         let removed = || Error::denied(format!("node {node} was removed from the cluster"));
         if !self.members.knows(peer).await? {
-            return Err(removed());
+            return Err(Error::denied(format!(
+                "this certificate of node {node} is not on record"
+            )));
         }
         let mut nodes = self.members.nodes().await?.into_iter();
         nodes.find(|(name, _)| name == node).ok_or_else(removed)

@@ -94,7 +94,7 @@ async fn serve(machine: &Machine, listener: TcpListener, directory: &std::path::
             protocols: &[raft_transport::PROTOCOL],
             tls: tls(
                 raft_transport::PROTOCOL,
-                known.gate(),
+                known.raft_gate(),
                 ClientCertificates::Required,
             ),
             answer: Arc::new(raft_transport::Serve(Arc::new(store.clone()))),

@@ -10,6 +10,7 @@ use orc_store::{Range, Read, Revision, Store, Update};
 use tokio::sync::watch;
 
 use crate::membership::records::{PLACE, Records};
+use crate::membership::standing::Standing;
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::trust::Gate;
@@ -63,7 +64,14 @@ impl Known {
     /// manager that has just joined, whoever has a certificate of the cluster is let in.
     pub fn gate(&self) -> Gate {
         let records = Arc::clone(&self.records);
-        Arc::new(move |peer| check(&records, peer))
+        Arc::new(move |peer| check(&records, peer, &[]))
+    }
+
+    /// The gate for raft. A manager that was off learns of new certificates and members only through raft, so this
+    /// refuses only what the records contradict. Raft itself refuses workers and the IDs of removed members.
+    pub fn raft_gate(&self) -> Gate {
+        let records = Arc::clone(&self.records);
+        Arc::new(move |peer| check(&records, peer, &[Standing::Newer, Standing::Unknown]))
     }
 
     /// The roots, and news of them.
@@ -77,12 +85,15 @@ impl Known {
     }
 }
 
-fn check(records: &RwLock<Option<Records>>, peer: &Peer) -> Result<()> {
+fn check(records: &RwLock<Option<Records>>, peer: &Peer, tolerated: &[Standing]) -> Result<()> {
     let records = records.read().unwrap_or_else(PoisonError::into_inner);
     let (Some(records), Some(node)) = (&*records, &peer.node) else {
         return Ok(());
     };
-    let (_, record) = records.node_of(peer)?;
+    if tolerated.contains(&records.standing(peer)) {
+        return Ok(());
+    }
+    let (_, record) = records.node_of(peer, &[Standing::Current])?;
     match record.role == node.role {
         true => Ok(()),
         false => Err(Error::denied(format!(

@@ -4,6 +4,7 @@
 //! /orc/cluster        which cluster this is            /orc/tokens/<id>    who may join, and as what
 //! /orc/roots          who signs, and who is believed   /orc/nodes/<name>   who did, and by which certificates
 //! /orc/signing        what signs tokens of pods        /orc/shares/<n>     whose addresses of pods these are
+//! /orc/removed        serial numbers of removed nodes
 //! ```
 //!
 //! Every change is one transaction under guards, so two managers cannot let two machines in by one use of
@@ -17,6 +18,7 @@ mod networks;
 mod reconcile;
 mod records;
 mod recovery;
+mod standing;
 #[cfg(test)]
 mod tests;
 
@@ -29,11 +31,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_store::{Change, Guard, NodeId, Read, SecretKey, Store, Transaction, Verdict};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 
 use crate::auth::jwt::Keys;
 use crate::membership::records::{Records, key};
+use crate::membership::standing::Standing;
 use orc_kube::pki::authority::{self, Issued, NODE_LIFE};
 use orc_kube::pki::identity::{
     ADMINISTRATORS, NodeIdentity, Role, ServedName, Subject, served_names,
@@ -41,6 +42,7 @@ use orc_kube::pki::identity::{
 use orc_kube::pki::join::{self, JoinAnswer, JoinRequest};
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::rotation::Roots;
+use orc_kube::pki::serial::Serial;
 use orc_kube::pki::token::{self, JoinToken, MANAGER_LIFE, TokenRecord, WORKER_LIFE};
 
 pub use cache::Known;
@@ -55,8 +57,6 @@ pub const HEARTBEAT: Duration = Duration::from_secs(2);
 const FASTEST: Duration = Duration::from_millis(250);
 /// How often a change is tried against others that come first.
 const TRIES: usize = 200;
-/// Certificates of one node that are good at once: the current one, and the next until it is shown.
-const CERTIFICATES: usize = 2;
 
 /// `Invalid` for a validity period of node certificates that is too short, or beyond the root's. Certificates
 /// are backdated by an hour, so one with less than two hours would be due for renewal almost at once.
@@ -95,7 +95,7 @@ impl Founding {
         let roots = Roots::first(cluster, now)?;
         let (request, key_of_node) = authority::request()?;
         let names = served_names(Role::Manager, address.ip(), &networks.api_addresses());
-        let answer = sign(&roots, &identity, &request, names, now, NODE_LIFE)?;
+        let answer = sign(&roots, &identity, None, &request, names, now, NODE_LIFE)?;
         let record = NodeRecord {
             role: Role::Manager,
             member: Some(member),
@@ -348,7 +348,12 @@ impl Members {
 
     /// Whether a certificate is that of a node of this cluster; it is not any more once the node was removed.
     pub async fn knows(&self, peer: &Peer) -> Result<bool> {
-        Ok(self.read().await?.node_of(peer).is_ok())
+        Ok(self.read().await?.standing(peer) == Standing::Current)
+    }
+
+    /// Whether the removal of a certificate's node is on record.
+    pub async fn was_removed(&self, peer: &Peer) -> Result<bool> {
+        Ok(self.read().await?.standing(peer) == Standing::Removed)
     }
 
     /// The next certificate of a node that has one: base64 of a request, as for joining. `Denied` when it is
@@ -363,17 +368,25 @@ impl Members {
             .decode(request)
             .map_err(|_| Error::invalid("the certificate signing request is not valid base64"))?;
         self.change(|records, now| {
-            let (name, mut record) = records.node_of(peer)?;
+            let (name, mut record) =
+                records.node_of(peer, &[Standing::Current, Standing::Newer])?;
             let identity = NodeIdentity::new(&records.cluster.id, &name, record.role)?;
             let api = records.cluster.networks.api_addresses();
             let names = served_names(record.role, address.ip(), &api);
             let life = records.cluster.node_life();
-            let answer = sign(&records.roots, &identity, &request, names, now, life)?;
+            let previous = Serial::parse(&peer.serial);
+            let answer = sign(
+                &records.roots,
+                &identity,
+                previous,
+                &request,
+                names,
+                now,
+                life,
+            )?;
             record.address = address;
             // What it shows now, and what it will show.
-            record.certificates.retain(|serial| *serial == peer.serial);
-            record.certificates.push(serial(&answer)?);
-            assert!(record.certificates.len() <= CERTIFICATES);
+            record.certificates = vec![peer.serial.clone(), serial(&answer)?];
             let guards = vec![records.roots_unchanged()?, records.node_unchanged(&name)?];
             Ok((answer, guards, vec![records::put("nodes", &name, &record)?]))
         })
@@ -406,8 +419,10 @@ impl Members {
     pub async fn remove(&self, node: &str) -> Result<NodeRecord> {
         self.change(|records, _| {
             let record = records.node(node)?;
-            let guards = vec![records.node_unchanged(node)?];
+            let (unchanged, removal) = records.record_removal(&record)?;
+            let guards = vec![records.node_unchanged(node)?, unchanged];
             let changes = vec![
+                removal,
                 Change::Remove(key("shares", &record.share.to_string())?),
                 Change::Remove(key("nodes", node)?),
             ];
@@ -425,6 +440,22 @@ impl Members {
                 vec![records.roots_unchanged()?],
                 vec![records::put("roots", "", &roots)?],
             ))
+        })
+        .await
+    }
+
+    /// Extends the root certificate before it expires, or if a wrong clock dated it.
+    pub async fn extend_root(&self) -> Result<()> {
+        self.change(|records, now| {
+            let mut roots = records.roots.clone();
+            let mut changes = Vec::new();
+            if let Roots::Stable { root } = &mut roots
+                && let Some(certificate) = records.roots.signer()?.extended(now)?
+            {
+                root.certificate = certificate;
+                changes.push(records::put("roots", "", &roots)?);
+            }
+            Ok(((), vec![records.roots_unchanged()?], changes))
         })
         .await
     }
@@ -493,6 +524,7 @@ impl Members {
 fn sign(
     roots: &Roots,
     identity: &NodeIdentity,
+    previous: Option<Serial>,
     request: &[u8],
     names: Vec<ServedName>,
     now: Time,
@@ -502,7 +534,9 @@ fn sign(
         identity: identity.clone(),
         names,
     };
-    let certificate = roots.signer()?.sign(request, &subject, now, life)?;
+    let certificate = roots
+        .signer()?
+        .sign_after(previous, request, &subject, now, life)?;
     Ok(JoinAnswer {
         cluster: identity.cluster.clone(),
         role: identity.role,
@@ -513,7 +547,5 @@ fn sign(
 
 /// The number of the certificate in an answer.
 fn serial(answer: &JoinAnswer) -> Result<String> {
-    let leaf = CertificateDer::from_pem_slice(answer.chain.as_bytes())
-        .map_err(|_| Error::internal("failed to parse the newly issued certificate"))?;
-    Ok(Peer::read(&leaf)?.serial)
+    Ok(Peer::from_pem(&answer.chain)?.serial)
 }

@@ -68,6 +68,7 @@ pub async fn reconcile(
     });
     let stepped = members.step_root(&progress.collect::<Vec<_>>()).await;
     failures.extend(stepped.err());
+    failures.extend(members.extend_root().await.err());
     let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
     let api = managers.map(|(_, node)| match local_port {
         Some(port) if nodes.len() == 1 => (cluster.networks.gateway_of(node.share), port).into(),

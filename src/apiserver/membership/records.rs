@@ -4,19 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use orc_base::{Context as _, Error, Kind, Result, Time};
+use orc_base::{Context as _, Error, Result, Time};
 use orc_store::{Change, Entry, Guard, Key, NodeId, Range, Read, Revision, SecretKey, Store};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::membership::networks::Networks;
 use orc_kube::pki::identity::Role;
-use orc_kube::pki::peer::Peer;
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::token::TokenRecord;
 
 /// What all keys begin with.
 pub(super) const PLACE: &str = "/orc/";
+/// A node whose removal is forgotten is still refused, but is not told to remove its tasks.
+const MAX_REMOVED: usize = 512;
 
 /// Which cluster it is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,6 +77,9 @@ pub(super) struct Records {
     roots_revision: Revision,
     pub(super) tokens: Vec<(TokenRecord, Revision)>,
     pub(super) nodes: BTreeMap<String, (NodeRecord, Revision)>,
+    /// The serial numbers of removed nodes, newest first.
+    pub(super) removed: Vec<String>,
+    removed_revision: Option<Revision>,
 }
 
 impl Records {
@@ -91,11 +95,16 @@ impl Records {
     pub(super) fn of(entries: &[Entry]) -> Result<Self> {
         let (mut cluster, mut roots) = (None, None);
         let (mut tokens, mut nodes) = (Vec::new(), BTreeMap::new());
+        let (mut removed, mut removed_revision) = (Vec::new(), None);
         for entry in entries {
             let name = entry.key.as_str().strip_prefix(PLACE).unwrap_or_default();
             match name.split_once('/') {
                 None if name == "cluster" => cluster = Some((value(entry)?, entry.modified)),
                 None if name == "roots" => roots = Some((value(entry)?, entry.modified)),
+                None if name == "removed" => {
+                    removed = value(entry)?;
+                    removed_revision = Some(entry.modified);
+                }
                 Some(("tokens", _)) => tokens.push((value(entry)?, entry.modified)),
                 Some(("nodes", node)) => {
                     nodes.insert(node.to_owned(), (value(entry)?, entry.modified));
@@ -114,6 +123,8 @@ impl Records {
             roots_revision,
             tokens,
             nodes,
+            removed,
+            removed_revision,
         })
     }
 
@@ -140,22 +151,17 @@ impl Records {
             .ok_or_else(|| Error::not_found(format!("node {name} not found")))
     }
 
-    /// The node whose certificate this is, if it still is one.
-    pub(super) fn node_of(&self, peer: &Peer) -> Result<(String, NodeRecord)> {
-        let identity = peer
-            .node
-            .as_ref()
-            .ok_or_else(|| Error::denied("the certificate is not a node certificate"))?;
-        match self.node(&identity.node) {
-            Ok(record) if record.certificates.contains(&peer.serial) => {
-                Ok((identity.node.clone(), record))
-            }
-            Err(error) if error.kind() != Kind::NotFound => Err(error),
-            _ => Err(Error::denied(format!(
-                "node {} was removed from the cluster",
-                identity.node
-            ))),
-        }
+    /// Adds a node's certificates to the removed ones.
+    pub(super) fn record_removal(&self, node: &NodeRecord) -> Result<(Guard, Change)> {
+        let guard = match self.removed_revision {
+            Some(revision) => Guard::Unchanged(key("removed", "")?, revision),
+            None => Guard::Absent(key("removed", "")?),
+        };
+        let serials = node.certificates.iter().chain(&self.removed);
+        Ok((
+            guard,
+            put("removed", "", &Vec::from_iter(serials.take(MAX_REMOVED)))?,
+        ))
     }
 
     pub(super) fn roots_unchanged(&self) -> Result<Guard> {

@@ -37,7 +37,7 @@ impl Members {
                 &records.cluster.networks.api_addresses(),
             );
             let life = records.cluster.node_life();
-            let answer = sign(&records.roots, &identity, &request, names, now, life)?;
+            let answer = sign(&records.roots, &identity, None, &request, names, now, life)?;
             let cluster = ClusterRecord {
                 again: records.cluster.again + 1,
                 ..records.cluster.clone()

@@ -16,6 +16,7 @@ use orc_store::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
+use super::records::put;
 use super::{Founding, Known, Members, Networks};
 use orc_kube::pki::authority;
 use orc_kube::pki::identity::Role;
@@ -76,6 +77,21 @@ impl World {
         let answer = self.members.admit(&request, Some(2), address(2)).await?;
         join::accept(&answer, node, self.clock.now())?;
         Ok(shown(&answer))
+    }
+
+    async fn renew(&self, peer: &Peer) -> orc_base::Result<Peer> {
+        let request = STANDARD.encode(authority::request().unwrap().0);
+        Ok(shown(
+            &self.members.renew(peer, &request, address(2)).await?,
+        ))
+    }
+
+    async fn write(&self, change: orc_base::Result<orc_store::Change>) {
+        let (guards, changes) = (Vec::new(), vec![change.unwrap()]);
+        self.store
+            .commit(Transaction { guards, changes })
+            .await
+            .unwrap();
     }
 
     async fn worker_token(&self) -> JoinToken {
@@ -246,7 +262,7 @@ async fn certificates_follow_each_other_and_the_role() {
             .await
             .unwrap_err()
             .to_string()
-            .contains("was removed")
+            .contains("was replaced")
     );
     let (_, record) = world.members.nodes().await.unwrap().pop().unwrap();
     assert_eq!((record.member, record.address), (Some(7), address(3)));
@@ -342,4 +358,64 @@ async fn nodes_that_join_at_once_all_succeed_with_one_retry_each() {
     let joins = names.iter().map(|name| world.join(&token, name));
     futures_util::future::try_join_all(joins).await.unwrap();
     assert!(store.1.load(Ordering::Relaxed) <= 2 * names.len());
+}
+
+#[tokio::test]
+async fn outdated_records_accept_newer_certificates_of_members_only() {
+    let world = World::new().await;
+    let token = world.worker_token().await;
+    let first = world.join(&token, "w1").await.unwrap();
+    let (_, backup) = world.members.nodes().await.unwrap().pop().unwrap();
+    let second = world.renew(&first).await.unwrap();
+    let third = world.renew(&second).await.unwrap();
+    world.members.remove("w1").await.unwrap();
+    for peer in [&first, &third] {
+        assert!(world.members.was_removed(peer).await.unwrap());
+    }
+    let namesake = world.join(&token, "w1").await.unwrap();
+
+    world.write(put("nodes", "w1", &backup)).await;
+    world.write(put("removed", "", &Vec::<String>::new())).await;
+    world.renew(&third).await.unwrap();
+    for refused in [&first, &second, &namesake] {
+        assert_eq!(world.renew(refused).await.unwrap_err().kind(), Kind::Denied);
+        assert!(!world.members.was_removed(refused).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn a_backup_without_lineages_accepts_certificates_issued_after_the_join() {
+    let world = World::new().await;
+    let joined = world.join(&world.worker_token().await, "w1").await.unwrap();
+    let (_, mut backup) = world.members.nodes().await.unwrap().pop().unwrap();
+    backup.certificates = vec!["41".repeat(16)];
+    world.write(put("nodes", "w1", &backup)).await;
+    let issued = |offset: i64| Peer {
+        serial: "42".repeat(16),
+        not_before: Time::from_secs(joined.not_before.secs() + offset),
+        ..joined.clone()
+    };
+    assert!(world.renew(&issued(10)).await.is_err());
+    world
+        .members
+        .begin_again("m1", 7, address(1))
+        .await
+        .unwrap();
+    assert!(world.renew(&issued(-10)).await.is_err());
+    world.renew(&issued(10)).await.unwrap();
+}
+
+#[tokio::test]
+async fn reads_recorded_removals() {
+    let world = World::new().await;
+    let text = include_str!("../../../tests/fixtures/removed-nodes-1/removed.json");
+    let serials: Vec<String> = serde_json::from_str(text).unwrap();
+    world.write(put("removed", "", &serials)).await;
+    for serial in serials {
+        let peer = Peer {
+            serial,
+            ..world.first.clone()
+        };
+        assert!(world.members.was_removed(&peer).await.unwrap());
+    }
 }

@@ -16,6 +16,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use crate::pki::identity::{NODES, ServedName, Subject};
+use crate::pki::peer::Peer;
+use crate::pki::serial::Serial;
 use crate::pki::token::Digest;
 
 /// How long a root is good for.
@@ -25,7 +27,7 @@ pub const NODE_LIFE: Duration = Duration::from_secs(30 * 86_400);
 /// The shortest life that may be asked for.
 pub const MIN_LIFE: Duration = Duration::from_secs(3600);
 /// How much earlier than now certificates begin: clocks differ.
-const BACKDATE: Duration = Duration::from_secs(3600);
+pub const BACKDATE: Duration = Duration::from_secs(3600);
 /// Bytes of a request to sign, at most.
 const MAX_REQUEST: usize = 16 * 1024;
 
@@ -51,10 +53,7 @@ impl Authority {
         // The name differs from root to root, so that nobody takes one for the other in a rotation.
         let serial = serial();
         let name = format!("orc {cluster} {:02x}{:02x}", serial[0], serial[1]);
-        let mut params = params(&name, now, ROOT_LIFE);
-        params.serial_number = Some(SerialNumber::from_slice(&serial));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let params = ca_params(&name, 1, now, ROOT_LIFE);
         let certificate = params.self_signed(&key).map_err(|error| failed(&error))?;
         Ok(Self {
             certificate: certificate.der().clone(),
@@ -87,6 +86,20 @@ impl Authority {
         pem(&self.certificate)
     }
 
+    /// The root certificate with a wider validity period, if it is not valid yet or has under two years left. Its
+    /// name and key stay and the period never shrinks, so doing this with a wrong clock invalidates nothing.
+    pub fn extended(&self, now: Time) -> Result<Option<String>> {
+        let root = Peer::read(&self.certificate)?;
+        if root.not_before <= now && now.plus(ROOT_LIFE / 5) <= root.not_after {
+            return Ok(None);
+        }
+        let start = now.min(root.not_before.plus(BACKDATE));
+        let end = root.not_after.max(now.plus(ROOT_LIFE));
+        let signed =
+            ca_params(&root.common_name, 1, start, end.since(start)).self_signed(self.issuer.key());
+        Ok(Some(signed.map_err(|error| failed(&error))?.pem()))
+    }
+
     /// The private key as PEM. Nothing but the store, encrypted, may keep it.
     pub fn key(&self) -> String {
         self.issuer.key().serialize_pem()
@@ -106,6 +119,18 @@ impl Authority {
         now: Time,
         life: Duration,
     ) -> Result<String> {
+        self.sign_after(None, request, subject, now, life)
+    }
+
+    /// Like [`Authority::sign`], for the certificate that replaces the `previous` one.
+    pub fn sign_after(
+        &self,
+        previous: Option<Serial>,
+        request: &[u8],
+        subject: &Subject,
+        now: Time,
+        life: Duration,
+    ) -> Result<String> {
         if request.len() > MAX_REQUEST {
             return Err(Error::invalid(format!(
                 "the certificate signing request exceeds {MAX_REQUEST} bytes"
@@ -120,7 +145,7 @@ impl Authority {
                 "invalid certificate signing request: only ECDSA P-256 keys are supported",
             ));
         }
-        self.certify(&request.public_key, subject, now, life)
+        self.certify(previous, &request.public_key, subject, now, life)
     }
 
     /// Signs a user's request (PEM) for the name and the group in its subject. `Invalid` for names that
@@ -157,6 +182,7 @@ impl Authority {
             ));
         }
         self.certify(
+            None,
             &verified.public_key,
             &Subject::User { name, groups },
             now,
@@ -168,7 +194,7 @@ impl Authority {
     pub fn issue(&self, subject: &Subject, now: Time, life: Duration) -> Result<Issued> {
         let key = new_key()?;
         Ok(Issued {
-            certificate: self.certify(&key, subject, now, life)?,
+            certificate: self.certify(None, &key, subject, now, life)?,
             key: key.serialize_pem(),
         })
     }
@@ -183,10 +209,7 @@ impl Authority {
             .iter_common_name()
             .find_map(|name| name.as_str().ok())
             .unwrap_or_default();
-        let mut params = params(name, now, ROOT_LIFE);
-        params.serial_number = Some(SerialNumber::from_slice(&serial()));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let mut params = ca_params(name, 0, now, ROOT_LIFE);
         params.use_authority_key_identifier_extension = true;
         let signed = params
             .signed_by(other.issuer.key(), &self.issuer)
@@ -196,6 +219,7 @@ impl Authority {
 
     fn certify(
         &self,
+        previous: Option<Serial>,
         key: &impl PublicKeyData,
         subject: &Subject,
         now: Time,
@@ -207,7 +231,8 @@ impl Authority {
             ));
         }
         let mut params = leaf(subject, now, life).context(|| "create certificate")?;
-        params.serial_number = Some(SerialNumber::from_slice(&serial()));
+        let serial = previous.map_or_else(Serial::first, Serial::next);
+        params.serial_number = Some(SerialNumber::from_slice(&serial.generate()));
         params.use_authority_key_identifier_extension = true;
         let signed = params
             .signed_by(key, &self.issuer)
@@ -302,6 +327,14 @@ fn leaf(subject: &Subject, now: Time, life: Duration) -> Result<CertificateParam
     Ok(params)
 }
 
+fn ca_params(name: &str, path_length: u8, now: Time, life: Duration) -> CertificateParams {
+    let mut params = params(name, now, life);
+    params.serial_number = Some(SerialNumber::from_slice(&serial()));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(path_length));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
 fn params(name: &str, now: Time, life: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -341,7 +374,6 @@ fn failed(error: &rcgen::Error) -> Error {
 mod tests {
     use super::*;
     use crate::pki::identity::{NodeIdentity, Role};
-    use crate::pki::peer::Peer;
 
     fn noon() -> Time {
         "2026-11-21T12:00:00Z".parse().unwrap()

@@ -17,6 +17,7 @@ pub mod live;
 pub mod peer;
 pub mod renewal;
 pub mod rotation;
+pub mod serial;
 pub mod tls;
 pub mod token;
 pub mod trust;

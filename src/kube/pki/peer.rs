@@ -25,6 +25,18 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// Reads the first certificate of a chain in PEM.
+    pub fn from_pem(chain: &str) -> Result<Self> {
+        let (_, leaf) = x509_parser::pem::parse_x509_pem(chain.as_bytes())
+            .map_err(|_| Error::invalid("invalid certificate: not PEM-encoded"))?;
+        Self::read(&leaf.contents)
+    }
+
+    /// Whether `now` is within the validity period.
+    pub fn is_valid_at(&self, now: Time) -> bool {
+        (self.not_before..self.not_after).contains(&now)
+    }
+
     /// Reads a certificate. `Invalid` when it is none, or has a URI that names no machine of ours.
     pub fn read(certificate: &[u8]) -> Result<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(certificate)

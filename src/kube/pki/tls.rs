@@ -434,6 +434,37 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn dates_are_ignored_only_for_the_named_role_of_this_cluster() {
+        let roots = Roots::first("c1", noon()).unwrap();
+        let foreign = Roots::first("c1", noon()).unwrap();
+        let lenient = trust(&roots).ignoring_dates_of(&[Role::Manager]);
+        for now in [Time::EPOCH, noon().plus(DAY * 730)] {
+            for (signer, role, is_accepted) in [
+                (&roots, Role::Manager, true),
+                (&roots, Role::Worker, false),
+                (&foreign, Role::Manager, false),
+            ] {
+                let (shown, required) = (
+                    live(&roots, "m1", Role::Manager),
+                    ClientCertificates::Required,
+                );
+                let server = server(
+                    shown,
+                    lenient.clone(),
+                    open_gate(),
+                    required,
+                    &[],
+                    clock(now),
+                );
+                let shown = Some(live(signer, "n2", role));
+                let client = client(shown, lenient.clone(), open_gate(), &[], clock(now));
+                let (heard, _) = meet(server.unwrap(), client.unwrap()).await;
+                assert_eq!(heard == "hello", is_accepted, "{role} at {now}: {heard}");
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn a_token_finds_its_cluster_and_no_other() {
         let roots = Roots::first("c1", noon()).unwrap();
         let accept = |roots: &Roots| {

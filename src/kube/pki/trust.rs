@@ -6,7 +6,7 @@
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, Time};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature};
@@ -19,6 +19,7 @@ use rustls::{
     SignatureScheme,
 };
 
+use crate::pki::identity::Role;
 use crate::pki::peer::Peer;
 use crate::pki::token::Digest;
 
@@ -32,23 +33,57 @@ pub fn open_gate() -> Gate {
 
 /// The roots that are believed now.
 #[derive(Debug)]
-pub struct Trust(RwLock<Arc<RootCertStore>>);
+pub struct Trust {
+    roots: Arc<RwLock<Arc<RootCertStore>>>,
+    /// The roles whose certificates are accepted outside their validity period.
+    any_date: &'static [Role],
+}
 
 impl Trust {
     /// From certificates as PEM. `Invalid` when there is none.
     pub fn new<'c>(roots: impl IntoIterator<Item = &'c str>) -> Result<Self> {
-        Ok(Self(RwLock::new(read(roots)?)))
+        Ok(Self {
+            roots: Arc::new(RwLock::new(read(roots)?)),
+            any_date: &[],
+        })
+    }
+
+    /// A view of the same roots that ignores the validity period of nodes with these roles. Signatures, names and
+    /// the gate are still checked.
+    pub fn ignoring_dates_of(&self, roles: &'static [Role]) -> Arc<Self> {
+        Arc::new(Self {
+            roots: self.roots.clone(),
+            any_date: roles,
+        })
+    }
+
+    /// The time at which to verify a certificate's chain.
+    fn verification_time(&self, certificate: &[u8], now: UnixTime) -> UnixTime {
+        let is_exempt = |peer: &Peer| {
+            peer.node
+                .as_ref()
+                .is_some_and(|node| self.any_date.contains(&node.role))
+        };
+        let Some(peer) = Peer::read(certificate).ok().filter(is_exempt) else {
+            return now;
+        };
+        let now = Time::from_secs(now.as_secs().cast_signed());
+        UnixTime::since_unix_epoch(
+            now.max(peer.not_before)
+                .min(peer.not_after)
+                .since(Time::EPOCH),
+        )
     }
 
     /// Believes these from the next connection on. Errors as [`Trust::new`].
     pub fn replace<'c>(&self, roots: impl IntoIterator<Item = &'c str>) -> Result<()> {
         let next = read(roots)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.roots.write().unwrap_or_else(PoisonError::into_inner) = next;
         Ok(())
     }
 
     fn current(&self) -> Arc<RootCertStore> {
-        self.0
+        self.roots
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
@@ -103,6 +138,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
+        let now = self.trust.verification_time(end_entity, now);
         WebPkiClientVerifier::builder_with_provider(self.trust.current(), self.provider.clone())
             .build()
             .map_err(|error| rustls::Error::General(error.to_string()))?
@@ -167,9 +203,9 @@ impl ServerCertVerifier for Servers {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let roots = match &self.belief {
-            Belief::Roots(trust) => trust.current(),
-            Belief::Pinned(digest) => Arc::new(pinned(*digest, intermediates)?),
+        let (roots, now) = match &self.belief {
+            Belief::Roots(trust) => (trust.current(), trust.verification_time(end_entity, now)),
+            Belief::Pinned(digest) => (Arc::new(pinned(*digest, intermediates)?), now),
         };
         WebPkiServerVerifier::builder_with_provider(roots, self.provider.clone())
             .build()

@@ -1,0 +1,69 @@
+//! Serial numbers that link a node's certificates to each other.
+//!
+//! A serial has 8 bytes of lineage, 4 of generation and 8 random ones. A join starts a lineage, and each renewal
+//! increments the generation. A manager with outdated records can so tell a member's newer certificate from a
+//! superseded one, and from that of another host with the same name, without relying on any clock.
+//!
+//! Releases up to 0.2.0 used 16 random bytes. The first 8 become the lineage at the next renewal.
+
+use orc_base::id::random_bytes;
+
+/// The structured part of a serial number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Serial {
+    /// The same from a node's join to its removal.
+    pub lineage: u64,
+    /// Starts at 1. It is 0 for a certificate of an earlier release.
+    pub generation: u32,
+}
+
+impl Serial {
+    /// Starts a lineage.
+    pub(super) fn first() -> Self {
+        Self {
+            // DER keeps the length of a number that is positive and has no leading zero.
+            lineage: (u64::from_be_bytes(random_bytes()) >> 2) | (1 << 62),
+            generation: 1,
+        }
+    }
+
+    /// Reads hexadecimal digits. `None` if orc did not choose them.
+    pub fn parse(hex: &str) -> Option<Self> {
+        let generation = match hex.len() {
+            32 => 0,
+            40 => u32::from_str_radix(hex.get(16..24)?, 16).ok()?,
+            _ => return None,
+        };
+        let lineage = u64::from_str_radix(hex.get(..16)?, 16).ok()?;
+        Some(Self {
+            lineage,
+            generation,
+        })
+    }
+
+    pub(super) fn next(self) -> Self {
+        Self {
+            generation: self.generation.saturating_add(1),
+            ..self
+        }
+    }
+
+    /// A new serial number with this lineage and generation.
+    pub(super) fn generate(self) -> Vec<u8> {
+        [
+            &self.lineage.to_be_bytes()[..],
+            &self.generation.to_be_bytes()[..],
+            &random_bytes::<8>()[..],
+        ]
+        .concat()
+    }
+}
+
+#[test]
+fn a_serial_of_an_earlier_release_starts_a_lineage() {
+    let old = Serial::parse("4a0102030405060708090a0b0c0d0e0f").unwrap();
+    let next = orc_base::id::hex(&old.next().generate());
+    assert!(next.starts_with("4a0102030405060700000001"), "{next}");
+    assert_eq!(Serial::parse(&next), Some(old.next()));
+    assert_eq!(Serial::parse("01"), None);
+}

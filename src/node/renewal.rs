@@ -1,0 +1,256 @@
+//! Renews the node's certificate, and reports when that keeps failing.
+//!
+//! The node authenticates with its current key, even if the certificate has expired. A failure never stops a container.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_apiserver::join::{self, ManagerClient};
+use orc_base::metrics::{Collector, Gauge};
+use orc_base::{Error, Kind, Result, Time};
+use orc_kube::kinds::NODE;
+use orc_kube::pki::peer::Peer;
+use orc_kube::pki::renewal;
+use orc_kube::{Object, Objects, Patch, Subresource, Target, WriteOptions};
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::record::Identity;
+
+const CONDITION: &str = "CertificateRenewalFailing";
+/// Timers follow neither a suspended host nor a step of the wall clock, so the clock is polled.
+const POLL: Duration = Duration::from_secs(1);
+/// The delay after a failure doubles up to this.
+const MAX_RETRY: Duration = Duration::from_secs(10);
+/// The same while the clocks differ, when each attempt issues certificates.
+const MAX_SKEW_RETRY: Duration = Duration::from_secs(600);
+/// Fewer failures in a row are normal while managers start.
+const REPORT_AFTER: u32 = 3;
+const WARN_INTERVAL: Duration = Duration::from_secs(3600);
+
+static EXPIRY: Gauge = Gauge::new(
+    "orc_node_certificate_expiration_timestamp_seconds",
+    "When this node's certificate expires, in seconds since the Unix epoch.",
+);
+static FAILING: Gauge = Gauge::new(
+    "orc_node_certificate_renewal_failing",
+    "1 while this node cannot renew its certificate.",
+);
+pub(crate) static METRICS: &[&dyn Collector] = &[&EXPIRY, &FAILING];
+
+/// The result of a renewal that a manager answered.
+pub(crate) enum Outcome {
+    Renewed,
+    /// The new certificate is for another role or raft member.
+    RoleChanged,
+    Removed,
+    /// Renewed, but this manager's clock disagrees with ours.
+    ClockSkew(String),
+}
+
+/// Schedules renewals and counts their failures.
+pub(crate) struct Renewer {
+    identity: Arc<Identity>,
+    /// Spreads the renewals of a cluster's nodes.
+    jitter: u16,
+    failures: u32,
+    retry_at: Option<Instant>,
+    warned_at: Option<Instant>,
+}
+
+impl Renewer {
+    pub(crate) fn new(identity: Arc<Identity>) -> Self {
+        identity.renewal_failure.send_replace(None);
+        FAILING.with(&[]).set(0);
+        Self {
+            identity,
+            jitter: u16::from_be_bytes(orc_base::id::random_bytes()),
+            failures: 0,
+            retry_at: None,
+            warned_at: None,
+        }
+    }
+
+    /// Waits until the certificate should be renewed, or a failed renewal repeated.
+    pub(crate) async fn due(&self) {
+        let certificate = certificate(&self.identity);
+        if let Some(certificate) = &certificate {
+            EXPIRY.with(&[]).set(certificate.not_after.secs());
+        }
+        // A corrected clock ends the backoff.
+        let was_due = self.retry_at.is_some() && self.is_due(certificate.as_ref());
+        while self.is_due(certificate.as_ref()) == was_due
+            && self.retry_at.is_none_or(|at| Instant::now() < at)
+        {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn is_due(&self, certificate: Option<&Peer>) -> bool {
+        let now = self.identity.clock().now();
+        certificate.is_none_or(|own| !is_fresh(own, now, self.jitter))
+    }
+
+    /// Tries once. `None` if that failed.
+    pub(crate) async fn attempt(&mut self) -> Option<Outcome> {
+        let identity = self.identity.clone();
+        let result = async { renew(&identity, &identity.door()?).await }.await;
+        match &result {
+            Ok(Outcome::ClockSkew(manager)) => {
+                let error = Error::invalid(format!(
+                    "the clocks of this node and of manager {manager} differ: correct the wrong one"
+                ));
+                self.failed(error, MAX_SKEW_RETRY);
+            }
+            Ok(_) => {
+                if self.warned_at.is_some() {
+                    tracing::info!("renewed this node's certificate");
+                }
+                *self = Self::new(identity);
+                return result.ok();
+            }
+            Err(error) if error.kind() == Kind::Denied => {
+                let error = Error::denied(format!(
+                    "{error}; its containers keep running. Upgrade the managers if they run an older orc. If they were restored from a backup, restore a newer one, or run `orc swarm leave --force` here, `orc node rm {}` on a manager if it is listed, and `orc swarm join`",
+                    identity.record().node
+                ));
+                self.failed(error, MAX_RETRY);
+            }
+            Err(error) if self.failures > 0 || self.is_due(certificate(&identity).as_ref()) => {
+                let error = Error::unavailable(format!(
+                    "{error}; check that this node reaches a quorum of managers and can write to its data root"
+                ));
+                self.failed(error, MAX_RETRY);
+            }
+            // A node that has lost its managers asks for a renewal only to learn whether it is still a member.
+            Err(error) => tracing::debug!(%error, "renew this node's certificate"),
+        }
+        tokio::time::sleep(POLL).await;
+        result.ok()
+    }
+
+    fn failed(&mut self, error: Error, max_delay: Duration) {
+        self.failures = self.failures.saturating_add(1);
+        let delay = POLL * 2_u32.saturating_pow(self.failures);
+        self.retry_at = Some(Instant::now() + delay.min(max_delay));
+        if self.failures < REPORT_AFTER {
+            return;
+        }
+        let is_skew = error.kind() == Kind::Invalid;
+        let error = error.within(match certificate(&self.identity) {
+            Some(own) if own.not_after <= self.identity.clock().now() && !is_skew => {
+                format!(
+                    "renew this node's certificate, which expired at {}",
+                    own.not_after
+                )
+            }
+            _ => "renew this node's certificate".to_owned(),
+        });
+        let previous = self
+            .identity
+            .renewal_failure
+            .send_replace(Some(error.clone()));
+        if previous.is_none_or(|previous| previous.kind() != error.kind())
+            || self
+                .warned_at
+                .is_none_or(|at| at.elapsed() >= WARN_INTERVAL)
+        {
+            tracing::warn!("{error}");
+            self.warned_at = Some(Instant::now());
+        }
+        FAILING.with(&[]).set(1);
+    }
+}
+
+fn certificate(identity: &Identity) -> Option<Peer> {
+    Peer::from_pem(&identity.record().welcome.answer.chain).ok()
+}
+
+/// Whether a certificate is valid and not yet due for renewal.
+fn is_fresh(certificate: &Peer, now: Time, jitter: u16) -> bool {
+    let (start, end) = (certificate.not_before, certificate.not_after);
+    (start..renewal::due(start, end, jitter)).contains(&now)
+}
+
+/// Asks the managers in turn, because one may run an older release or have a wrong clock.
+pub(crate) async fn renew(identity: &Identity, client: &ManagerClient) -> Result<Outcome> {
+    let record = identity.record();
+    let (mut issued, mut skewed, mut errors) = (None, None, Vec::new());
+    for manager in &client.managers {
+        match join::renew(&client.to(manager), record.place()).await {
+            Ok(None) => return Ok(Outcome::Removed),
+            Ok(Some((welcome, key))) => {
+                let certificate = Peer::from_pem(&welcome.answer.chain)?;
+                issued = Some((welcome, key));
+                if is_fresh(&certificate, identity.clock().now(), 0) {
+                    // That a manager agrees with its own clock proves nothing.
+                    skewed.take_if(|_| manager.node != record.node);
+                    break;
+                }
+                skewed = Some(manager.node.clone());
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    let Some((welcome, key)) = issued else {
+        let error = errors
+            .into_iter()
+            .min_by_key(|error| error.kind() != Kind::Denied);
+        return Err(error.unwrap_or_else(|| Error::unavailable("no known cluster managers")));
+    };
+    let is_same = welcome.answer.role == record.role() && welcome.member == record.welcome.member;
+    // A file permission error is no refusal by the cluster.
+    identity
+        .take(welcome, key)
+        .map_err(|error| error.with_kind(Kind::Unavailable))?;
+    if is_same {
+        Ok(skewed.map_or(Outcome::Renewed, Outcome::ClockSkew))
+    } else {
+        Ok(Outcome::RoleChanged)
+    }
+}
+
+/// The failure, if it keeps this node out of its cluster, where no Node condition can then report it.
+pub(crate) fn lockout(identity: &Identity) -> Option<String> {
+    let error = identity.renewal_failure.borrow().clone()?;
+    let is_locked_out = match error.kind() {
+        Kind::Denied => true,
+        Kind::Unavailable => !certificate(identity)?.is_valid_at(identity.clock().now()),
+        _ => false,
+    };
+    is_locked_out.then(|| error.to_string())
+}
+
+/// Keeps the condition of this node's `Node` current. It is absent while renewals work.
+pub(crate) async fn report(
+    identity: &Identity,
+    objects: &dyn Objects,
+    node: &Object,
+) -> Result<()> {
+    let message = identity
+        .renewal_failure
+        .borrow()
+        .as_ref()
+        .map(Error::to_string);
+    let mut conditions = node.list(&["status", "conditions"]).iter();
+    let reported = conditions.find(|condition| condition["type"] == CONDITION);
+    if reported.and_then(|condition| condition["message"].as_str()) == message.as_deref() {
+        return Ok(());
+    }
+    let condition = match message {
+        None => json!({ "type": CONDITION, "$patch": "delete" }),
+        Some(message) => json!({
+            "type": CONDITION,
+            "status": "True",
+            "reason": "RenewalFailed",
+            "message": message,
+            "lastTransitionTime": orc_kube::seconds(identity.clock().now()),
+        }),
+    };
+    let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
+    let target = Target::of(&NODE, node).below(Subresource::Status);
+    objects
+        .patch(&target, &patch, &WriteOptions::by("orc-node"))
+        .await?;
+    Ok(())
+}
