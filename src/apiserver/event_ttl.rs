@@ -18,7 +18,9 @@ const AT_ONCE: usize = 100;
 pub async fn forget_events(objects: &dyn Objects, now: Time) -> Result<()> {
     let all = Scope::all(&CORE_EVENT);
     let list = objects.list(&all, &ListOptions::default()).await?;
-    let is_old = |event: &&Object| last_seen(event).is_some_and(|seen| now.since(seen) > LIFE);
+    let is_old = |event: &&Object| {
+        last_seen(event).is_some_and(|seen| now.since(seen) > LIFE || seen.is_far_ahead_of(now))
+    };
     let old: Vec<Write> = list
         .items
         .iter()

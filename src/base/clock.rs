@@ -119,6 +119,11 @@ impl Time {
         Duration::from_nanos(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))
     }
 
+    /// Whether this recorded moment is over an hour after `now`, so that the clock was wrong then or is now.
+    pub fn is_far_ahead_of(self, now: Time) -> bool {
+        self.since(now) > Duration::from_secs(3600)
+    }
+
     /// This moment moved forward.
     #[must_use]
     pub fn plus(self, by: Duration) -> Self {

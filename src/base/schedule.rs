@@ -81,6 +81,19 @@ impl Schedule {
         (latest > since).then_some(latest)
     }
 
+    /// The time to count from: that of the `last` run, unless a wrong clock put it into the future. Then a cron
+    /// schedule continues with its next match, and an interval starts again with a run.
+    pub fn origin(&self, last: Time, now: Time) -> Time {
+        if !last.is_far_ahead_of(now) {
+            return last;
+        }
+        let back = match &self.rule {
+            Rule::Every(interval) => interval.as_secs(),
+            Rule::Cron(_) => 60,
+        };
+        Time::from_secs(now.secs().saturating_sub_unsigned(back))
+    }
+
     fn local(&self, time: Time) -> Option<ZonedDateTime> {
         let time = Timestamp::from_second(time.secs()).ok()?;
         Some(time.to_zoned_datetime(self.zone.clone()))
@@ -162,5 +175,20 @@ fn finds_the_next_run() {
     }
     for text in ["", "* * * *", "* * * * * *", "61 * * * *", "@every x"] {
         assert!(Schedule::parse(text, None).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_run_in_the_future_does_not_stop_the_schedule() {
+    let last = "2030-01-01T03:00:00Z".parse().unwrap();
+    for (text, now, next) in [
+        ("0 3 * * *", "2026-05-01T12:00:00Z", "2026-05-02T03:00:00Z"),
+        ("0 3 * * *", "2026-05-02T03:00:01Z", "2026-05-02T03:00:00Z"),
+        ("0 3 * * *", "2030-01-01T02:59:00Z", "2030-01-02T03:00:00Z"),
+        ("@every 5h", "2026-05-01T12:00:00Z", "2026-05-01T12:00:00Z"),
+    ] {
+        let schedule: Schedule = text.parse().unwrap();
+        let origin = schedule.origin(last, now.parse().unwrap());
+        assert_eq!(schedule.next(origin), next.parse().ok(), "{text} at {now}");
     }
 }

@@ -165,6 +165,13 @@ impl Known {
         {
             attempt.mark = known.mark.clone();
         }
+        // The restart delay counts from the exit, which a wrong clock may have dated.
+        if let Life::Ended(exit) = &mut attempt.life
+            && exit.finished_at.is_far_ahead_of(now)
+        {
+            let known = self.attempts.get(&attempt.id).and_then(Attempt::exit);
+            exit.finished_at = known.map_or(now, |known| known.finished_at.min(now));
+        }
         let began = self.attempts.get(&attempt.id).and_then(Attempt::began);
         let is_restarted = began.is_some() && began < attempt.began();
         if let Life::Runs { since } = attempt.life

@@ -38,6 +38,8 @@ use crate::object::Facts;
 
 /// How long to wait when nothing has a time.
 const CALM: Duration = Duration::from_secs(3600);
+/// Timers stand still while the host is suspended, but tokens expire.
+const MAX_SLEEP: Duration = Duration::from_secs(60);
 /// How long to wait with the next try after the cluster did not take a status.
 const UNTOLD: Duration = Duration::from_secs(1);
 /// How long a write may take.
@@ -102,7 +104,7 @@ impl Worker {
                 self.begin(step);
             }
             let next = [decision.again, tells].into_iter().flatten().min();
-            let wait = next.map_or(CALM, |next| next.since(now));
+            let wait = next.map_or(CALM, |next| next.since(now).min(MAX_SLEEP));
             tokio::select! {
                 () = self.mail.arrived() => {}
                 Some(done) = self.work.next() => self.settle(done),

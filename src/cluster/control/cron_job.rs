@@ -123,7 +123,7 @@ fn due(cron: &CronJob, spec: &CronJobSpec, now: Time, decision: &mut Decision) -
         .status
         .as_ref()
         .and_then(|status| status.last_schedule_time.as_ref());
-    let since = last.map_or(cron.created(), from_kube);
+    let since = schedule.origin(last.map_or(cron.created(), from_kube), now);
     let latest = schedule.latest(since, now);
     if let Some(next) = schedule
         .next(latest.unwrap_or(since))

@@ -76,7 +76,8 @@ pub(crate) fn restore(core: &Core, cell: &Cell) {
     }
 }
 
-fn next(core: &Core, cell: &Cell) -> Option<Time> {
+/// The first run after now.
+pub(crate) fn next(core: &Core, cell: &Cell) -> Option<Time> {
     // The label was validated when the container was created.
     let schedule: Schedule = cell
         .record()

@@ -23,6 +23,14 @@ pub(crate) async fn run_at(core: &Arc<Core>, cell: &Arc<Cell>, due: Time) -> Res
             && !core.closing.load(Ordering::Relaxed)
     };
     while is_wanted() && core.now() < due {
+        // A clock that was ahead chose `due`.
+        if schedule::next(core, cell).is_some_and(|next| due.is_far_ahead_of(next)) {
+            let _turn = cell.turn.lock().await;
+            if is_wanted() {
+                schedule::advance(core, cell).await;
+            }
+            return Ok(());
+        }
         tokio::time::sleep(due.since(core.now()).min(MAX_SLEEP)).await;
     }
     while is_wanted() && cell.phase().is_at_rest() && !dependencies::unmet(core, cell).is_empty() {

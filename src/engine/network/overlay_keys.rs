@@ -46,8 +46,11 @@ impl OverlayKeys {
         now: Time,
     ) -> Result<PublicKey> {
         let mut keys = self.read()?;
-        let is_current =
-            |key: &Key| key.generation == generation && now.since(key.created) < max_age;
+        let is_current = |key: &Key| {
+            key.generation == generation
+                && now.since(key.created) < max_age
+                && !key.created.is_far_ahead_of(now)
+        };
         if let Some(key) = keys.first().filter(|key| is_current(key)) {
             return Ok(key.private.public());
         }

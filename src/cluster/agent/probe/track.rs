@@ -87,7 +87,7 @@ impl Probes {
     ) -> Self {
         let track = |purpose: Purpose| {
             let delay = purpose.of(container).and_then(|p| p.initial_delay_seconds);
-            let first = since.plus(seconds(delay, 0)).max(now);
+            let first = since.min(now).plus(seconds(delay, 0)).max(now);
             Track {
                 next: first,
                 counts: first,

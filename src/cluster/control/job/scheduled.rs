@@ -51,14 +51,14 @@ pub(super) fn decide(cache: &Cache, view: &View<'_>, schedule: &Schedule, decisi
     if !replaced.into_iter().all(pods::has_ended) {
         return decision.look_again(now.plus(RETRY));
     }
-    own.sort_by_key(|pod| Reverse(pod.created()));
+    own.sort_by_key(|pod| (pod.created().is_far_ahead_of(now), Reverse(pod.created())));
     let last = job
         .annotations()
         .get(LAST_RUN)
         .and_then(|text| text.parse().ok());
     let completions = view.spec.completions.unwrap_or(0);
     let next = schedule
-        .next(last.unwrap_or(job.created()))
+        .next(schedule.origin(last.unwrap_or(job.created()), now))
         .filter(|_| completions > 0);
     let is_due = next.is_some_and(|next| next <= now);
     let (mut actions, mut succeeded) = (Vec::new(), 0);
