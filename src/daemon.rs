@@ -9,6 +9,7 @@ mod exporter;
 pub(crate) mod ingress;
 pub(crate) mod install;
 mod log;
+mod log_rotation;
 mod memory;
 mod network_config;
 pub(crate) mod rootless;
@@ -63,6 +64,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
     }
     log::init(config.log_level);
     install::leave_apparmor_profile();
+    log_rotation::enable(dirs.daemon_log());
     dirs.create()?;
     orc_base::failpoint::init(|| Some(dirs.run().to_owned()));
     match mode {

@@ -69,6 +69,7 @@ impl Listen {
     pub(crate) fn serve(self, socket: PathBuf, network: Option<&Path>) -> Result<()> {
         super::log::init("info");
         orc_runtime::process_state::reset()?;
+        super::log_rotation::enable(socket.with_extension("log"));
         if let Some(path) = network {
             bridge_net::set(std::fs::File::open(path)?.into())?;
         }

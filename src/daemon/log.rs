@@ -23,7 +23,7 @@ struct Lossy;
 
 impl Write for Lossy {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let _ = std::io::stderr().write_all(bytes);
+        let _ = super::log_rotation::write(bytes);
         Ok(bytes.len())
     }
 

@@ -14,6 +14,10 @@ use crate::kind::{ObjectKind, Selectable, Subresource};
 
 /// Keeps a deleted definition until its objects are deleted.
 pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
+/// The API server admits no further kinds once it has seen this many, including deleted ones.
+pub const MAX_INTERNED: usize = 20_000;
+
+static INTERNED: Mutex<BTreeMap<String, &'static ObjectKind>> = Mutex::new(BTreeMap::new());
 
 /// One version of a custom kind.
 #[derive(Debug, Clone, Copy)]
@@ -38,22 +42,35 @@ pub fn has_condition(status: &Value, name: &str) -> bool {
     conditions.any(|condition| condition["type"] == name && condition["status"] == "True")
 }
 
-fn intern(spec: &Value, version: &Value) -> &'static ObjectKind {
-    static INTERNED: Mutex<BTreeMap<String, &'static ObjectKind>> = Mutex::new(BTreeMap::new());
-    let (names, subresources) = (&spec["names"], &version["subresources"]);
-    let (status, scale) = (has(subresources, "status"), has(subresources, "scale"));
-    let fields = &version["selectableFields"];
-    let key = json!([
+/// Whether this process can take the kinds in the `spec` of a definition without exceeding [`MAX_INTERNED`].
+pub fn has_room(spec: &Value) -> bool {
+    let interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    let versions = items(spec, "versions").iter();
+    let new = versions.filter(|version| !interned.contains_key(&key(spec, version)));
+    new.count() <= MAX_INTERNED.saturating_sub(interned.len())
+}
+
+fn subresources(version: &Value) -> (bool, bool) {
+    let declared = &version["subresources"];
+    (has(declared, "status"), has(declared, "scale"))
+}
+
+fn key(spec: &Value, version: &Value) -> String {
+    json!([
         spec["group"],
         spec["scope"],
-        names,
+        spec["names"],
         version["name"],
-        status,
-        scale,
-        fields
-    ]);
+        subresources(version),
+        version["selectableFields"]
+    ])
+    .to_string()
+}
+
+fn intern(spec: &Value, version: &Value) -> &'static ObjectKind {
+    let (names, (status, scale)) = (&spec["names"], subresources(version));
     let mut interned = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
-    interned.entry(key.to_string()).or_insert_with(|| {
+    interned.entry(key(spec, version)).or_insert_with(|| {
         let keep = |text: &str| -> &'static str { text.to_owned().leak() };
         let list = |field| -> &'static [&'static str] {
             strings(names, field).map(keep).collect::<Vec<_>>().leak()
@@ -97,4 +114,14 @@ fn intern(spec: &Value, version: &Value) -> &'static ObjectKind {
             ..ObjectKind::BASE
         }))
     })
+}
+
+#[test]
+fn new_kinds_are_bounded() {
+    let spec = |count| {
+        let versions = (0..count).map(|number| json!({ "name": format!("v{number}") }));
+        json!({ "group": "bound.example", "versions": Vec::from_iter(versions) })
+    };
+    assert!(has_room(&spec(2)));
+    assert!(!has_room(&spec(MAX_INTERNED + 1)));
 }

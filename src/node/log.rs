@@ -11,6 +11,8 @@ const LOG_TAIL_BYTES: u64 = 8 << 10;
 pub fn last_line(path: &Path, begin: u64) -> Option<String> {
     let mut file = File::open(path).ok()?;
     let end = file.metadata().ok()?.len();
+    // The log may have been rotated since.
+    let begin = if begin > end { 0 } else { begin };
     file.seek(SeekFrom::Start(
         begin.max(end.saturating_sub(LOG_TAIL_BYTES)),
     ))

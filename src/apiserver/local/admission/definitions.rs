@@ -1,7 +1,7 @@
 //! Sets the status of a CustomResourceDefinition as it is written, so its kind is served from the next request on.
 
 use async_trait::async_trait;
-use orc_kube::custom::has_condition;
+use orc_kube::custom::{MAX_INTERNED, has_condition, has_room};
 use orc_kube::json::{strings, text};
 use orc_kube::kinds::{CUSTOM_DEFINITION, KINDS};
 use orc_kube::{Object, Result};
@@ -18,6 +18,12 @@ impl Plugin for Definitions {
     }
 
     async fn mutate(&self, request: &Request<'_>, definition: &mut Object) -> Result<()> {
+        if !has_room(definition.get(&["spec"])) {
+            let why = format!(
+                "a manager can load {MAX_INTERNED} versions of custom kinds: delete unused definitions, and run `orc daemon restart` on the managers"
+            );
+            return request.forbid(definition, &why);
+        }
         let (group, names) = (
             definition.text(&["spec", "group"]),
             definition.get(&["spec", "names"]).clone(),
