@@ -11,6 +11,7 @@ pub mod error;
 pub mod failpoint;
 pub mod format;
 pub mod fs;
+pub mod http_time;
 pub mod id;
 pub mod metrics;
 pub mod name;

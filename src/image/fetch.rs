@@ -15,6 +15,7 @@ use reqwest::{Client, Proxy, Response, Url};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio_util::io::StreamReader;
 
+use orc_base::http_time::http_date;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::image::Progress;
 use orc_spec::digest::Digest;
@@ -22,7 +23,6 @@ use orc_spec::digest::Digest;
 use crate::progress::{DOWNLOADING, ProgressSink};
 use crate::registry::http::Http;
 use crate::registry::proxy;
-use crate::registry::retry::http_date;
 use crate::registry::tls::Tls;
 use crate::registry::transport::{last_cause, via};
 

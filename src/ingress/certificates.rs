@@ -3,6 +3,7 @@
 mod acme;
 mod issuer;
 mod local_ca;
+mod renewal;
 mod vault;
 
 pub use crate::certificates::issuer::Issuer;

@@ -28,7 +28,7 @@ use crate::registry::address::origin;
 use crate::registry::config::{Limits, RegistryConfig};
 use crate::registry::hops::{self, Home, MAX_HOPS, Whose};
 use crate::registry::realms::Realms;
-use crate::registry::retry::{self, Failure};
+use crate::registry::retry::Failure;
 use crate::registry::transport::{Route, explain};
 
 const MAX_LOCATION_BYTES: usize = 16 << 10;
@@ -316,7 +316,7 @@ impl Answer {
 
     /// When the other side wants to be asked again.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
-        retry::retry_after(self.header(RETRY_AFTER.as_str())?, SystemClock.now())
+        orc_base::http_time::retry_after(self.header(RETRY_AFTER.as_str())?, SystemClock.now())
     }
 
     /// The whole body of a small document of at most `limit` bytes, within the time for one.

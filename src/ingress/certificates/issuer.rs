@@ -1,7 +1,7 @@
 //! Keeps a valid certificate for each host that asks for one.
 //!
-//! One ACME order runs at a time, in the background. A certificate is renewed after two thirds of its life, and stays
-//! in use while that fails.
+//! One ACME job runs at a time, in the background. A certificate stays in use until there is a new one, also when
+//! the ACME server changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,18 +11,23 @@ use orc_base::{Error, Result, Time};
 use orc_host::ingress::CertificateState;
 use orc_host::ingress::table::KeyPair;
 use tokio::sync::{Mutex, watch};
+use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::certificates::acme;
 use crate::certificates::local_ca;
+use crate::certificates::renewal::{FIRST_RETRY, Orders, Period};
 use crate::certificates::vault::{Vault, digest};
 use crate::config::Config;
 
 const AUTHORITY: &str = "local-ca";
 const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
-/// Let's Encrypt allows five failed validations an hour. The delay doubles.
-const FIRST_RETRY: Duration = Duration::from_secs(120);
-const LAST_RETRY: Duration = Duration::from_secs(3600);
+/// How often renewal information is fetched if the server does not say, and the limits if it does (RFC 9773, 4.3).
+const CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(86_400);
+/// A server that wants each new certificate renewed at once gets one order in this time.
+const MIN_SUGGESTED_AGE: Duration = Duration::from_secs(3600);
 
 type Challenges = BTreeMap<String, String>;
 
@@ -34,36 +39,46 @@ pub struct Issuer {
     config: Config,
     authority: Option<KeyPair>,
     hosts: BTreeMap<String, Certificate>,
-    order: Option<(String, AbortOnDropHandle<Result<KeyPair>>)>,
+    job: Option<(String, AbortOnDropHandle<Outcome>)>,
     wanted: watch::Sender<Challenges>,
     served: watch::Sender<Challenges>,
 }
 
-#[derive(Default)]
+/// The result of a background job.
+enum Outcome {
+    /// With the server's `Retry-After`.
+    Order(Result<KeyPair>, Option<Duration>),
+    RenewalWindow(Result<Option<(Period, Option<Duration>)>>),
+}
+
+#[derive(Clone, Default)]
 struct Certificate {
     pair: Option<KeyPair>,
+    validity: Period,
     error: Option<String>,
-    due: Time,
-    delay: Duration,
+    orders: Orders,
+    /// Whether the vault was read with the current settings.
+    is_loaded: bool,
+    /// When a step other than an order failed.
+    failed_at: Option<Time>,
+    /// The renewal time that was picked from the server's window.
+    suggested: Option<Time>,
+    renewed_at: Time,
+    next_check: Time,
 }
 
 impl Certificate {
-    fn record(&mut self, host: &str, result: Result<KeyPair>, now: Time) {
-        match result.and_then(|pair| Ok((renewal(&pair)?, pair))) {
-            Ok((due, pair)) => {
-                *self = Self {
-                    pair: Some(pair),
-                    due,
-                    ..Self::default()
-                }
-            }
-            Err(error) => {
-                let error = error.within(format!("get a certificate for {host}"));
-                tracing::warn!("{error}");
-                self.delay = (self.delay * 2).clamp(FIRST_RETRY, LAST_RETRY);
-                (self.error, self.due) = (Some(error.to_string()), now.plus(self.delay));
-            }
-        }
+    fn set(&mut self, pair: KeyPair) -> Result<()> {
+        self.validity = Period::of(&pair)?;
+        self.pair = Some(pair);
+        (self.error, self.suggested, self.next_check) = (None, None, Time::EPOCH);
+        Ok(())
+    }
+
+    fn is_due(&self, now: Time) -> bool {
+        now >= self.validity.renewal()
+            || self.suggested.is_some_and(|at| now >= at)
+                && !is_within(self.renewed_at, MIN_SUGGESTED_AGE, now)
     }
 }
 
@@ -76,7 +91,7 @@ impl Issuer {
             config: Config::default(),
             authority: None,
             hosts: BTreeMap::new(),
-            order: None,
+            job: None,
             wanted: watch::Sender::default(),
             served: watch::Sender::default(),
         }
@@ -104,70 +119,180 @@ impl Issuer {
     /// Takes the next step for these hosts. Call it about every second.
     pub async fn refresh(&mut self, hosts: BTreeSet<String>, config: &Config, now: Time) {
         if self.config != *config {
-            (self.config, self.order) = (config.clone(), None);
-            self.hosts.retain(|host, _| local_ca::is_local(host));
-        }
-        self.hosts.retain(|host, _| hosts.contains(host));
-        self.order.take_if(|(host, _)| !hosts.contains(host));
-        if let Some((host, task)) = self.order.take_if(|(_, task)| task.is_finished()) {
-            let result = task
-                .await
-                .unwrap_or_else(|error| Err(Error::internal(error.to_string())));
+            (self.config, self.job) = (config.clone(), None);
             self.hosts
-                .entry(host.clone())
-                .or_default()
-                .record(&host, result, now);
+                .values_mut()
+                .for_each(|held| held.is_loaded = false);
         }
-        if self.order.is_none() {
-            self.wanted.send_replace(Challenges::new());
+        self.job.take_if(|(host, _)| !hosts.contains(host));
+        let removed = Vec::from_iter(
+            self.hosts
+                .keys()
+                .filter(|host| !hosts.contains(*host))
+                .cloned(),
+        );
+        for host in removed {
+            // Deploying a route again is how a user retries after fixing its DNS.
+            if let Some(mut held) = self.hosts.remove(&host)
+                && held.orders.reset_backoff()
+            {
+                self.save_orders(&host, &held.orders).await;
+            }
         }
         for host in hosts {
-            let held = self.hosts.get(&host);
-            if held.is_none_or(|held| held.due <= now)
-                && let Some(result) = self.obtain(&host, held.is_none(), now).await.transpose()
+            // A copy, so that a cancelled call loses no certificate.
+            let mut held = self.hosts.get(&host).cloned().unwrap_or_default();
+            if let Some((_, job)) = self
+                .job
+                .take_if(|(owner, job)| *owner == host && job.is_finished())
             {
-                self.hosts
-                    .entry(host.clone())
-                    .or_default()
-                    .record(&host, result, now);
+                let panicked = |error: JoinError| {
+                    Outcome::Order(Err(Error::internal(error.to_string())), None)
+                };
+                self.finish(&host, &mut held, job.await.unwrap_or_else(panicked), now)
+                    .await;
             }
-            self.hosts.entry(host).or_default();
+            if !held
+                .failed_at
+                .is_some_and(|at| is_within(at, FIRST_RETRY, now))
+                && let Err(error) = self.step(&host, &mut held, now).await
+            {
+                held.error = Some(warn(&host, error).to_string());
+                held.failed_at = Some(now);
+            }
+            self.hosts.insert(host, held);
+        }
+        if self.job.is_none() {
+            self.wanted.send_replace(Challenges::new());
         }
     }
 
-    /// `None` while it is being ordered.
-    async fn obtain(&mut self, host: &str, is_new: bool, now: Time) -> Result<Option<KeyPair>> {
+    async fn step(&mut self, host: &str, held: &mut Certificate, now: Time) -> Result<()> {
         if local_ca::is_local(host) {
-            return local_ca::issue(self.load_authority(now).await?, host, now).map(Some);
+            if held.is_due(now) || now < held.validity.start {
+                held.set(local_ca::issue(self.load_authority(now).await?, host, now)?)?;
+            }
+            return Ok(());
         }
         if host.is_empty() || host.starts_with('*') {
             return Err(Error::unsupported(
                 "ACME over HTTP cannot issue wildcards: use `tls: {secret: NAME}`",
             ));
         }
-        let name = format!(
-            "certificate-{}",
-            digest(&format!("{host} {}", self.config.acme_directory))
-        );
-        let has_failed = |held: &Certificate| held.pair.is_none() && held.error.is_some();
-        if (is_new || self.hosts.get(host).is_some_and(has_failed))
-            && let Some(pair) = self
-                .vault
-                .load(&name)
-                .await?
-                .as_deref()
-                .map(KeyPair::from_bundle)
-            && orc_proxy::check_certificate(&pair).is_ok()
+        if !held.is_loaded {
+            self.load(host, held, now).await?;
+        }
+        let is_from_server = held.orders.issued_by.as_ref() == Some(&self.config.acme_directory);
+        let needs_order = !is_from_server || held.is_due(now);
+        let failure = held.orders.failure(&self.config).filter(|_| needs_order);
+        held.error = failure.map(|failure| failure.error.clone());
+        if self.job.is_some() {
+            return Ok(());
+        }
+        if needs_order {
+            // If our clock is ahead of the server's, even a new certificate looks due.
+            let pause = held.validity.renewal().since(held.validity.start) / 2;
+            let is_too_soon = is_from_server
+                && held.validity.renewal() <= held.renewed_at
+                && is_within(held.renewed_at, pause, now);
+            if !is_too_soon && held.orders.may_order(&self.config, now) {
+                let replaces = held.pair.clone().filter(|_| is_from_server);
+                self.job = Some((host.to_owned(), self.start_order(host.to_owned(), replaces)));
+            }
+        } else if !is_within(now, MAX_CHECK_INTERVAL * 2, held.next_check)
+            && let Some(pair) = held.pair.clone()
         {
-            return Ok(Some(pair));
+            let config = self.config.clone();
+            let check =
+                async move { Outcome::RenewalWindow(acme::renewal_window(&config, &pair).await) };
+            self.job = Some((host.to_owned(), AbortOnDropHandle::new(tokio::spawn(check))));
         }
-        if self.order.is_none() {
-            self.order = Some((host.to_owned(), self.start_order(host.to_owned(), name)));
-        }
-        Ok(None)
+        Ok(())
     }
 
-    fn start_order(&self, host: String, name: String) -> AbortOnDropHandle<Result<KeyPair>> {
+    /// Takes the stored certificate of the configured server, or else the one that was in use.
+    async fn load(&self, host: &str, held: &mut Certificate, now: Time) -> Result<()> {
+        let stored = self.vault.load(&orders_name(host)).await?;
+        held.orders = stored
+            .and_then(|text| serde_json::from_str(&text).ok())
+            .unwrap_or_default();
+        // Release 0.2.0 did not store the server.
+        let previous = held
+            .orders
+            .issued_by
+            .clone()
+            .unwrap_or_else(|| Config::default().acme_directory);
+        let mut found = Vec::new();
+        for directory in [self.config.acme_directory.clone(), previous] {
+            let text = self.vault.load(&certificate_name(host, &directory)).await?;
+            if let Some(pair) = text.as_deref().map(KeyPair::from_bundle)
+                && orc_proxy::check_certificate(&pair).is_ok()
+            {
+                found.push((Period::of(&pair)?.end <= now, directory, pair));
+            }
+        }
+        if let Some((_, directory, pair)) = found
+            .into_iter()
+            .min_by_key(|(has_expired, ..)| *has_expired)
+        {
+            held.set(pair)?;
+            if held.orders.issued_by.replace(directory.clone()) != Some(directory) {
+                self.save_orders(host, &held.orders).await;
+            }
+        }
+        held.is_loaded = true;
+        Ok(())
+    }
+
+    async fn finish(&self, host: &str, held: &mut Certificate, outcome: Outcome, now: Time) {
+        match outcome {
+            Outcome::Order(result, retry_after) => {
+                let is_renewal = held.pair.is_some();
+                match result.and_then(|pair| held.set(pair)) {
+                    Ok(()) => {
+                        held.renewed_at = if is_renewal { now } else { Time::EPOCH };
+                        held.orders = Orders {
+                            issued_by: Some(self.config.acme_directory.clone()),
+                            failure: None,
+                        };
+                    }
+                    Err(error) => held.orders.record_failure(
+                        &warn(host, error),
+                        retry_after,
+                        &self.config,
+                        now,
+                    ),
+                }
+                self.save_orders(host, &held.orders).await;
+            }
+            Outcome::RenewalWindow(result) => {
+                let mut interval = CHECK_INTERVAL;
+                match result {
+                    Ok(Some((Period { start, end }, again))) => {
+                        let [share] = orc_base::id::random_bytes::<1>();
+                        held.suggested =
+                            Some(start.plus(end.since(start) / 256 * u32::from(share)));
+                        interval = again.unwrap_or(interval);
+                    }
+                    Ok(None) => {}
+                    Err(error) => {
+                        tracing::warn!(host, %error, "fetch a certificate's renewal information");
+                    }
+                }
+                held.next_check = now.plus(interval.clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL));
+            }
+        }
+    }
+
+    /// A full disk must not take a certificate out of use.
+    async fn save_orders(&self, host: &str, orders: &Orders) {
+        let text = serde_json::json!(orders).to_string();
+        if let Err(error) = self.vault.save(&orders_name(host), &text).await {
+            tracing::warn!(host, %error, "save the state of certificate orders");
+        }
+    }
+
+    fn start_order(&self, host: String, replaces: Option<KeyPair>) -> AbortOnDropHandle<Outcome> {
         let (config, vault) = (self.config.clone(), self.vault.clone());
         let (wanted, served) = (self.wanted.clone(), self.served.clone());
         let publish = move |token: String, answer| {
@@ -175,9 +300,20 @@ impl Issuer {
             let mut served = served.subscribe();
             async move { drop(served.wait_for(|served| served.contains_key(&token)).await) }
         };
-        AbortOnDropHandle::new(tokio::spawn(async move {
-            let order =
-                tokio::time::timeout(ORDER_TIMEOUT, acme::order(&config, &*vault, &host, publish));
+        let retry_after = acme::RetryAfter::default();
+        let refused = retry_after.clone();
+        let order = async move {
+            let order = tokio::time::timeout(
+                ORDER_TIMEOUT,
+                acme::order(
+                    &config,
+                    &*vault,
+                    &host,
+                    replaces.as_ref(),
+                    &refused,
+                    publish,
+                ),
+            );
             let late = |_| {
                 Error::timeout(format!(
                     "the order took more than {}s",
@@ -186,9 +322,17 @@ impl Issuer {
             };
             let pair = order.await.map_err(late)??;
             orc_proxy::check_certificate(&pair)?;
-            vault.save(&name, &bundle(&pair)).await?;
+            vault
+                .save(
+                    &certificate_name(&host, &config.acme_directory),
+                    &bundle(&pair),
+                )
+                .await?;
             tracing::info!(host, "got a certificate");
-            Ok(pair)
+            Ok::<_, Error>(pair)
+        };
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            Outcome::Order(order.await, retry_after.get().copied())
         }))
     }
 
@@ -206,7 +350,12 @@ impl Issuer {
                 }
             },
         };
-        Ok(self.authority.insert(pair))
+        let extended = local_ca::extend(&pair, now)?;
+        if let Some(extended) = &extended {
+            self.vault.save(AUTHORITY, &bundle(extended)).await?;
+            tracing::warn!("extended the local CA: update your trust store from `orc route ca`");
+        }
+        Ok(self.authority.insert(extended.unwrap_or(pair)))
     }
 
     /// Says which challenges all proxies serve.
@@ -258,14 +407,21 @@ fn bundle(pair: &KeyPair) -> String {
     format!("{}\n{}", pair.chain.trim_end(), pair.key)
 }
 
-fn renewal(pair: &KeyPair) -> Result<Time> {
-    let invalid = || Error::invalid("the certificate is not X.509 in PEM");
-    let (_, pem) =
-        x509_parser::pem::parse_x509_pem(pair.chain.as_bytes()).map_err(|_| invalid())?;
-    let validity = pem.parse_x509().map_err(|_| invalid())?.validity().clone();
-    let (first, last) = (
-        validity.not_before.timestamp(),
-        validity.not_after.timestamp(),
-    );
-    Ok(Time::from_secs(last - (last - first) / 3))
+fn certificate_name(host: &str, directory: &str) -> String {
+    format!("certificate-{}", digest(&format!("{host} {directory}")))
+}
+
+fn orders_name(host: &str) -> String {
+    format!("orders-{}", digest(host))
+}
+
+/// Unlike a deadline, such a wait also ends when the clock is set back.
+fn is_within(start: Time, length: Duration, time: Time) -> bool {
+    (start..start.plus(length)).contains(&time)
+}
+
+fn warn(host: &str, error: Error) -> Error {
+    let error = error.within(format!("get a certificate for {host}"));
+    tracing::warn!("{error}");
+    error
 }

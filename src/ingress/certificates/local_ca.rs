@@ -10,6 +10,8 @@ use rcgen::{
     ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, KeyUsagePurpose, NameConstraints,
 };
 
+use crate::certificates::renewal::{Period, with_leaf};
+
 const DAY: Duration = Duration::from_secs(86_400);
 const CA_DAYS: u32 = 3650;
 const LEAF_DAYS: u32 = 90;
@@ -21,7 +23,36 @@ pub(super) fn is_local(host: &str) -> bool {
 pub(super) fn create(now: Time) -> Result<KeyPair> {
     let key = rcgen::KeyPair::generate().map_err(failed)?;
     let name = format!("orc local CA {}", orc_base::Id::random().short());
+    self_sign(params(&name, now, CA_DAYS), &key)
+}
+
+/// The CA with a wider validity period, if a certificate issued `now` would not fit into it. Its name and key stay,
+/// so a copy in a trust store works until its own end.
+pub(super) fn extend(authority: &KeyPair, now: Time) -> Result<Option<KeyPair>> {
+    let Period { start, end } = Period::of(authority)?;
+    if start <= now && now.plus(DAY * LEAF_DAYS) <= end {
+        return Ok(None);
+    }
+    let (name, validity) = with_leaf(authority, |root| {
+        let name = root
+            .subject()
+            .iter_common_name()
+            .find_map(|name| name.as_str().ok());
+        (name.unwrap_or_default().to_owned(), root.validity().clone())
+    })?;
     let mut params = params(&name, now, CA_DAYS);
+    params.not_before = params.not_before.min(validity.not_before.to_datetime());
+    params.not_after = params.not_after.max(validity.not_after.to_datetime());
+    // rcgen derives the serial from the key, and browsers refuse two certificates with the same one.
+    params.serial_number = Some(u64::from_be_bytes(orc_base::id::random_bytes()).into());
+    self_sign(
+        params,
+        &rcgen::KeyPair::from_pem(&authority.key).map_err(failed)?,
+    )
+    .map(Some)
+}
+
+fn self_sign(mut params: CertificateParams, key: &rcgen::KeyPair) -> Result<KeyPair> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let all_addresses = [
@@ -32,7 +63,7 @@ pub(super) fn create(now: Time) -> Result<KeyPair> {
         permitted_subtrees: vec![GeneralSubtree::DnsName("localhost".into())],
         excluded_subtrees: all_addresses.map(GeneralSubtree::IpAddress).into(),
     });
-    let chain = params.self_signed(&key).map_err(failed)?.pem();
+    let chain = params.self_signed(key).map_err(failed)?.pem();
     Ok(KeyPair {
         chain,
         key: key.serialize_pem(),

@@ -1,0 +1,170 @@
+//! When a certificate is renewed, and when a failed order is repeated. The values are those of Let's Encrypt's
+//! integration guide.
+
+use std::time::Duration;
+
+use orc_base::{Error, Result, Time};
+use orc_host::ingress::table::KeyPair;
+use serde::{Deserialize, Serialize};
+use x509_parser::certificate::X509Certificate;
+
+use crate::certificates::vault::digest;
+use crate::config::Config;
+
+/// Let's Encrypt allows five failed validations an hour. The delay doubles.
+pub(super) const FIRST_RETRY: Duration = Duration::from_secs(120);
+const LAST_RETRY: Duration = Duration::from_secs(86_400);
+/// Its longest rate limits last a week.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 86_400);
+const SHORT_LIFE: Duration = Duration::from_secs(10 * 86_400);
+
+/// Parses the first certificate of a chain for `read`.
+pub(super) fn with_leaf<T>(
+    pair: &KeyPair,
+    read: impl FnOnce(&X509Certificate<'_>) -> T,
+) -> Result<T> {
+    let invalid = || Error::invalid("the certificate is not X.509 in PEM");
+    let (_, pem) =
+        x509_parser::pem::parse_x509_pem(pair.chain.as_bytes()).map_err(|_| invalid())?;
+    let leaf = pem.parse_x509().map_err(|_| invalid())?;
+    Ok(read(&leaf))
+}
+
+/// A certificate's validity period, or the window in which its CA wants it renewed.
+#[derive(Clone, Copy, Default, Deserialize)]
+pub(super) struct Period {
+    pub(super) start: Time,
+    pub(super) end: Time,
+}
+
+impl Period {
+    pub(super) fn of(pair: &KeyPair) -> Result<Self> {
+        with_leaf(pair, |leaf| Self {
+            start: Time::from_secs(leaf.validity().not_before.timestamp()),
+            end: Time::from_secs(leaf.validity().not_after.timestamp()),
+        })
+    }
+
+    /// When a certificate with this validity period is due.
+    pub(super) fn renewal(self) -> Time {
+        let life = self.end.since(self.start);
+        self.start.plus(if life < SHORT_LIFE {
+            life / 2
+        } else {
+            life / 3 * 2
+        })
+    }
+}
+
+/// What is stored about a host's ACME orders, so that it survives a restart or a new leader.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Orders {
+    /// The directory of the server that issued the certificate in use.
+    pub(super) issued_by: Option<String>,
+    pub(super) failure: Option<Failure>,
+}
+
+/// The last of several failed orders in a row.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Failure {
+    pub(super) error: String,
+    directory: String,
+    /// A digest of the other ACME settings.
+    settings: String,
+    at: Time,
+    count: u32,
+    /// From the server's `Retry-After`.
+    not_before: Option<Time>,
+}
+
+impl Orders {
+    pub(super) fn record_failure(
+        &mut self,
+        error: &Error,
+        retry_after: Option<Duration>,
+        config: &Config,
+        now: Time,
+    ) {
+        let earlier = self.failure(config).map_or(0, |failure| failure.count);
+        self.failure = Some(Failure {
+            error: error.to_string(),
+            directory: config.acme_directory.clone(),
+            settings: settings(config),
+            at: now,
+            count: earlier.saturating_add(1),
+            not_before: retry_after.map(|delay| now.plus(delay.min(MAX_RETRY_AFTER))),
+        });
+    }
+
+    /// The last failure, unless the settings have changed since. Only another server lifts a `Retry-After`.
+    pub(super) fn failure(&self, config: &Config) -> Option<&Failure> {
+        self.failure.as_ref().filter(|failure| {
+            failure.directory == config.acme_directory
+                && (failure.not_before.is_some() || failure.settings == settings(config))
+        })
+    }
+
+    pub(super) fn may_order(&self, config: &Config, now: Time) -> bool {
+        self.failure(config).is_none_or(|failure| {
+            let backoff = FIRST_RETRY * 2_u32.saturating_pow(failure.count.saturating_sub(1));
+            let retry = failure.at.plus(backoff.min(LAST_RETRY));
+            now >= retry.max(failure.not_before.unwrap_or_default())
+                || failure.at.is_far_ahead_of(now)
+        })
+    }
+
+    /// Ends the backoff, unless the server asked for it. Returns whether there was one.
+    pub(super) fn reset_backoff(&mut self) -> bool {
+        self.failure
+            .take_if(|failure| failure.not_before.is_none())
+            .is_some()
+    }
+}
+
+fn settings(config: &Config) -> String {
+    digest(&serde_json::json!([config.acme_email, config.acme_ca]).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400;
+
+    #[test]
+    fn short_lives_are_renewed_at_half() {
+        for (days, due) in [(90, 60), (45, 30), (6, 3)] {
+            let (start, end) = (Time::EPOCH, Time::from_secs(days * DAY));
+            assert_eq!(Period { start, end }.renewal().secs(), due * DAY);
+        }
+    }
+
+    #[test]
+    fn retries_slow_down_to_one_a_day() {
+        let (config, mut orders, mut times) = (Config::default(), Orders::default(), Vec::new());
+        for now in (0..50 * DAY).step_by(120).map(Time::from_secs) {
+            if orders.may_order(&config, now) {
+                orders.record_failure(&Error::denied("no DNS"), None, &config, now);
+                times.push(now.secs());
+            }
+        }
+        assert_eq!(times.iter().filter(|time| **time < 3600).count(), 5);
+        assert_eq!(times[50] - times[49], DAY);
+    }
+
+    #[test]
+    fn a_stored_rate_limit_holds_for_its_server() {
+        let mut orders: Orders =
+            serde_json::from_str(include_str!("../testdata/v1/orders.json")).unwrap();
+        let (early, late) = (
+            "2027-01-01T23:00:00Z".parse().unwrap(),
+            "2027-01-02T00:00:00Z".parse().unwrap(),
+        );
+        let mut config = Config::default();
+        assert!(!orders.reset_backoff());
+        assert!(!orders.may_order(&config, early) && orders.may_order(&config, late));
+        config.acme_directory = orders.issued_by.clone().unwrap();
+        assert!(orders.may_order(&config, early));
+    }
+}
