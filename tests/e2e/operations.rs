@@ -24,6 +24,9 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    expiry: host;
+    restored_members: cluster;
+    single_node_expiry: host;
     damaged_store: host;
     reverted_follower: cluster;
 }

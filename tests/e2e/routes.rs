@@ -21,6 +21,14 @@ fn a_host_serves_the_routes_of_its_projects() {
 }
 
 #[test]
+fn acme_follows_renewal_information_and_rate_limits() {
+    play(
+        &Lab::with_busybox("routes"),
+        &[include_str!("routes/acme.txt")],
+    );
+}
+
+#[test]
 fn no_request_fails_through_updates_and_restarts() {
     play(&Lab::new("routes"), &[include_str!("routes/updates.txt")]);
 }

@@ -164,6 +164,13 @@ fn nodes_are_added_and_upgraded_over_ssh() {
 }
 
 #[test]
+#[ignore = "run `make upgrade`"]
+fn an_upgrade_revives_an_expired_cluster() {
+    let lab = Lab::new("upgrade-expired");
+    replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_expired"]);
+}
+
+#[test]
 fn a_newer_format_is_refused_by_name_and_left_untouched() {
     let lab = Lab::with_busybox("newer");
     lab.script(
