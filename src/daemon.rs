@@ -12,6 +12,7 @@ mod log;
 mod log_rotation;
 mod memory;
 mod network_config;
+mod references;
 pub(crate) mod rootless;
 pub(crate) mod socket;
 mod supervisor;
@@ -172,6 +173,7 @@ async fn serve(
     let mut interrupt = signal(SignalKind::interrupt()).context(|| "listen for SIGINT")?;
     let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
     let engine = Engine::open(options).await?;
+    let references = references::Sources::register(&engine);
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
@@ -185,6 +187,7 @@ async fn serve(
         member.clone(),
         storage.clone(),
     );
+    references.set(member.clone(), storage.clone(), ingress.clone());
     tasks.spawn("heap trim", memory::trim_when_idle());
     tasks.spawn("ingress", ingress.clone().run());
     if let Some(address) = metrics_address {

@@ -1,6 +1,6 @@
 //! The daemon's side of [`Storage`]: Compose history and locks, and staging directories.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,12 @@ use orc_base::dirs::Dirs;
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
+use orc_compose::state::labels::PROJECT;
 use orc_docker::storage::{MAX_HISTORY_BYTES, StagingDirectory, Storage};
 use orc_engine::Engine;
+use orc_host::Containers as _;
+use orc_host::container::ContainerFilter;
+use orc_host::in_use::References;
 use orc_host::stream::{Bytes, Stream, lease};
 use orc_image::archive::files::{self, Files};
 use orc_linux::root::Root;
@@ -55,6 +59,36 @@ impl DiskStorage {
             engine,
             locks: Mutex::default(),
         }
+    }
+
+    /// Adds what the projects need that have a container or are being handed over. A history outlives
+    /// `down`, but then keeps nothing.
+    pub(crate) async fn add_references(&self, references: &mut References) -> Result<()> {
+        let mut projects: BTreeSet<Name> = BTreeSet::new();
+        for container in self
+            .engine
+            .list_containers(&ContainerFilter::everything())
+            .await?
+        {
+            projects.extend(
+                container
+                    .spec
+                    .labels
+                    .get(PROJECT)
+                    .and_then(|name| name.parse::<Name>().ok()),
+            );
+        }
+        for file in fs::list(&self.handovers)? {
+            projects.extend(
+                file.file_stem()
+                    .and_then(|name| name.to_str()?.parse::<Name>().ok()),
+            );
+        }
+        for project in &projects {
+            references.add_history(&self.history(project).await?);
+            references.add_handover(&self.handover(project).await?);
+        }
+        Ok(())
     }
 
     fn history_file(&self, project: &Name) -> PathBuf {

@@ -1,11 +1,10 @@
 //! `volume …`.
 
 use clap::{Args, Subcommand};
-use orc_base::{Error, Kind, Result};
+use orc_base::{Error, Kind};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::state::labels::PROJECT;
-use orc_host::Host;
-use orc_host::container::ContainerFilter;
+use orc_host::in_use::InUse;
 use orc_host::volume::VolumeSpec;
 use orc_spec::flags::{env, filter};
 use orc_ui::format::{Column, Row};
@@ -119,8 +118,8 @@ impl List {
         let host = session.host().await?;
         let volumes = host.list_volumes().await?;
         let used = match wanted.dangling {
-            None => Vec::new(),
-            Some(_) => used(&*host).await?,
+            None => InUse::default(),
+            Some(_) => orc_host::prune::in_use(&*host).await?.certain("volumes")?,
         };
         let shown = volumes.iter().filter(|volume| {
             wanted.labels_match(&volume.labels)
@@ -128,7 +127,7 @@ impl List {
                 && wanted.field_matches("driver", |driver| volume.driver == driver)
                 && wanted
                     .dangling
-                    .is_none_or(|dangling| dangling != used.contains(&volume.name))
+                    .is_none_or(|dangling| dangling != used.has_volume(volume))
         });
         if self.quiet {
             shown.for_each(|volume| out::line(&volume.name));
@@ -138,15 +137,6 @@ impl List {
         format.print(describe::VOLUMES, &rows)?;
         Ok(OK)
     }
-}
-
-/// The names of the volumes that containers, running or not, have.
-async fn used(host: &dyn Host) -> Result<Vec<String>> {
-    let containers = host.list_containers(&ContainerFilter::everything()).await?;
-    let mounts = containers
-        .into_iter()
-        .flat_map(|container| container.mounts);
-    Ok(mounts.filter_map(|mount| mount.name).collect())
 }
 
 #[derive(Debug, Args)]

@@ -1,6 +1,6 @@
 //! Removes unused objects and lists them as Docker does. Each function returns the bytes reclaimed.
 
-use orc_base::{Result, Time};
+use orc_base::{Error, Kind, Result, Time};
 use orc_host::Host;
 use orc_host::image::Removal;
 use orc_host::storage::CachePrune;
@@ -37,10 +37,14 @@ pub async fn system(
     let mut kinds = vec![Prunable::Containers, Prunable::Networks];
     kinds.extend(volumes.then_some(Prunable::Volumes { named: false }));
     kinds.push(Prunable::Images { named: all });
-    let mut bytes = 0;
+    let (mut bytes, mut errors) = (0, Vec::new());
     for what in kinds {
         let filter = filter.clone();
-        bytes += objects(host, &Prune { what, filter }).await?;
+        match objects(host, &Prune { what, filter }).await {
+            // A manager that a full disk has halted must still free what it safely can.
+            Err(error) if error.kind() == Kind::Unavailable => errors.push(error),
+            pruned => bytes += pruned?,
+        }
     }
     // Build cache records have no labels, so a label filter matches none.
     if filter.labels.is_empty() && filter.without.is_empty() {
@@ -53,7 +57,7 @@ pub async fn system(
         };
         bytes += build_cache(host, &prune).await?;
     }
-    Ok(bytes)
+    Error::all(errors).map(|()| bytes)
 }
 
 fn report(kind: &str, pruned: Pruned) -> u64 {

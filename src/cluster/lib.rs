@@ -13,6 +13,7 @@ pub mod control;
 pub mod driver;
 mod events;
 pub mod images;
+pub mod in_use;
 mod informer;
 pub mod ingress;
 pub mod metrics;

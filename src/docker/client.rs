@@ -33,6 +33,7 @@ use orc_host::event::{Event, EventFilter};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, ImportTar, Progress, Removal};
 use orc_host::image_build::{BuildEvent, BuildRequest};
+use orc_host::in_use::{References, Referent};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
 use orc_host::registry::{Artifact, Found, Login, PulledArtifact, ServeEvent, ServeSpec};
 use orc_host::sandbox::Connection;
@@ -302,6 +303,15 @@ impl orc_host::System for Client {
         answer
             .orc_usage
             .ok_or_else(|| Error::internal("incomplete response from the daemon"))
+    }
+
+    async fn references(&self, to: Referent) -> Result<References> {
+        let address =
+            Address::new("/orc/v1/references").flag("containers", to == Referent::Containers);
+        Ask::get(address)
+            .read(&self.connections)
+            .await
+            .map_err(storage::outdated)
     }
 
     async fn prune(&self, prune: &Prune) -> Result<Pruned> {

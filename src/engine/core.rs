@@ -72,6 +72,8 @@ pub(crate) struct Core {
     pub list_overlays: Mutex<Option<ListOverlays>>,
     /// The running containers on them.
     pub attached: tokio::sync::watch::Sender<Vec<AttachedContainer>>,
+    /// Finds what the layers above the engine need.
+    pub references: std::sync::OnceLock<orc_host::in_use::ReferenceLookup>,
     /// All networks.
     pub networks: Networks,
     /// All volumes.

@@ -201,6 +201,7 @@ impl Engine {
             cluster: Default::default(),
             has_unsaved_endpoints: false.into(),
             list_overlays: Mutex::default(),
+            references: Default::default(),
             attached: Default::default(),
             execs: Execs::default(),
             boot: info::boot_id(),
@@ -311,6 +312,11 @@ impl Engine {
             .iter()
             .filter_map(|cell| readings::log_state(&self.core, cell))
             .collect()
+    }
+
+    /// Makes prunes and collectors keep what `lookup` returns. Only the first call has an effect.
+    pub fn set_reference_lookup(&self, lookup: orc_host::in_use::ReferenceLookup) {
+        self.core.references.get_or_init(|| lookup);
     }
 
     /// Lets containers join the attachable overlay networks that `list` returns, until the node leaves its cluster.

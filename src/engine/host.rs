@@ -14,6 +14,7 @@ use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
 use orc_host::image_build::{BuildEvent, BuildRequest};
+use orc_host::in_use::{References, Referent};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
 use orc_host::proxy::Proxies;
 use orc_host::registry::{Artifact, Found, Login, PulledArtifact, ServeEvent, ServeSpec};
@@ -65,6 +66,13 @@ impl orc_host::System for Engine {
 
     async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
         usage::disk_usage(&self.core, of).await
+    }
+
+    async fn references(&self, to: Referent) -> Result<References> {
+        match self.core.references.get() {
+            Some(lookup) => lookup(to).await,
+            None => Ok(References::default()),
+        }
     }
 
     async fn prune(&self, prune: &Prune) -> Result<Pruned> {

@@ -22,6 +22,7 @@ pub mod exec;
 pub mod fake;
 pub mod image;
 pub mod image_build;
+pub mod in_use;
 pub mod ingress;
 pub mod isolation;
 pub mod label;

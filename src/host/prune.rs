@@ -1,20 +1,49 @@
-//! Removes what nobody uses.
+//! Removes what is not [in use](crate::in_use).
 //!
-//! What goes is decided from one look at the machine; who uses something by the time it is to go
-//! keeps it, and so does who was faster with removing it. The same for every host: whoever has a way
-//! of its own ([`crate::System::prune`]) leads here in the end.
+//! Candidates are listed before their users, so an object that is created meanwhile stays. So does one
+//! that a container has begun to use when its turn comes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use orc_base::{Kind, Result};
 
 use crate::Host;
-use crate::container::{Container, ContainerFilter, MountKind, RemoveOptions, State};
-use crate::image::Image;
-use crate::network::Network;
+use crate::container::{ContainerFilter, RemoveOptions};
+use crate::image::{Image, Removal};
+use crate::in_use::{InUse, References, Referent};
 use crate::storage::{DiskUsage, UsageOf};
-use crate::unused::{PREDEFINED_NETWORKS, Prunable, Prune, PruneFilter, Pruned};
-use crate::volume::Volume;
+use crate::unused::{Prunable, Prune, PruneFilter, Pruned};
+
+/// The images and volumes that are in use. On a worker, this is a request to a manager.
+pub async fn in_use<H: Host + ?Sized>(host: &H) -> Result<InUse> {
+    let references = resolved_references(host).await;
+    with_containers(host, references).await
+}
+
+async fn with_containers<H: Host + ?Sized>(
+    host: &H,
+    references: Result<References>,
+) -> Result<InUse> {
+    let containers = host.list_containers(&ContainerFilter::everything()).await?;
+    Ok(InUse::new(&containers, references))
+}
+
+/// Replaces image names with IDs, in the way that creating a container would.
+async fn resolved_references<H: Host + ?Sized>(host: &H) -> Result<References> {
+    let mut references = host.references(Referent::Data).await?;
+    let scheduled = std::mem::take(&mut references.scheduled_images);
+    for name in std::mem::take(&mut references.images) {
+        let id = match host.inspect_image(&name).await {
+            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Invalid) => continue,
+            image => image?.id,
+        };
+        if scheduled.contains(&name) {
+            references.scheduled_images.insert(id.clone());
+        }
+        references.images.insert(id);
+    }
+    Ok(references)
+}
 
 /// Removes what `prune` says.
 pub async fn prune<H: Host + ?Sized>(host: &H, prune: &Prune) -> Result<Pruned> {
@@ -29,12 +58,13 @@ pub async fn prune<H: Host + ?Sized>(host: &H, prune: &Prune) -> Result<Pruned> 
 
 async fn containers<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<Pruned> {
     let all = host.list_containers(&ContainerFilter::everything()).await?;
-    let ended = |one: &Container| {
-        matches!(one.state, State::Created { .. } | State::Exited { .. })
-            && one.details.next_run.is_none()
-            && filter.matches(Some(one.created), &one.labels)
-    };
-    let doomed: Vec<String> = all.into_iter().filter(ended).map(|one| one.id).collect();
+    let references = host.references(Referent::Containers).await;
+    let used = InUse::new(&all, references).certain("containers")?;
+    let doomed: Vec<String> = all
+        .into_iter()
+        .filter(|one| !used.has_container(one) && filter.matches(Some(one.created), &one.labels))
+        .map(|one| one.id)
+        .collect();
     if doomed.is_empty() {
         return Ok(Pruned::default());
     }
@@ -64,18 +94,12 @@ async fn containers<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<
 }
 
 async fn networks<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<Pruned> {
-    let containers = host.list_containers(&ContainerFilter::everything()).await?;
-    let used = |network: &Network| {
-        let mut endpoints = containers.iter().flat_map(|one| &one.endpoints);
-        !network.endpoints.is_empty()
-            || endpoints
-                .any(|one| one.network_id == network.id || one.network_name == network.spec.name)
-    };
+    let all = host.list_networks().await?;
+    let used = with_containers(host, Ok(References::default())).await?;
     let mut pruned = Pruned::default();
-    for network in host.list_networks().await? {
+    for network in all {
         let name = network.spec.name.clone();
-        let stays = PREDEFINED_NETWORKS.contains(&name.as_str())
-            || used(&network)
+        let stays = used.has_network(&network)
             || !filter.matches(Some(network.created), &network.spec.labels);
         if !stays && is_gone(host.remove_network(&network.id).await)? {
             pruned.removed.push(name);
@@ -85,18 +109,18 @@ async fn networks<H: Host + ?Sized>(host: &H, filter: &PruneFilter) -> Result<Pr
 }
 
 async fn volumes<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) -> Result<Pruned> {
-    let containers = host.list_containers(&ContainerFilter::everything()).await?;
-    let mounts = containers.iter().flat_map(|one| &one.mounts);
-    let used: BTreeSet<&str> = mounts.filter_map(|mount| mount.name.as_deref()).collect();
-    let goes = |one: &Volume| {
+    let mut doomed = host.list_known_volumes().await?;
+    let used = with_containers(host, Ok(References::default())).await?;
+    doomed.retain(|one| {
         (named || one.anonymous)
             && one.owns_data()
-            && !crate::project_files::is_project_volume(&one.name)
-            && !used.contains(one.name.as_str())
+            && !used.has_volume(one)
             && filter.matches(Some(one.created), &one.labels)
-    };
-    let all = host.list_known_volumes().await?;
-    let doomed: Vec<String> = all.into_iter().filter(goes).map(|one| one.name).collect();
+    });
+    if !doomed.is_empty() {
+        let used = in_use(host).await?.certain("volumes")?;
+        doomed.retain(|one| !used.has_volume(one));
+    }
     if doomed.is_empty() {
         return Ok(Pruned::default());
     }
@@ -114,7 +138,8 @@ async fn volumes<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) 
         .map(|one| (one.name.as_str(), one.bytes.unwrap_or(0)))
         .collect();
     let mut pruned = Pruned::default();
-    for name in doomed {
+    for volume in doomed {
+        let name = volume.name;
         if is_gone(host.remove_volume(&name, false).await)? {
             pruned.bytes += sizes.get(name.as_str()).copied().unwrap_or(0);
             pruned.removed.push(name);
@@ -124,30 +149,17 @@ async fn volumes<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) 
 }
 
 async fn images<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) -> Result<Pruned> {
-    let used: BTreeSet<String> = host
-        .list_containers(&ContainerFilter::everything())
-        .await?
-        .into_iter()
-        .flat_map(|container| {
-            let mounted = container
-                .mounts
-                .into_iter()
-                .filter(|mount| mount.kind == MountKind::Image)
-                .map(|mount| mount.source);
-            mounted.chain([container.image_id])
-        })
-        .collect();
-    let goes = |image: &Image| {
-        !used.contains(&image.id)
-            && !filter
-                .kept_images
-                .iter()
-                .any(|name| *name == image.id || image.tags.contains(name))
-            && (named || image.tags.is_empty())
+    let mut doomed = host.list_images().await?;
+    let used = with_containers(host, Ok(References::default())).await?;
+    doomed.retain(|image| {
+        (named || image.tags.is_empty())
+            && !used.has_image(image)
             && filter.matches(image.created, &image.config.labels)
-    };
-    let all = host.list_images().await?;
-    let doomed: Vec<Image> = all.into_iter().filter(goes).collect();
+    });
+    if !doomed.is_empty() {
+        let used = in_use(host).await?.certain("images")?;
+        doomed.retain(|image| !used.has_image(image));
+    }
     if doomed.is_empty() {
         return Ok(Pruned::default());
     }
@@ -160,24 +172,23 @@ async fn images<H: Host + ?Sized>(host: &H, named: bool, filter: &PruneFilter) -
     let before = space(&usage(host, wanted.clone()).await);
     let mut pruned = Pruned::default();
     for image in doomed {
-        let names = match image.tags.is_empty() {
-            true => vec![image.id],
-            false => image.tags,
-        };
-        for name in names {
-            // By its id it may have digests of several registries.
-            let by_id = name.starts_with("sha256:");
-            match host.remove_image(&name, by_id).await {
-                Ok(removals) => pruned.images.extend(removals),
-                Err(error) => {
-                    is_gone(Err(error))?;
-                }
-            }
-        }
+        pruned.images.extend(remove_image(host, &image).await?);
     }
     let after = space(&usage(host, wanted).await);
     pruned.bytes = before.saturating_sub(after);
     Ok(pruned)
+}
+
+/// Removes an image with all its tags. It is no error if a container has begun to use it.
+pub async fn remove_image<H: Host + ?Sized>(host: &H, image: &Image) -> Result<Vec<Removal>> {
+    // By its ID, it may have the digests of several registries.
+    let by_id = image.tags.is_empty();
+    let mut removals = Vec::new();
+    for name in image.tags.iter().chain(by_id.then_some(&image.id)) {
+        let removed = host.remove_image(name, by_id).await;
+        is_gone(removed.map(|more| removals.extend(more)))?;
+    }
+    Ok(removals)
 }
 
 fn space(usage: &DiskUsage) -> u64 {

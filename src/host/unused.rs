@@ -20,19 +20,19 @@ pub struct Prune {
     pub filter: PruneFilter,
 }
 
-/// Kinds of things that may be used by nobody.
+/// The kinds of objects that are pruned unless they are [in use](crate::in_use).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Prunable {
-    /// Containers that do not run.
+    /// Stopped containers.
     Containers,
-    /// Networks that no container, running or not, is to be on.
+    /// Networks.
     Networks,
-    /// Volumes that no container, running or not, has.
+    /// Anonymous volumes.
     Volumes {
         /// Those with a name of their own, too.
         named: bool,
     },
-    /// Images that no container, running or not, is of.
+    /// Untagged images.
     Images {
         /// Those with a name, too.
         named: bool,
@@ -48,8 +48,6 @@ pub struct PruneFilter {
     pub labels: Vec<(String, Option<String>)>,
     /// Labels it must not have.
     pub without: Vec<(String, Option<String>)>,
-    /// IDs and tags of images that count as used. The daemon fills it in; a client cannot send it.
-    pub kept_images: Vec<String>,
 }
 
 /// What went.
@@ -90,7 +88,6 @@ mod tests {
             until: Some(Time::from_secs(100)),
             labels: vec![label("a", None)],
             without: vec![label("keep", Some("yes"))],
-            ..PruneFilter::default()
         };
         for (secs, pairs, expected) in [
             (99, &[("a", "1")][..], true),

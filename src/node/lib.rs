@@ -25,6 +25,7 @@ mod follow;
 #[cfg(test)]
 mod format_tests;
 mod founding;
+mod in_use;
 mod joining;
 mod leaving;
 mod listeners;

@@ -9,7 +9,7 @@ use orc_apiserver::auth::authenticator::Authenticator;
 use orc_apiserver::auth::jwt::Keys;
 use orc_apiserver::join::{self, JoinServer};
 use orc_apiserver::membership::{Known, Members, Networks};
-use orc_apiserver::node_rpc::NodeClient;
+use orc_apiserver::node_rpc::{NodeClient, ReferenceLookup};
 use orc_apiserver::port::AlpnHandler;
 use orc_apiserver::raft_transport::{self, Link, MemberAddress};
 use orc_apiserver::server::service::Service;
@@ -95,6 +95,18 @@ impl Manager {
                 },
             )),
             store,
+        })
+    }
+
+    /// Tells a worker what it has to keep.
+    pub(crate) fn reference_lookup(&self) -> ReferenceLookup {
+        let objects = self.objects.clone();
+        Box::new(move |node| {
+            let objects = objects.clone();
+            Box::pin(async move {
+                let references = orc_cluster::in_use::read(&*objects, &node).await?;
+                Ok(serde_json::to_vec(&references)?)
+            })
         })
     }
 

@@ -310,6 +310,7 @@ fn own_door(
             figures: metrics::of(manager.map(|manager| manager.store.clone())),
             usage: Arc::new(crate::usage::Meter::new(engine.clone())),
             socket: socket.to_owned(),
+            references: manager.map(Manager::reference_lookup),
         }),
     })
 }

@@ -60,6 +60,13 @@ impl NodeClient {
         self.stream(node, &Question::Image { name }).await
     }
 
+    /// The images and volumes that the cluster needs on this node, as JSON.
+    pub async fn references(&self, manager: &str) -> Result<Vec<u8>> {
+        let pieces = self.stream(manager, &Question::References).await?;
+        let pieces: Vec<Bytes> = pieces.try_collect().await?;
+        Ok(pieces.concat())
+    }
+
     /// What a node counts, for Prometheus.
     pub async fn figures(&self, node: &str) -> Result<String> {
         let pieces = self.stream(node, &Question::Figures).await?;

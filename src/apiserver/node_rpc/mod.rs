@@ -9,7 +9,7 @@
 //! 3  the end: an exit code or a Status   4  the terminal's size
 //! ```
 //!
-//! Managers may ask all of this, workers only for images: whoever may exec was decided by the API.
+//! Managers may ask all of this, workers only for images and for what they must not prune: whoever may exec was decided by the API.
 
 mod client;
 mod server;
@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use orc_base::{Error, Result};
 use rustix::net::sockopt;
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,9 @@ pub trait Images: Send + Sync {
     async fn image(&self, name: &str) -> Result<Log>;
 }
 
+/// Returns the images and volumes that the cluster needs on a node, as JSON.
+pub type ReferenceLookup = Box<dyn Fn(String) -> BoxFuture<'static, Result<Vec<u8>>> + Send + Sync>;
+
 /// What is asked.
 #[derive(Debug, Serialize, Deserialize)]
 enum Question {
@@ -72,6 +76,7 @@ enum Question {
     Image {
         name: String,
     },
+    References,
     Figures,
     Usage,
     Daemon,

@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 
 use crate::frame::{self, Frame};
 use crate::node_rpc::{
-    COMPLAINTS, Container, INPUT, Images, OUTPUT, Question, SIZE, Streams, end, frame, keep_alive,
+    COMPLAINTS, Container, INPUT, Images, OUTPUT, Question, ReferenceLookup, SIZE, Streams, end,
+    frame, keep_alive,
 };
 use crate::port::{Answer, Client, Stop};
 use crate::server::state::Metrics;
@@ -41,6 +42,8 @@ pub struct Serve {
     pub usage: Arc<dyn orc_kube::usage::UsageSource>,
     /// Where its daemon listens. Managers gain no power by that: they may run any pod on any node.
     pub socket: PathBuf,
+    /// `None` on a worker.
+    pub references: Option<ReferenceLookup>,
 }
 
 #[async_trait]
@@ -70,7 +73,7 @@ impl Answer for Serve {
         let second = TcpStream::from_std(second.into())?;
         keep_alive(&second)?;
         tokio::select! {
-            ended = self.carry_out(question, stream) => ended,
+            ended = self.carry_out(&identity.node, question, stream) => ended,
             _ = second.ready(Interest::ERROR) => Ok(()),
             () = stop.wait() => Ok(()),
         }
@@ -80,7 +83,7 @@ impl Answer for Serve {
 /// Whether a node may ask that.
 fn allow(who: &NodeIdentity, question: &Question) -> Result<()> {
     match question {
-        Question::Image { .. } => Ok(()),
+        Question::Image { .. } | Question::References => Ok(()),
         _ if who.role == Role::Manager => Ok(()),
         _ => Err(Error::denied(format!(
             "node {} is not a manager and may not access pods",
@@ -92,6 +95,7 @@ fn allow(who: &NodeIdentity, question: &Question) -> Result<()> {
 impl Serve {
     async fn carry_out(
         &self,
+        caller: &str,
         question: Question,
         stream: impl AsyncRead + AsyncWrite + Send + Unpin,
     ) -> Result<()> {
@@ -115,6 +119,13 @@ impl Serve {
                 pour(stream, log).await
             }
             Question::Image { name } => pour(stream, self.images.image(&name).await).await,
+            Question::References => {
+                let json = match &self.references {
+                    Some(lookup) => lookup(caller.to_owned()).await.map(Bytes::from),
+                    None => Err(Error::unavailable("the node is not a manager")),
+                };
+                pour(stream, Ok(futures_util::stream::iter([json]).boxed())).await
+            }
             Question::Figures => {
                 let text = Ok(Bytes::from((self.figures)()));
                 let once = futures_util::stream::iter([text]);

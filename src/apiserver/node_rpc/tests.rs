@@ -151,6 +151,7 @@ async fn ways() -> (NodeClient, NodeClient, watch::Sender<bool>) {
             usage: Arc::new(Echo),
             figures: Arc::new(|| "up 1\n".to_owned()),
             socket: "/nowhere".into(),
+            references: None,
         }),
     };
     let stop = watch::Sender::new(false);

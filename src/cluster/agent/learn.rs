@@ -16,6 +16,7 @@ use crate::agent::known::{Busy, Known, Lane, Wait};
 use crate::agent::life::operation::Operation;
 use crate::agent::marks::Mark;
 use crate::agent::probe::track::Probes;
+use crate::agent::restart::{self, Next};
 use crate::agent::unit::DesiredPod;
 use crate::object::Facts as _;
 
@@ -190,6 +191,24 @@ impl Known {
             self.memory.probes.remove(&attempt.id);
         }
         self.attempts.insert(attempt.id.clone(), attempt);
+    }
+
+    /// A container was removed. If it had finished for good, its result is kept so that it does not run again.
+    pub(crate) fn lose(&mut self, id: &str) {
+        let is_final = self.wish().is_some_and(|wish| {
+            wish.units.iter().any(|unit| {
+                let last = self.last(unit.name()).filter(|last| last.id == id);
+                last.is_some()
+                    && matches!(
+                        restart::next(unit, wish.policy(), last, false),
+                        Next::Over { .. }
+                    )
+            })
+        });
+        match self.attempts.get_mut(id) {
+            Some(attempt) if is_final => attempt.sandbox.clear(),
+            _ => self.forget(id),
+        }
     }
 
     /// A container is gone from the machine.

@@ -168,7 +168,7 @@ impl Worker {
                 self.remark(&attempt, now);
                 self.known.see(attempt, now);
             }
-            Ok(None) => self.known.forget(id),
+            Ok(None) => self.known.lose(id),
             Err(error) => tracing::warn!(%error, container = id, "failed to inspect the container"),
         }
     }

@@ -10,7 +10,7 @@ mod find;
 mod locate;
 mod logs;
 pub(crate) mod merge;
-mod projects;
+pub(crate) mod projects;
 pub(crate) mod read;
 mod registry;
 pub(crate) mod revise;

@@ -12,8 +12,8 @@ use orc_base::{Clock, Error, Result};
 use orc_host::stream::Stream;
 use orc_kube::kinds::{LEASE, SECRET};
 use orc_kube::{
-    DeleteOptions, Object, ObjectKind, Objects, Patch, Reason, Scope, Target, WriteOptions,
-    microseconds,
+    DeleteOptions, ListOptions, Object, ObjectKind, Objects, Patch, Reason, Scope, Target,
+    WriteOptions, microseconds,
 };
 use orc_swarm::id;
 use orc_swarm::keys::NAME;
@@ -56,7 +56,19 @@ fn unless<T>(reasons: &[Reason], result: orc_kube::Result<T>) -> Result<Option<T
     }
 }
 
-pub(super) async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
+/// The names under which histories are stored.
+pub(crate) async fn histories(objects: &dyn Objects) -> Result<Vec<String>> {
+    let scope = Scope::inside(&SECRET, NAMESPACE);
+    let secrets = objects.list(&scope, &ListOptions::default()).await?.items;
+    let projects = secrets.iter().filter_map(|secret| {
+        secret
+            .annotation(NAME)
+            .filter(|project| name(project) == secret.name())
+    });
+    Ok(projects.map(str::to_owned).collect())
+}
+
+pub(crate) async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
     let Some(found) = unless(
         &[Reason::NotFound],
         objects.get(&target(&SECRET, project), "").await,

@@ -14,7 +14,7 @@ use orc_swarm::extras::variables::{self, Variables as Answers};
 use orc_swarm::extras::{Extras, asks, expand};
 use orc_swarm::keys::{EXTRAS, SERVICE};
 
-const SLOT: &str = ".Task.Slot";
+pub(crate) const SLOT: &str = ".Task.Slot";
 /// The slots of a service whose volumes are checked before it is deployed.
 const MAX_SLOTS: u64 = 1000;
 

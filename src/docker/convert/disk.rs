@@ -68,7 +68,6 @@ pub(crate) fn prune_filter(filters: &mut Filters, now: orc_base::Time) -> Result
         until: filters.take_until(now)?,
         labels: filters.take_labels("label"),
         without: filters.take_labels("label!"),
-        kept_images: Vec::new(),
     })
 }
 
@@ -149,7 +148,6 @@ mod tests {
                 until: Some(orc_base::Time::from_secs(1_700_000_000)),
                 labels: vec![("a".into(), None)],
                 without: vec![("b".into(), Some("c".into()))],
-                kept_images: Vec::new(),
             },
         };
         let (path, mut filters) = of_prune(&prune);

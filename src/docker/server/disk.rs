@@ -1,11 +1,10 @@
 //! The disk: what things take, what nobody uses, and whether it is sound.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use orc_base::Result;
 use orc_host::container::ContainerFilter;
-use orc_host::project_files::images_of;
+use orc_host::in_use::Referent;
 use orc_host::storage::{CachePrune, CheckOptions, DiskUsage, UsageOf};
 use orc_host::unused::{Prunable, Prune, Pruned};
 
@@ -14,9 +13,6 @@ use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::server::{images, volumes};
 use crate::wire;
-
-/// How long a prune waits for the cluster's services.
-const SERVICES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `GET /system/df`
 pub(crate) async fn usage(call: Call) -> Result<Reply> {
@@ -193,27 +189,19 @@ async fn prune(
 ) -> Result<Pruned> {
     let mut filters = call.query.filters()?;
     let what = what(&mut filters)?;
-    let mut filter = disk::prune_filter(&mut filters, call.now())?;
+    let filter = disk::prune_filter(&mut filters, call.now())?;
     filters.finish()?;
-    // A worker has no list of services, and a manager with a full disk must be able to prune without one.
-    if matches!(what, Prunable::Images { .. })
-        && let Ok(Ok(images)) = tokio::time::timeout(SERVICES_TIMEOUT, scheduled_images(call)).await
-    {
-        filter.kept_images = images;
-    }
     call.host.prune(&Prune { what, filter }).await
 }
 
-/// The images and project files of the cluster's scheduled services, which have no container between runs.
-async fn scheduled_images(call: &Call) -> Result<Vec<String>> {
-    let services = call.membership.services().await?.list_services().await?;
-    let scheduled = services
-        .iter()
-        .filter(|service| service.spec.is_scheduled());
-    Ok(scheduled
-        .flat_map(|service| images_of(&service.spec.task.container))
-        .map(str::to_owned)
-        .collect())
+/// `GET /orc/v1/references`
+pub(crate) async fn references(call: Call) -> Result<Reply> {
+    let to = if call.query.flag("containers") {
+        Referent::Containers
+    } else {
+        Referent::Data
+    };
+    reply::ok(&call.host.references(to).await?)
 }
 
 /// `POST /build/prune`

@@ -28,6 +28,7 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/info" system::info;
     GET "/events" system::events;
     GET "/system/df" disk::usage;
+    GET "/orc/v1/references" disk::references;
     POST "/auth" registries::log_in;
     GET "/plugins" plugins::list;
     GET "/plugins/privileges" plugins::install;

@@ -19,8 +19,10 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     let wanted = Wanted::of(call.query.filters()?)?;
     let mut volumes = call.host.list_volumes().await?;
     if let Some(dangling) = wanted.dangling {
-        let users = users(&call).await?;
-        volumes.retain(|found| users.contains_key(&found.name) != dangling);
+        let used = orc_host::prune::in_use(&*call.host)
+            .await?
+            .certain("volumes")?;
+        volumes.retain(|found| used.has_volume(found) != dangling);
     }
     let extended = call.extended();
     let volumes = volumes

@@ -5,6 +5,7 @@ use orc_base::{Error, Result};
 
 use crate::doctor::{BlockedPort, Check};
 use crate::event::{Event, EventFilter};
+use crate::in_use::{References, Referent};
 use crate::ingress::Ingress;
 use crate::storage::{CachePrune, CheckOptions, CheckReport, DiskUsage, UsageOf};
 use crate::stream::Stream;
@@ -25,6 +26,12 @@ pub trait System: Send + Sync {
     async fn disk_usage(&self, of: &UsageOf) -> Result<DiskUsage> {
         let _ = of;
         Err(Error::unsupported("this host does not report disk usage"))
+    }
+
+    /// What routes, Compose projects and the cluster need on this host.
+    async fn references(&self, to: Referent) -> Result<References> {
+        let _ = to;
+        Ok(References::default())
     }
 
     /// Removes what nobody uses ([`prune::prune`]).

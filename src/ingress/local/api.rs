@@ -182,6 +182,17 @@ fn check(routes: &ServiceRoutes) -> Result<()> {
 }
 
 impl HostIngress {
+    /// The IDs of the containers that were stopped for being idle, and that the next request starts.
+    pub async fn idle_containers(&self) -> Result<BTreeSet<String>> {
+        let state = self.state.lock().await;
+        let records = state.records.as_ref().map_err(Error::unavailable)?;
+        Ok(records
+            .services
+            .values()
+            .flat_map(|record| record.idle.clone())
+            .collect())
+    }
+
     /// Compiles the changed routes after all that are served, and tries the ports that they need.
     async fn check_conflicts(
         &self,

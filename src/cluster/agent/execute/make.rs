@@ -239,7 +239,7 @@ async fn make(
     let made = async {
         check_volumes(job, &lowered.spec).await?;
         directories(job, &lowered).await?;
-        // Again, because no container keeps a seed from being pruned.
+        // Again, because no container keeps a seed from being removed.
         mounted::fetch(&shared.images, &lowered.spec.mounts).await?;
         mounted::seed(&*shared.parts.host, &name, &lowered.spec.mounts).await?;
         create(job, &name, &lowered.spec).await

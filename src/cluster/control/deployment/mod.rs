@@ -7,7 +7,7 @@
 mod adoption;
 pub(crate) mod canary;
 mod scaling;
-mod sets;
+pub(crate) mod sets;
 mod status;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};

@@ -1,0 +1,238 @@
+//! The images and volumes that the cluster's objects refer to: its part of [`orc_host::in_use`].
+//!
+//! Pod templates count like pods, so it makes no difference whether a workload is running, waiting, idle,
+//! suspended or scaled to zero.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Pod;
+use orc_base::Result;
+use orc_host::container::Mount;
+use orc_host::in_use::{KEPT_REVISIONS, References};
+use orc_host::project_files::mounted_image;
+use orc_host::swarm::STACK;
+use orc_kube::kinds::{
+    CONTROLLER_REVISION, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, PERSISTENT_VOLUME, POD,
+    REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET,
+};
+use orc_kube::volume_keys::LOCAL_PROVISIONER;
+use orc_kube::{Object, ObjectKind, Objects};
+use orc_swarm::extras::{Extras, asks, expand, variables};
+use orc_swarm::keys::{APPLIED, EXTRAS, PREVIOUS};
+use serde_json::Value;
+
+use crate::control::deployment::sets::REVISION;
+use crate::informer;
+use crate::swarm::applied::Applied;
+use crate::swarm::projects;
+use crate::swarm::read::list;
+use crate::volume::mounts::SLOT;
+use crate::volume::record::Record;
+
+const TEMPLATE: &[&str] = &["spec", "template"];
+/// Every kind that has a pod template, and its path.
+const TEMPLATES: &[(&ObjectKind, &[&str])] = &[
+    (&DEPLOYMENT, TEMPLATE),
+    (&REPLICA_SET, TEMPLATE),
+    (&REPLICATION_CONTROLLER, TEMPLATE),
+    (&STATEFUL_SET, TEMPLATE),
+    (&DAEMON_SET, TEMPLATE),
+    (&JOB, TEMPLATE),
+    (&CRON_JOB, &["spec", "jobTemplate", "spec", "template"]),
+    (&CONTROLLER_REVISION, &["data", "spec", "template"]),
+];
+/// The most digits of a slot.
+const SLOT_DIGITS: usize = 6;
+
+/// What `node` has to keep.
+pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
+    let (mut found, mut stacks) = (Found::default(), BTreeSet::new());
+    for (kind, path) in TEMPLATES {
+        for workload in without_old_revisions(list(objects, kind).await?) {
+            found.add_pod(workload.get(path), node);
+            for applied in [APPLIED, PREVIOUS]
+                .map(|key| Applied::of(&workload, key))
+                .into_iter()
+                .flatten()
+            {
+                stacks.extend(applied.spec.labels.get(STACK).cloned());
+                for object in &applied.objects {
+                    found.add_pod(&object["spec"]["template"], node);
+                }
+            }
+        }
+    }
+    for pod in list(objects, &POD).await? {
+        found.add_pod(&pod.into_value(), node);
+    }
+    let cache = informer::read(objects, &[&PERSISTENT_VOLUME]).await?;
+    let Found {
+        mut references,
+        templates,
+    } = found;
+    for volume in cache.volumes.all() {
+        // Bound or not: the reclaim policy decides when the data goes.
+        let source = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+        let local = source.filter(|csi| csi.driver == LOCAL_PROVISIONER);
+        references
+            .volumes
+            .extend(local.map(|csi| csi.volume_handle.clone()));
+    }
+    let own = BTreeSet::from_iter(
+        Record::all(&cache)
+            .filter(|copy| copy.node == node)
+            .map(|copy| copy.volume),
+    );
+    let names = expansions(&templates, &own, node);
+    references
+        .volumes
+        .extend(names.into_iter().filter(|name| own.contains(name.as_str())));
+    let moving = Record::all(&cache).filter(|copy| copy.moving().is_some());
+    references
+        .volumes
+        .extend(moving.map(|copy| copy.volume.to_owned()));
+    for name in projects::histories(objects).await? {
+        if let Some(project) = name.strip_suffix(".handover") {
+            references.add_handover(&projects::history(objects, &name).await?);
+            stacks.insert(project.to_owned());
+        }
+    }
+    for project in stacks {
+        references.add_history(&projects::history(objects, &project).await?);
+    }
+    Ok(references)
+}
+
+/// Keeps the newest [`KEPT_REVISIONS`] of each workload, and all objects that are not a revision of one.
+fn without_old_revisions(mut objects: Vec<Object>) -> Vec<Object> {
+    let revision = |object: &Object| match object.kind() {
+        "ReplicaSet" => object.annotation(REVISION)?.parse().ok(),
+        _ => object.number(&["revision"]),
+    };
+    objects.sort_by_cached_key(|object| Reverse(revision(object)));
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    objects.retain(|object| {
+        revision(object)
+            .and(object.controller())
+            .is_none_or(|owner| {
+                let count = counts.entry(owner.uid).or_default();
+                *count += 1;
+                *count <= KEPT_REVISIONS
+            })
+    });
+    objects
+}
+
+/// Volume names that depend on the slot or the node, with the variables of their service.
+type Templates = BTreeSet<(String, variables::Variables)>;
+
+#[derive(Default)]
+struct Found {
+    references: References,
+    templates: Templates,
+}
+
+impl Found {
+    /// Adds a pod or a pod template.
+    fn add_pod(&mut self, pod: &Value, node: &str) {
+        let items = |field: &str| pod["spec"][field].as_array().into_iter().flatten();
+        let containers = ["initContainers", "containers", "ephemeralContainers"]
+            .into_iter()
+            .flat_map(items);
+        let mounted = items("volumes").map(|volume| &volume["image"]["reference"]);
+        let images = containers
+            .map(|container| &container["image"])
+            .chain(mounted);
+        let mut images = Vec::from_iter(images.filter_map(Value::as_str).map(str::to_owned));
+        let extras = pod["metadata"]["annotations"][EXTRAS].as_str();
+        // A pod with invalid extras never starts, and must not block every prune.
+        let extras: Extras = extras
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default();
+        for mount in extras
+            .beside
+            .iter()
+            .chain([&extras])
+            .flat_map(|one| &one.container.mounts)
+        {
+            images.extend(mounted_image(mount).map(str::to_owned));
+            let Mount::Volume { name, .. } = mount else {
+                continue;
+            };
+            if asks(name) {
+                self.templates
+                    .insert((name.clone(), extras.variables.clone()));
+            } else {
+                self.references.volumes.insert(name.clone());
+            }
+        }
+        if pod["spec"]["nodeName"] == node {
+            self.references.scheduled_images.extend(images.clone());
+        }
+        self.references.images.extend(images);
+    }
+}
+
+/// The names that templates can have on a node with these volumes. A service may have had any number of
+/// replicas, so every number that occurs in a volume's name or in the template is tried as the slot.
+fn expansions(templates: &Templates, volumes: &BTreeSet<&str>, node: &str) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for (template, of_service) in templates {
+        let mut variables = variables::of_task(&Pod::default(), node);
+        variables.extend(of_service.clone());
+        let prefix = template.split("{{").next().unwrap_or_default();
+        let texts = volumes
+            .iter()
+            .filter_map(|volume| volume.strip_prefix(prefix));
+        for slot in BTreeSet::from_iter(texts.chain([template.as_str(), "0"]).flat_map(numbers)) {
+            variables.insert(SLOT.into(), slot.into());
+            names.extend(expand(template, &variables).ok());
+        }
+    }
+    names
+}
+
+/// The substrings that could be a slot.
+fn numbers(text: &str) -> impl Iterator<Item = &str> {
+    let parts = (0..text.len())
+        .flat_map(move |at| (1..=SLOT_DIGITS).filter_map(move |length| text.get(at..at + length)));
+    parts.filter(|part| part.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_covers_all_its_slots_and_nothing_else() {
+        let volumes = [
+            "data-1",
+            "data-2048",
+            "data-old",
+            "pg157",
+            "n1-logs",
+            "n2-logs",
+            "adopted",
+        ]
+        .into();
+        for (template, expected) in [
+            ("data-{{.Task.Slot}}", "data-1 data-2048"),
+            ("pg15{{.Task.Slot}}", "pg157"),
+            ("{{.Node.Hostname}}-logs", "n1-logs"),
+            ("data-{{.Task.ID}}", ""),
+            (
+                r#"{{if eq .Task.Slot "9"}}adopted{{else}}pg{{.Task.Slot}}{{end}}"#,
+                "adopted pg157",
+            ),
+        ] {
+            let mut names = expansions(
+                &[(template.to_owned(), BTreeMap::new())].into(),
+                &volumes,
+                "n1",
+            );
+            names.retain(|name| volumes.contains(name.as_str()));
+            assert_eq!(Vec::from_iter(names).join(" "), expected, "{template}");
+        }
+    }
+}

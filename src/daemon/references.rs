@@ -1,0 +1,54 @@
+//! Tells the engine what routes, Compose projects and the cluster need, so that it is not pruned.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use futures_util::FutureExt as _;
+use orc_base::{Error, Result};
+use orc_engine::Engine;
+use orc_host::in_use::{References, Referent};
+use orc_ingress::HostIngress;
+use orc_node::Member;
+
+use crate::storage::DiskStorage;
+
+/// The components that refer to objects of the engine. Until they are set, everything is in use.
+#[derive(Default)]
+pub(super) struct Sources(OnceLock<(Arc<Member>, Arc<DiskStorage>, Arc<HostIngress>)>);
+
+impl Sources {
+    /// Call this before the node agent starts. The engine holds the result weakly.
+    pub(super) fn register(engine: &Engine) -> Arc<Self> {
+        let sources = Arc::new(Self::default());
+        let weak = Arc::downgrade(&sources);
+        engine.set_reference_lookup(Arc::new(move |to| read(weak.clone(), to).boxed()));
+        sources
+    }
+
+    pub(super) fn set(
+        &self,
+        member: Arc<Member>,
+        storage: Arc<DiskStorage>,
+        ingress: Arc<HostIngress>,
+    ) {
+        self.0.get_or_init(|| (member, storage, ingress));
+    }
+}
+
+async fn read(sources: Weak<Sources>, to: Referent) -> Result<References> {
+    let sources = sources
+        .upgrade()
+        .and_then(|sources| sources.0.get().cloned());
+    let (member, storage, ingress) =
+        sources.ok_or_else(|| Error::unavailable("the daemon is starting or stopping"))?;
+    match to {
+        Referent::Containers => Ok(References {
+            containers: ingress.idle_containers().await?,
+            ..References::default()
+        }),
+        Referent::Data => {
+            let mut references = member.references().await?;
+            storage.add_references(&mut references).await?;
+            Ok(references)
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What is in use on a host: the one definition for every prune, collector and `dangling` filter.
+//!
+//! Containers are only one kind of user. Routes, Compose histories and the cluster's objects also refer
+//! to things, and [`crate::System::references`] reports those. If one of them cannot be read, everything
+//! counts as in use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use orc_base::{Error, Result};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::cluster::POD_UID;
+use crate::container::{Container, MountKind, State};
+use crate::image::Image;
+use crate::network::Network;
+use crate::project_files::is_project_volume;
+use crate::unused::PREDEFINED_NETWORKS;
+use crate::volume::Volume;
+
+/// The revisions whose images and volumes are in use: the current one, and the default target of a rollback.
+pub const KEPT_REVISIONS: usize = 2;
+
+/// Which references are wanted. Only those to data depend on the cluster being available.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Referent {
+    /// Stopped containers.
+    Containers,
+    /// Images and named volumes.
+    Data,
+}
+
+/// How an engine gets the references of the layers above it.
+pub type ReferenceLookup =
+    Arc<dyn Fn(Referent) -> BoxFuture<'static, Result<References>> + Send + Sync>;
+
+/// What a host has to keep, whether or not a container uses it now.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct References {
+    /// The IDs of the containers that a request starts.
+    pub containers: BTreeSet<String>,
+    /// Volume names.
+    pub volumes: BTreeSet<String>,
+    /// Image names and IDs, as the specs write them.
+    pub images: BTreeSet<String>,
+    /// Those of `images` that the pods scheduled to this node use.
+    pub scheduled_images: BTreeSet<String>,
+}
+
+impl References {
+    /// Adds the last [`KEPT_REVISIONS`] of a stored Compose history.
+    pub fn add_history(&mut self, history: &Value) {
+        let revisions = history["revisions"].as_array().into_iter().flatten();
+        for revision in revisions.rev().take(KEPT_REVISIONS) {
+            let ids =
+                members(&revision["services"]).filter_map(|service| service["image_id"].as_str());
+            self.images.extend(ids.map(str::to_owned));
+            // The file also has the services that were scaled to zero.
+            let file = revision["text"].as_str().unwrap_or_default();
+            self.images
+                .extend(attributes(file, "services:", "    image: "));
+            self.volumes
+                .extend(attributes(file, "volumes:", "    name: "));
+        }
+    }
+
+    /// Adds the volumes of a stored handover journal.
+    pub fn add_handover(&mut self, journal: &Value) {
+        let replicas = members(&journal["replicas"])
+            .filter_map(Value::as_array)
+            .flatten();
+        let volumes = replicas.flat_map(|replica| members(&replica["volumes"]));
+        self.volumes
+            .extend(volumes.filter_map(Value::as_str).map(str::to_owned));
+    }
+}
+
+fn members(object: &Value) -> impl Iterator<Item = &Value> {
+    object
+        .as_object()
+        .into_iter()
+        .flat_map(serde_json::Map::values)
+}
+
+/// One attribute of each entry in a section of a canonical Compose file, whose layout is fixed.
+fn attributes(file: &str, section: &str, prefix: &str) -> Vec<String> {
+    let lines = file.lines().skip_while(|line| *line != section).skip(1);
+    lines
+        .take_while(|line| line.is_empty() || line.starts_with(' '))
+        .filter_map(|line| line.strip_prefix(prefix))
+        .map(|value| value.trim_matches(['"', '\'']).to_owned())
+        .collect()
+}
+
+/// The result of [`crate::prune::in_use`].
+#[derive(Debug, Default)]
+pub struct InUse {
+    /// Why the references are unknown.
+    pub doubt: Option<String>,
+    /// Includes those of containers. Images are resolved to IDs.
+    references: References,
+    /// Names and IDs.
+    networks: BTreeSet<String>,
+}
+
+impl InUse {
+    pub(crate) fn new(containers: &[Container], references: Result<References>) -> Self {
+        let doubt = references.as_ref().err().map(ToString::to_string);
+        let (mut references, mut networks) = (references.unwrap_or_default(), BTreeSet::new());
+        for container in containers {
+            references
+                .scheduled_images
+                .insert(container.image_id.clone());
+            for mount in &container.mounts {
+                references.volumes.extend(mount.name.clone());
+                if mount.kind == MountKind::Image {
+                    references.scheduled_images.insert(mount.source.clone());
+                }
+            }
+            for endpoint in &container.endpoints {
+                networks.extend([endpoint.network_id.clone(), endpoint.network_name.clone()]);
+            }
+        }
+        Self {
+            doubt,
+            references,
+            networks,
+        }
+    }
+
+    /// `Unavailable` if the references are unknown. `objects` is a plural, such as `volumes`.
+    pub fn certain(self, objects: &str) -> Result<Self> {
+        match &self.doubt {
+            None => Ok(self),
+            Some(why) => Err(Error::unavailable(format!(
+                "cannot determine which {objects} are in use, so they can only be removed by name: {why}"
+            ))),
+        }
+    }
+
+    /// The finished containers of a pod record that it has run them, and are removed with it.
+    pub(crate) fn has_container(&self, container: &Container) -> bool {
+        self.doubt.is_some()
+            || !matches!(
+                container.state,
+                State::Created { .. } | State::Exited { .. }
+            )
+            || container.details.next_run.is_some()
+            || container.spec.labels.contains_key(POD_UID)
+            || self.references.containers.contains(&container.id)
+    }
+
+    pub(crate) fn has_network(&self, network: &Network) -> bool {
+        PREDEFINED_NETWORKS.contains(&network.spec.name.as_str())
+            || !network.endpoints.is_empty()
+            || self.networks.contains(&network.id)
+            || self.networks.contains(&network.spec.name)
+    }
+
+    /// Whether anything needs the volume. A pod's own volumes exist before its containers do.
+    pub fn has_volume(&self, volume: &Volume) -> bool {
+        self.doubt.is_some()
+            || is_project_volume(&volume.name)
+            || volume.labels.contains_key(POD_UID)
+            || self.references.volumes.contains(&volume.name)
+    }
+
+    /// Whether anything needs the image, on this host or elsewhere in its cluster.
+    pub fn has_image(&self, image: &Image) -> bool {
+        self.doubt.is_some() || self.runs_image(image) || self.references.images.contains(&image.id)
+    }
+
+    /// Whether a container or a pod on this host uses the image.
+    pub fn runs_image(&self, image: &Image) -> bool {
+        self.references.scheduled_images.contains(&image.id)
+    }
+}

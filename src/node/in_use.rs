@@ -1,0 +1,59 @@
+//! Asks the cluster which of this node's images and volumes it needs.
+
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use orc_base::{Context as _, Error, Kind, Result};
+use orc_host::in_use::References;
+
+use crate::{Member, Part, record_file};
+
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+impl Member {
+    /// Empty outside a cluster. It needs a quorum, because an outdated answer could delete data.
+    pub async fn references(&self) -> Result<References> {
+        let late = |_| {
+            Err(Error::timeout(format!(
+                "no manager responded within {TIMEOUT:?}"
+            )))
+        };
+        let answer = tokio::time::timeout(TIMEOUT, self.request_references()).await;
+        answer.unwrap_or_else(late).context(|| "query the cluster")
+    }
+
+    async fn request_references(&self) -> Result<References> {
+        let (identity, manager, calls) = match &*self.part.lock().await {
+            Part::None => return Ok(References::default()),
+            Part::Locked => return Err(record_file::locked()),
+            Part::Halted(_, why) | Part::Damaged(why) => {
+                return Err(Error::unavailable(why.to_string()));
+            }
+            Part::AtWork(running) => (
+                running.identity.clone(),
+                running.manager.clone(),
+                running.calls.clone(),
+            ),
+        };
+        if let Some(manager) = manager {
+            return orc_cluster::in_use::read(&*manager.objects, &identity.record().node).await;
+        }
+        let managers = identity.managers();
+        let mut requests = FuturesUnordered::new();
+        for manager in &managers {
+            requests.push(calls.references(&manager.node));
+        }
+        let mut failure = Error::unavailable("no manager is known");
+        while let Some(answer) = requests.next().await {
+            failure = match answer {
+                Ok(json) => return Ok(serde_json::from_slice(&json)?),
+                Err(error) if error.kind() == Kind::Unsupported => {
+                    Error::unsupported("the managers run an older orc: upgrade them first")
+                }
+                Err(error) => error,
+            };
+        }
+        Err(failure)
+    }
+}
