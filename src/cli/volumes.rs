@@ -77,6 +77,7 @@ const CLUSTER_COLUMNS: &[Column] = &[
     ("STATE", "State"),
     ("NODE STATUS", "NodeStatus"),
     ("SERVICES", "Services"),
+    ("CLAIM", "Claim"),
 ];
 
 impl List {
@@ -97,6 +98,7 @@ impl List {
         }
         let rows = copies.into_iter().map(|copy| {
             Row::default()
+                .with("Claim", copy.claim)
                 .with("Name", copy.name)
                 .with("Node", copy.node)
                 .with("NodeStatus", copy.node_status)

@@ -176,7 +176,7 @@ async fn settle(
         let networks = cluster.networks;
         if is_backup {
             let objects = LocalObjects::new(Arc::new(store.clone()), clock, settings(&networks));
-            orc_cluster::volume::distrust_node(&objects, node).await?;
+            orc_cluster::volume::mark_restored(&objects).await?;
         }
         let manager = ListenAddress {
             node: node.to_owned(),

@@ -21,6 +21,7 @@ use crate::agent::parts::Parts;
 use crate::agent::shared::Shared;
 use crate::agent::unit::DesiredPod;
 use crate::object::Facts;
+use crate::volume::record::RESTORED;
 
 /// How long to wait after a failed watch or deletion.
 const RETRY: Duration = Duration::from_secs(10);
@@ -82,7 +83,10 @@ async fn create(parts: &Parts, wish: &DesiredPod, volume: &Object, handle: &str)
         Err(error) if error.kind() == Kind::NotFound => {}
         other => return other.map(drop),
     }
-    if volume.annotation(INITIALIZED).is_some() {
+    if [INITIALIZED, RESTORED]
+        .iter()
+        .any(|key| volume.annotation(key).is_some())
+    {
         return Err(Error::not_found(format!(
             "the data of persistentvolume {:?} is missing on node {}: restore it with `orc volume import {handle}`, or delete the claim to start empty",
             volume.name(),
@@ -149,10 +153,11 @@ fn is_due(volume: &Object) -> bool {
 }
 
 async fn delete_data(parts: &Parts, seen: &Object) -> Result<()> {
-    // The event may be older than a change of the policy.
+    // The event may be older than a change of the policy, or than a move.
     let target = Target::of(&PERSISTENT_VOLUME, seen);
     let volume = parts.objects.get(&target, "").await?;
-    let Some(handle) = local_handle(&volume).filter(|_| is_due(&volume)) else {
+    let is_here = volume.label(NODE) == Some(parts.node.as_str());
+    let Some(handle) = local_handle(&volume).filter(|_| is_here && is_due(&volume)) else {
         return Ok(());
     };
     match parts.host.remove_volume(handle, false).await {

@@ -1,7 +1,7 @@
 //! Binds PersistentVolumeClaims to PersistentVolumes, provisions local volumes, and reclaims released ones.
 //!
 //! Both sides of a binding are written in one transaction. The data of a local volume is created and deleted by its
-//! node; the object goes only after the node has reported the deletion.
+//! node; the object goes only after the node has reported the deletion. In between, `volume` tracks it like any other.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -19,6 +19,7 @@ use crate::object::Facts;
 use crate::operation::{Action, Decision, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::volume::claims::{self, is_bound, is_reserved_for};
+use crate::volume::record::affinity_by_name;
 
 /// What external provisioners wait for.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
@@ -277,8 +278,6 @@ fn bind(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
         claim.spec.as_ref()?,
     );
     let target = Ref::to::<PersistentVolume>("", &format!("pvc-{}", claim.uid()));
-    let on_node =
-        json!({ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [node] }] });
     let object = json!({
         "apiVersion": "v1",
         "kind": "PersistentVolume",
@@ -292,7 +291,7 @@ fn bind(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
             "capacity": spec.resources.as_ref()?.requests,
             "claimRef": reference,
             "csi": { "driver": LOCAL_PROVISIONER, "volumeHandle": target.name },
-            "nodeAffinity": { "required": { "nodeSelectorTerms": [on_node] } },
+            "nodeAffinity": affinity_by_name(node),
             "persistentVolumeReclaimPolicy": class.reclaim_policy,
             "storageClassName": class.name(),
         },

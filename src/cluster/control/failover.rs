@@ -57,19 +57,35 @@ pub(super) fn movable(cache: &Cache, candidates: &[&Pod]) -> BTreeSet<String> {
 }
 
 /// Whether the pod's template has a `nodeName`, which bypasses the scheduler.
-fn names_node(cache: &Cache, pod: &Pod) -> bool {
+pub(super) fn names_node(cache: &Cache, pod: &Pod) -> bool {
     let node = || {
-        let set = cache
-            .replica_sets
-            .get(pod.namespace(), &pod.controller()?.name)?;
-        set.spec
-            .as_ref()?
-            .template
-            .as_ref()?
-            .spec
-            .as_ref()?
-            .node_name
-            .as_ref()
+        let (owner, namespace) = (pod.controller()?, pod.namespace());
+        let name = &owner.name;
+        let template = match owner.kind.as_str() {
+            "StatefulSet" => {
+                &cache
+                    .stateful_sets
+                    .get(namespace, name)?
+                    .spec
+                    .as_ref()?
+                    .template
+            }
+            "DaemonSet" => {
+                &cache
+                    .daemon_sets
+                    .get(namespace, name)?
+                    .spec
+                    .as_ref()?
+                    .template
+            }
+            "Job" => &cache.jobs.get(namespace, name)?.spec.as_ref()?.template,
+            _ => {
+                let set = cache.replica_sets.get(namespace, name);
+                let set = set.or_else(|| cache.replication_controllers.get(namespace, name))?;
+                set.spec.as_ref()?.template.as_ref()?
+            }
+        };
+        template.spec.as_ref()?.node_name.as_ref()
     };
     node().is_some_and(|name| !name.is_empty())
 }

@@ -13,19 +13,24 @@ use serde_json::json;
 
 use crate::cache::{Cache, Change};
 use crate::control::conditions::is_node_ready;
+use crate::control::failover::names_node;
 use crate::control::{Controller, pods};
 use crate::object::Facts;
-use crate::operation::{Action, Decision};
+use crate::operation::{Action, Decision, Operation};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::meets_affinity;
 use crate::volume::inventory::{ANNOTATION, Inventory};
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{
-    self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, Record, is_claimed,
+    self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, RESTORED, Record,
+    is_claimed,
 };
+use crate::volume::restore::successor;
 
 /// How long a node stays assigned to a volume that no task has created.
 const RESERVATION: Duration = Duration::from_secs(60);
+/// How often the other nodes are searched for a volume that a restore has lost track of.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The controller. Its subject is a node, which may have been removed.
 #[derive(Debug, Default)]
@@ -69,12 +74,19 @@ impl Controller for Volumes {
         let mut view = View {
             cache,
             node,
-            inventory: node.and_then(Inventory::read),
+            inventory: node.and_then(Inventory::current),
             users: BTreeMap::new(),
             now,
         };
         for pod in cache.pods_on(&me.name).filter(|pod| !pods::has_ended(pod)) {
             for used in mounts::of_pod(cache, pod) {
+                // A pod with a `nodeName` can be on any node, but its claim is not mounted there.
+                if used.sharing == Sharing::Claim
+                    && Record::provisioned(cache, &used.volume)
+                        .is_some_and(|copy| copy.node != me.name)
+                {
+                    continue;
+                }
                 view.users
                     .entry(used.volume.clone())
                     .or_default()
@@ -85,9 +97,12 @@ impl Controller for Volumes {
         view.adopt(&mut decision);
         view.release_missing(&mut decision);
         for record in Record::all(cache).filter(|record| record.node == me.name) {
+            if view.replace_lost(record, &mut decision) {
+                continue;
+            }
             // One write per object: each is guarded by the version that was seen.
-            let change = view
-                .follow_move(record, &mut decision)
+            let change = remove_duplicate(cache, record)
+                .or_else(|| view.follow_move(record, &mut decision))
                 .or_else(|| view.update(record))
                 .or_else(|| view.forget(record, &mut decision))
                 .or_else(|| publish(cache, record));
@@ -176,6 +191,46 @@ impl View<'_> {
             .is_some_and(|inventory| inventory.missing.contains(volume))
     }
 
+    /// Binds another copy if this one is lost and has a successor. Returns whether it does.
+    fn replace_lost(&self, record: Record<'_>, decision: &mut Decision) -> bool {
+        let may_have_moved = record.is_provisioned || record.is_restored();
+        if !may_have_moved || record.state() != VolumeState::Bound || !self.is_lost(record) {
+            return false;
+        }
+        if record.is_restored() {
+            decision.look_again(self.now.plus(SEARCH_INTERVAL));
+        }
+        // They cannot start here, and without the record their node would create an empty volume.
+        let users = self.users(record.volume).iter().map(|(_, pod)| *pod);
+        let stuck = Vec::from_iter(users.filter(|pod| pod.controller().is_some()));
+        // The replacement of a pod that bypasses the scheduler would be deleted in turn, without end.
+        for pod in stuck
+            .iter()
+            .filter(|pod| !pod.is_leaving() && !names_node(self.cache, pod))
+        {
+            let target = Ref::to::<Pod>(pod.namespace(), pod.name());
+            decision.push(Action::delete(target, *pod), "volume is not on the node");
+        }
+        let Some(node) = successor(self.cache, record).filter(|_| stuck.is_empty()) else {
+            return false;
+        };
+        decision.operations.push(Operation {
+            actions: record.switch_to(self.cache, node, VolumeState::Released, None),
+            cause: format!("volume is on node {}", node.name()),
+            note: None,
+        });
+        true
+    }
+
+    /// [`Record::is_lost`], without parsing the inventory again.
+    fn is_lost(&self, record: Record<'_>) -> bool {
+        record.node_status(self.cache) == NodeStatus::Removed
+            || self
+                .inventory
+                .as_ref()
+                .is_some_and(|inventory| record.is_missing_from(inventory))
+    }
+
     fn follow_move(&self, record: Record<'_>, decision: &mut Decision) -> Step {
         let lease = record.moving()?;
         if self.now >= lease.expires {
@@ -217,6 +272,7 @@ impl View<'_> {
             annotations.extend([
                 (NODE_UID, node.uid()),
                 (REPORTED, "true"),
+                (RESTORED, ""),
                 (PROJECT, project),
             ]);
         }
@@ -232,7 +288,10 @@ impl View<'_> {
 
     fn forget(&self, record: Record<'_>, decision: &mut Decision) -> Step {
         let state = record.state();
-        if record.node_status(self.cache) == NodeStatus::Removed || self.is_missing(record.volume) {
+        if record.is_provisioned {
+            return None;
+        }
+        if self.is_lost(record) {
             let is_needed = matches!(state, VolumeState::Bound | VolumeState::Available);
             return (!is_needed).then(|| (record.delete(), "volume data is lost"));
         }
@@ -240,7 +299,7 @@ impl View<'_> {
         if !self.inventory.as_ref()?.lacks(record.volume) || !self.users(record.volume).is_empty() {
             return None;
         }
-        if record.is_reported() {
+        if record.is_reported() || state == VolumeState::Available {
             return Some((record.delete(), "volume was removed on its node"));
         }
         // The node may be about to create it, or may have died before it could report it.
@@ -271,8 +330,18 @@ impl View<'_> {
     }
 }
 
+/// A leader of release 0.2.0 gives a provisioned volume a second record when its node lists it.
+fn remove_duplicate(cache: &Cache, record: Record<'_>) -> Step {
+    let provisioned = Record::provisioned(cache, record.volume)?;
+    (!record.is_provisioned && provisioned.node == record.node)
+        .then(|| (record.delete(), "volume belongs to a claim"))
+}
+
 /// Derives the phase and the claim from the state.
 fn publish(cache: &Cache, record: Record<'_>) -> Step {
+    if record.is_provisioned {
+        return None;
+    }
     let phase = match record.state() {
         VolumeState::Bound | VolumeState::PerNode => "Bound",
         VolumeState::Available => "Available",

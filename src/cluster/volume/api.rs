@@ -92,7 +92,12 @@ impl ClusterVolumes for Volumes {
         let copies = Record::all(&cache).map(|copy| ClusterVolume {
             name: copy.volume.to_owned(),
             node: copy.node.to_owned(),
-            state: copy.state(),
+            state: if copy.is_provisioned && claim(&cache, copy).is_none() {
+                VolumeState::Available
+            } else {
+                copy.state()
+            },
+            claim: claim(&cache, copy).unwrap_or_default(),
             node_status: if copy.is_missing(&cache) {
                 "volume-missing".to_owned()
             } else {
@@ -173,6 +178,11 @@ impl ClusterVolumes for Volumes {
                 .into_iter()
                 .filter(|copy| copy.node != node);
             let (lost, present): (Vec<_>, Vec<_>) = others.partition(is_lost);
+            if let Some(copy) = lost.iter().find(|copy| copy.is_provisioned)
+                && let Some(node) = cache.nodes.get("", node)
+            {
+                return Ok((copy.switch_to(cache, node, VolumeState::Released, None), ()));
+            }
             let mut actions: Vec<_> = lost
                 .iter()
                 .map(|copy| copy.patch(VolumeState::Released, &[]))
@@ -198,8 +208,24 @@ impl ClusterVolumes for Volumes {
     }
 }
 
+/// `NAMESPACE/NAME` of the claim that a provisioned volume is bound to.
+fn claim(cache: &Cache, copy: Record<'_>) -> Option<String> {
+    let claim = cache.of_uid(copy.provisioned_for()?.uid.as_deref()?)?;
+    Some(format!("{}/{}", claim.namespace, claim.name))
+}
+
 /// Whether the last task of removed services has gone. `Conflict` while a service or a move needs the volume.
 fn is_unused(cache: &Cache, volume: &str) -> Result<bool> {
+    if let Some(copy) = Record::provisioned(cache, volume) {
+        return Err(Error::conflict(match claim(cache, copy) {
+            Some(claim) => {
+                format!("volume {volume} is in use by claim {claim}: delete the claim instead")
+            }
+            None => format!(
+                "volume {volume} belongs to a PersistentVolume: run `kubectl delete pv {volume}` first"
+            ),
+        }));
+    }
     if Record::named(cache, volume)
         .iter()
         .any(|copy| copy.moving().is_some())

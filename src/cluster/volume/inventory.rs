@@ -6,7 +6,6 @@ use k8s_openapi::api::core::v1::Node;
 use orc_host::swarm::STACK;
 use orc_host::swarm::volumes::is_local;
 use orc_host::volume::Volume;
-use orc_kube::volume_keys::LOCAL_PROVISIONER;
 use serde::{Deserialize, Serialize};
 
 use crate::agent::marks::UID;
@@ -34,10 +33,13 @@ pub struct Inventory {
     /// The leader wrote it, because the node runs a release that reports nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub polled: bool,
+    /// It comes from a backup, and the node has not reported since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) restored: bool,
 }
 
 impl Inventory {
-    /// Leaves out anonymous volumes, those of pods and claims, and network file systems.
+    /// Leaves out anonymous volumes, those of pods, and network file systems.
     pub fn of(volumes: &[Volume]) -> Self {
         Self::default().next(volumes, false)
     }
@@ -52,10 +54,7 @@ impl Inventory {
             missing.remove(&volume.name);
         }
         let named = volumes.iter().filter(|volume| {
-            let is_of_pods = [UID, LOCAL_PROVISIONER]
-                .iter()
-                .any(|label| volume.labels.contains_key(*label));
-            !volume.anonymous && !is_of_pods && is_local(&volume.options)
+            !volume.anonymous && !volume.labels.contains_key(UID) && is_local(&volume.options)
         });
         let mut bytes: usize = missing.iter().map(|name| name.len() + 3).sum();
         let mut inventory = Self {
@@ -77,6 +76,11 @@ impl Inventory {
     /// `None` if the node has not reported.
     pub fn read(node: &Node) -> Option<Self> {
         Self::parse(node.annotations().get(ANNOTATION)?)
+    }
+
+    /// `None` also if the node has not reported since a restore.
+    pub(crate) fn current(node: &Node) -> Option<Self> {
+        Self::read(node).filter(|inventory| !inventory.restored)
     }
 
     /// From the annotation's value.
@@ -108,6 +112,23 @@ pub fn is_outdated(node: &Node) -> bool {
         .as_ref()
         .is_some_and(|status| status.node_info.is_some());
     Inventory::read(node).map_or(has_status, |inventory| inventory.polled)
+}
+
+/// Whether a node has not reported since a restore, and so may have any volume.
+pub(crate) fn is_unconfirmed(node: &Node) -> bool {
+    // The search spares parsing every node's list for each new volume.
+    node.annotations()
+        .get(ANNOTATION)
+        .is_some_and(|text| text.contains("\"restored\":true"))
+}
+
+/// Whether a node runs 0.1.0 or 0.2.0, which report the same version.
+pub(crate) fn predates_0_3(node: &Node) -> bool {
+    let info = node
+        .status
+        .as_ref()
+        .and_then(|status| status.node_info.as_ref());
+    info.is_some_and(|info| info.container_runtime_version == "orc://0.1.0")
 }
 
 /// The Compose project or stack that a volume's labels name.

@@ -3,7 +3,7 @@
 //! Nodes report their volumes (`inventory`). Each volume on each node is a PersistentVolume (`record`),
 //! kept by `control::volume` and independent of any service. The scheduler keeps a task with the volumes
 //! that it mounts (`mounts`, `placement`). [`Volumes`] serves users' commands (`api`, `prepare`, `moving`).
-//! `claims` has the counterpart for the PersistentVolumeClaims of Kubernetes pods.
+//! A pod reaches a volume by its name or through a PersistentVolumeClaim (`claims`).
 
 pub(crate) mod adopt;
 mod api;
@@ -15,8 +15,8 @@ pub(crate) mod placement;
 pub(crate) mod prepare;
 pub(crate) mod record;
 mod remote;
-mod restore;
+pub(crate) mod restore;
 
 pub use api::Volumes;
 pub use remote::{Connect, NodeDaemon};
-pub use restore::distrust_node;
+pub use restore::mark_restored;

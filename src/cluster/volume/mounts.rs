@@ -1,4 +1,4 @@
-//! The node-local volumes that a task mounts, with templates in their names resolved.
+//! The node-local volumes that a pod mounts, with claims and the templates in their names resolved.
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_host::container::Mount;
@@ -9,7 +9,9 @@ use orc_host::swarm::{ServiceMode, ServiceSpec};
 use crate::cache::Cache;
 use crate::control::pods;
 use crate::object::Facts;
+use crate::volume::claims;
 use crate::volume::inventory::project;
+use crate::volume::record::Record;
 use orc_swarm::extras::variables::{self, Variables as Answers};
 use orc_swarm::extras::{Extras, asks, expand};
 use orc_swarm::keys::{EXTRAS, SERVICE};
@@ -38,6 +40,8 @@ pub(crate) enum Sharing {
     Nodes(u64),
     /// Every node has its own, and the task may run on any.
     PerNode,
+    /// All pods that name a PersistentVolumeClaim.
+    Claim,
 }
 
 impl Sharing {
@@ -62,6 +66,21 @@ pub(crate) fn may_have_volumes(pod: &impl Facts) -> bool {
 }
 
 pub(crate) fn of_pod(cache: &Cache, pod: &Pod) -> Vec<Use> {
+    let mut uses = of_extras(cache, pod);
+    uses.extend(claims::of_pod(pod).filter_map(|name| {
+        let claim = cache.claims.get(pod.namespace(), name)?;
+        let record = Record::provisioned(cache, claims::volume_name(claim)?)?;
+        claims::is_reserved_for(record.object, claim).then(|| Use {
+            volume: record.volume.to_owned(),
+            project: String::new(),
+            sharing: Sharing::Claim,
+            is_anonymous: false,
+        })
+    }));
+    uses
+}
+
+fn of_extras(cache: &Cache, pod: &Pod) -> Vec<Use> {
     if !may_have_volumes(pod) {
         return Vec::new();
     }

@@ -12,7 +12,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::container::ContainerFilter;
@@ -28,7 +28,8 @@ use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::{Assignments, Demand, Refusal, why};
 use crate::swarm::commit::commit;
-use crate::volume::inventory::is_outdated;
+use crate::volume::claims;
+use crate::volume::inventory::{is_outdated, predates_0_3};
 use crate::volume::mounts::{self, Sharing, service};
 use crate::volume::record::{self, Move, NodeStatus, PROJECT, Phase, Record};
 use crate::volume::remote::{Cluster, RECORDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASKS};
@@ -119,7 +120,12 @@ async fn release_reservation(cluster: &Cluster, volume: &str) -> Result<bool> {
         .pods
         .all()
         .any(|pod| pods::is_active(pod) && mounts::is_user(&cache, pod, volume));
-    if is_needed || copy.is_reported() || !copy.node_status(&cache).is_reachable() {
+    if is_needed
+        || copy.is_provisioned
+        || copy.is_restored()
+        || copy.is_reported()
+        || !copy.node_status(&cache).is_reachable()
+    {
         return Ok(false);
     }
     match (cluster.connect)(copy.node).inspect_volume(volume).await {
@@ -153,7 +159,8 @@ fn begin(
     let (to, from) = (target.name(), source(cache, volume)?);
     if let Some(node) = cache.nodes.all().find(|node| {
         let is_manager = node.labels().contains_key(orc_kube::node_keys::MANAGER);
-        (is_manager || [from.node, to].contains(&node.name())) && is_outdated(node)
+        (is_manager || [from.node, to].contains(&node.name()))
+            && (is_outdated(node) || from.is_provisioned && predates_0_3(node))
     }) {
         return Err(Error::unsupported(format!(
             "node {} runs an older orc: upgrade it first",
@@ -162,6 +169,9 @@ fn begin(
     }
     let (volumes, users) = companions(cache, volume, from.node)?;
     if from.node != to {
+        users
+            .iter()
+            .try_for_each(|pod| check_pod(cache, pod, target))?;
         check_fit(cache, &users, to)?;
     }
     let lease = Move {
@@ -246,6 +256,33 @@ fn companions<'w>(
     Ok((volumes.into_iter().collect(), users))
 }
 
+/// Refuses a pod that would not come back on the target.
+fn check_pod(cache: &Cache, pod: &Pod, target: &Node) -> Result<()> {
+    let refuse = |why: &str| {
+        Err(Error::conflict(format!(
+            "pod {}/{} {why}",
+            pod.namespace(),
+            pod.name()
+        )))
+    };
+    if pod.controller().is_none() && pods::node(pod).is_some() {
+        return refuse("uses the volume, and no controller would recreate it: delete it first");
+    }
+    for claim in claims::of_pod(pod).filter_map(|name| cache.claims.get(pod.namespace(), name)) {
+        let volume = claims::volume_name(claim).and_then(|name| cache.volumes.get("", name));
+        if volume.is_some_and(|volume| {
+            Record::read(volume).is_none() && !claims::is_reachable(volume, target)
+        }) {
+            return refuse(&format!(
+                "also uses claim {}, whose volume node {} cannot reach",
+                claim.name(),
+                target.name()
+            ));
+        }
+    }
+    Ok(())
+}
+
 /// Asks the scheduler whether the target takes all these tasks.
 fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
     let mut book = Assignments::of(cache);
@@ -261,10 +298,12 @@ fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
                 book.enter(demand.into(), to);
                 continue;
             }
-            Some(Refusal::Affinity | Refusal::OtherNode(_)) => format!(
-                "does not meet its placement constraints: change them in the Compose file, or with `orc service update --constraint-rm CONSTRAINT {}`",
-                service(pod)
-            ),
+            Some(Refusal::Affinity | Refusal::OtherNode(_)) if mounts::may_have_volumes(*pod) => {
+                format!(
+                    "does not meet its placement constraints: change them in the Compose file, or with `orc service update --constraint-rm CONSTRAINT {}`",
+                    service(pod)
+                )
+            }
             Some(refusal) => refusal.to_string(),
         };
         return Err(Error::conflict(format!(
@@ -558,12 +597,11 @@ impl Mover<'_> {
         let switch = |cache: &Cache, now: Time| {
             let mut actions = Vec::new();
             for (copy, mut lease) in self.leased(cache)? {
-                let target = Record::find(cache, copy.volume, to);
+                let target = Record::find(cache, copy.volume, to).and(cache.nodes.get("", to));
                 let target = target
                     .ok_or_else(|| Error::conflict(format!("the copy on node {to} was removed")))?;
                 (lease.expires, lease.phase) = (now.plus(LEASE), Phase::Copying);
-                actions.push(copy.with_move(VolumeState::Obsolete, None));
-                actions.push(target.with_move(VolumeState::Bound, Some(&lease)));
+                actions.extend(copy.switch_to(cache, target, VolumeState::Obsolete, Some(&lease)));
             }
             Ok((actions, ()))
         };

@@ -13,6 +13,7 @@ use crate::operation::Action;
 use crate::sched::Demand;
 use crate::sched::place::meets_affinity;
 use crate::volume::claims;
+use crate::volume::inventory::is_unconfirmed;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{self, NodeStatus, Phase, Record};
 use orc_swarm::keys::SLOT;
@@ -39,6 +40,18 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, demand: &mut Demand) -> Result
             ));
         }
         let sources = sources(cache, &used, spec)?;
+        // Tolerations decide whether the pod of a claim runs on a node that is cordoned or not ready.
+        if used.sharing == Sharing::Claim && !sources.iter().any(|copy| copy.is_lost(cache)) {
+            continue;
+        }
+        if sources.is_empty()
+            && used.sharing != Sharing::PerNode
+            && let Some(node) = awaited_node(cache)
+        {
+            return Err(format!(
+                "waiting for node {node} to report its volumes after the restore"
+            ));
+        }
         if let Some(why) = unreachable(cache, &sources, spec) {
             return Err(why);
         }
@@ -55,6 +68,13 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, demand: &mut Demand) -> Result
         }
     }
     claims::constrain(cache, pod, demand)
+}
+
+/// A node that is about to report its volumes for the first time after a restore.
+pub(crate) fn awaited_node(cache: &Cache) -> Option<&str> {
+    let mut nodes = cache.nodes.all();
+    let node = nodes.find(|node| is_unconfirmed(node) && NodeStatus::of(node).is_reachable())?;
+    Some(node.name())
 }
 
 /// The node on which the task that this one replaces is still stopping. A database must not be opened
@@ -124,6 +144,7 @@ pub(crate) fn sources<'w>(
     };
     match used.sharing {
         Sharing::PerNode => return Ok(Vec::new()),
+        Sharing::Claim => return Ok(Vec::from_iter(Record::provisioned(cache, &used.volume))),
         Sharing::Nodes(needed) => {
             let sources = in_state(&[Bound, Available, PerNode]);
             return Ok(if (sources.len() as u64) < needed {
@@ -209,7 +230,7 @@ pub(crate) fn unsettled(cache: &Cache, pod: &Pod) -> Vec<String> {
     };
     let uses = mounts::of_pod(cache, pod).into_iter();
     let uses = uses.filter(|used| match used.sharing {
-        Sharing::PerNode => false,
+        Sharing::PerNode | Sharing::Claim => false,
         Sharing::Nodes(_) => true,
         Sharing::Service | Sharing::Slot => !is_bound(&used.volume),
     });

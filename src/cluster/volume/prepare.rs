@@ -14,9 +14,9 @@ use crate::cache::Cache;
 use crate::object::Facts;
 use crate::operation::Action;
 use crate::sched::place::meets_affinity;
-use crate::volume::inventory::is_outdated;
+use crate::volume::inventory::{is_outdated, predates_0_3};
 use crate::volume::mounts::{self, Sharing, Use};
-use crate::volume::placement::{obstacle, sources, unreachable};
+use crate::volume::placement::{awaited_node, obstacle, sources, unreachable};
 use crate::volume::record::{self, NodeStatus, PROJECT, Record};
 use orc_swarm::id;
 use orc_swarm::lower::placement::affinity;
@@ -41,7 +41,8 @@ pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<A
         .collect();
     let mut prepared = Prepared {
         warnings: Vec::new(),
-        adopted: !managers.iter().any(|node| predates_slot_volumes(node)),
+        // An older leader would start a task beside the one whose volumes it adopts.
+        adopted: !managers.iter().any(|node| predates_0_3(node)),
         moves: BTreeMap::new(),
         needs_constraints: managers.iter().any(|node| is_outdated(node)),
     };
@@ -101,16 +102,6 @@ pub(crate) fn plan(cache: &Cache, request: &Prepare, own: &str) -> Result<(Vec<A
         }
     }
     Ok((actions, prepared))
-}
-
-/// As the leader, such a node would start a task beside the one whose volumes it adopts. Releases 0.1.0
-/// and 0.2.0 report the same version.
-fn predates_slot_volumes(node: &Node) -> bool {
-    let info = node
-        .status
-        .as_ref()
-        .and_then(|status| status.node_info.as_ref());
-    info.is_some_and(|info| info.container_runtime_version == "orc://0.1.0")
 }
 
 fn service<'s>(cache: &Cache, spec: &'s ServiceSpec) -> Result<Service<'s>> {
@@ -233,7 +224,7 @@ fn reserve<'w>(
     let projects: BTreeMap<&str, &str> = uses.map(|used| (&*used.volume, &*used.project)).collect();
     let existing =
         Vec::from_iter(Record::all(cache).filter(|copy| copy.state() <= VolumeState::PerNode));
-    if projects.is_empty() {
+    if projects.is_empty() || awaited_node(cache).is_some() {
         return Vec::new();
     }
     let specs = || group.iter().map(|service| service.spec);

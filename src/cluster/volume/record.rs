@@ -1,4 +1,8 @@
 //! A volume on one node, stored as a PersistentVolume with node affinity.
+//!
+//! The PersistentVolume that was provisioned for a claim is itself the record of the copy that its pods
+//! use. It is always bound, and lasts as long as its reclaim policy says. Every other copy has an object
+//! that is named after its volume and node.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_base::Time;
 use orc_host::swarm::volumes::VolumeState;
+use orc_kube::volume_keys::{INITIALIZED, LOCAL_PROVISIONER, NODE};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -33,6 +38,8 @@ pub(crate) const PROJECT: &str = "orc.dev/project";
 pub(crate) const NODE_UID: &str = "orc.dev/node-uid";
 /// Set once the node has listed the volume.
 pub(crate) const REPORTED: &str = "orc.dev/reported";
+/// Set from a restore until the node has listed the volume: the nodes that had a copy in the backup.
+pub(crate) const RESTORED: &str = "orc.dev/restored";
 const MOVE: &str = "orc.dev/move";
 
 /// A move in progress. It is a lease: the controller removes it when it expires.
@@ -100,13 +107,26 @@ pub(crate) struct Record<'w> {
     pub(crate) object: &'w PersistentVolume,
     pub(crate) volume: &'w str,
     pub(crate) node: &'w str,
+    /// It was provisioned for a claim.
+    pub(crate) is_provisioned: bool,
 }
 
 impl<'w> Record<'w> {
     /// `None` for a PersistentVolume of a user.
     pub(crate) fn read(object: &'w PersistentVolume) -> Option<Self> {
         let spec = object.spec.as_ref()?;
-        let source = spec.csi.as_ref().filter(|csi| csi.driver == DRIVER)?;
+        let source = spec.csi.as_ref()?;
+        if source.driver == LOCAL_PROVISIONER && source.volume_handle == object.name() {
+            return Some(Self {
+                object,
+                volume: &source.volume_handle,
+                node: object.labels().get(NODE)?,
+                is_provisioned: true,
+            });
+        }
+        if source.driver != DRIVER {
+            return None;
+        }
         let term = spec
             .node_affinity
             .as_ref()?
@@ -117,6 +137,7 @@ impl<'w> Record<'w> {
         Some(Self {
             object,
             volume: &source.volume_handle,
+            is_provisioned: false,
             node: term
                 .match_expressions
                 .as_ref()?
@@ -139,7 +160,27 @@ impl<'w> Record<'w> {
     }
 
     pub(crate) fn find(cache: &'w Cache, volume: &str, node: &str) -> Option<Self> {
-        Self::read(cache.volumes.get("", &object_name(volume, node))?)
+        let provisioned = Self::provisioned(cache, volume).filter(|record| record.node == node);
+        provisioned.or_else(|| Self::read(cache.volumes.get("", &object_name(volume, node))?))
+    }
+
+    /// The bound copy of a volume that was provisioned for a claim.
+    pub(crate) fn provisioned(cache: &'w Cache, volume: &str) -> Option<Self> {
+        Self::read(cache.volumes.get("", volume)?).filter(|record| record.is_provisioned)
+    }
+
+    /// The claim that it was provisioned for, which may have been deleted.
+    pub(crate) fn provisioned_for(self) -> Option<&'w ObjectReference> {
+        self.object
+            .spec
+            .as_ref()?
+            .claim_ref
+            .as_ref()
+            .filter(|_| self.is_provisioned)
+    }
+
+    pub(crate) fn is_restored(self) -> bool {
+        !self.annotation(RESTORED).is_empty()
     }
 
     pub(crate) fn annotation(self, key: &str) -> &'w str {
@@ -166,7 +207,9 @@ impl<'w> Record<'w> {
 
     pub(crate) fn node_status(self, cache: &Cache) -> NodeStatus {
         let node = cache.nodes.get("", self.node);
-        let node = node.filter(|node| node.uid() == self.annotation(NODE_UID));
+        // A provisioned volume gets the UID when its node first lists it, which 0.2.0 never does.
+        let uid = self.annotation(NODE_UID);
+        let node = node.filter(|node| node.uid() == uid || self.is_provisioned && uid.is_empty());
         node.map_or(NodeStatus::Removed, |node| NodeStatus::of(node))
     }
 
@@ -175,8 +218,14 @@ impl<'w> Record<'w> {
         let inventory = cache
             .nodes
             .get("", self.node)
-            .and_then(|node| Inventory::read(node));
-        inventory.is_some_and(|inventory| inventory.missing.contains(self.volume))
+            .and_then(|node| Inventory::current(node));
+        inventory.is_some_and(|inventory| self.is_missing_from(&inventory))
+    }
+
+    /// Any other volume that a running node stops listing was removed on purpose, and is forgotten.
+    pub(crate) fn is_missing_from(self, inventory: &Inventory) -> bool {
+        let is_expected = (self.is_provisioned || self.is_restored()) && self.is_reported();
+        inventory.missing.contains(self.volume) || is_expected && inventory.lacks(self.volume)
     }
 
     /// Whether waiting will not bring the data back.
@@ -190,10 +239,14 @@ impl<'w> Record<'w> {
 
     /// Changes this version of the object. An empty value removes an annotation.
     pub(crate) fn patch(self, state: VolumeState, annotations: &[(&str, &str)]) -> Action {
-        let mut patch = json!({
-            "metadata": { "annotations": { STATE: state.as_str() } },
-            "spec": { "claimRef": claim_ref(self.object.name(), state) },
-        });
+        let mut patch = if self.is_provisioned {
+            json!({})
+        } else {
+            json!({
+                "metadata": { "annotations": { STATE: state.as_str() } },
+                "spec": { "claimRef": claim_ref(self.object.name(), state) },
+            })
+        };
         for (key, value) in annotations {
             patch["metadata"]["annotations"][key] = json!((!value.is_empty()).then_some(value));
         }
@@ -204,6 +257,52 @@ impl<'w> Record<'w> {
     pub(crate) fn with_move(self, state: VolumeState, lease: Option<&Move>) -> Action {
         let text = lease.map(|lease| json!(lease).to_string());
         self.patch(state, &[(MOVE, &text.unwrap_or_default())])
+    }
+
+    /// Binds the copy on `node` instead of this one, which gets the state `rest`. The actions must be one transaction.
+    pub(crate) fn switch_to(
+        self,
+        cache: &'w Cache,
+        node: &Node,
+        rest: VolumeState,
+        lease: Option<&Move>,
+    ) -> Vec<Action> {
+        let target = Self::find(cache, self.volume, node.name());
+        if !self.is_provisioned {
+            let bind = match target {
+                Some(target) => target.with_move(VolumeState::Bound, lease),
+                None => put(
+                    cache,
+                    self.volume,
+                    self.annotation(PROJECT),
+                    node,
+                    VolumeState::Bound,
+                ),
+            };
+            return vec![self.with_move(rest, None), bind];
+        }
+        // A claim cannot change its PersistentVolume, so the two records exchange their nodes.
+        let patch = json!({
+            "metadata": {
+                "labels": { NODE: node.name() },
+                "annotations": {
+                    NODE_UID: node.uid(),
+                    INITIALIZED: "true",
+                    REPORTED: null,
+                    RESTORED: null,
+                    MOVE: lease.map(|lease| json!(lease).to_string()),
+                },
+            },
+            "spec": { "nodeAffinity": affinity_by_name(node.name()) },
+        });
+        let mut actions = vec![Action::patch(self.target(), self.object, patch)];
+        actions.extend(target.map(Self::delete));
+        let source = cache
+            .nodes
+            .get("", self.node)
+            .filter(|_| !self.is_lost(cache));
+        actions.extend(source.map(|source| create(self.volume, "", source, rest)));
+        actions
     }
 
     /// Deletes this version of the object. The data is not touched.
@@ -261,13 +360,39 @@ pub(crate) fn put(
     match Record::find(cache, volume, node.name()) {
         Some(record) if record.annotation(NODE_UID) == node.uid() => record.patch(state, &[]),
         Some(record) => record.patch(state, &[(NODE_UID, node.uid()), (REPORTED, "")]),
-        None => {
-            let object = object(volume, project, node, state);
-            Action::Create {
-                target: Ref::to::<PersistentVolume>("", object.name()),
-                object: json!(object),
-            }
-        }
+        None => create(volume, project, node, state),
+    }
+}
+
+fn create(volume: &str, project: &str, node: &Node, state: VolumeState) -> Action {
+    let object = object(volume, project, node, state);
+    Action::Create {
+        target: Ref::to::<PersistentVolume>("", object.name()),
+        object: json!(object),
+    }
+}
+
+/// The node affinity of a provisioned volume.
+pub(crate) fn affinity_by_name(node: &str) -> VolumeNodeAffinity {
+    affinity(NodeSelectorTerm {
+        match_expressions: None,
+        match_fields: Some(vec![equals("metadata.name", node)]),
+    })
+}
+
+fn affinity(term: NodeSelectorTerm) -> VolumeNodeAffinity {
+    VolumeNodeAffinity {
+        required: Some(NodeSelector {
+            node_selector_terms: vec![term],
+        }),
+    }
+}
+
+fn equals(key: &str, value: &str) -> NodeSelectorRequirement {
+    NodeSelectorRequirement {
+        key: key.into(),
+        operator: "In".into(),
+        values: Some(vec![value.into()]),
     }
 }
 
@@ -279,11 +404,7 @@ fn object(volume: &str, project: &str, node: &Node, state: VolumeState) -> Persi
         (NODE_UID, node.uid()),
     ];
     let on_node = NodeSelectorTerm {
-        match_expressions: Some(vec![NodeSelectorRequirement {
-            key: "kubernetes.io/hostname".into(),
-            operator: "In".into(),
-            values: Some(vec![node.name().into()]),
-        }]),
+        match_expressions: Some(vec![equals("kubernetes.io/hostname", node.name())]),
         match_fields: None,
     };
     PersistentVolume {
@@ -296,11 +417,7 @@ fn object(volume: &str, project: &str, node: &Node, state: VolumeState) -> Persi
                 volume_handle: volume.into(),
                 ..CSIPersistentVolumeSource::default()
             }),
-            node_affinity: Some(VolumeNodeAffinity {
-                required: Some(NodeSelector {
-                    node_selector_terms: vec![on_node],
-                }),
-            }),
+            node_affinity: Some(affinity(on_node)),
             storage_class_name: Some(DRIVER.into()),
             ..PersistentVolumeSpec::default()
         }),

@@ -7,7 +7,8 @@ use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
 use orc_host::volume::VolumeData;
 use orc_kube::kinds::{
-    DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,
+    DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD,
+    REPLICA_SET,
 };
 use orc_kube::{ObjectKind, Objects};
 use tokio::time::Instant;
@@ -25,6 +26,7 @@ pub(super) const RECORDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];
 pub(super) const TASKS: &[&ObjectKind] = &[
     &NODE,
     &PERSISTENT_VOLUME,
+    &PERSISTENT_VOLUME_CLAIM,
     &POD,
     &REPLICA_SET,
     &DEPLOYMENT,

@@ -87,6 +87,9 @@ pub struct ClusterVolume {
     pub project: String,
     /// The services whose tasks have it mounted.
     pub services: Vec<String>,
+    /// `NAMESPACE/NAME` of the PersistentVolumeClaim that it was provisioned for, or empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub claim: String,
 }
 
 /// The request of [`ClusterVolumes::prepare_volumes`].

@@ -9,6 +9,7 @@ use crate::kind::{ObjectKind, Subresource};
 use crate::kinds::cells::{AGE, NAME, text, text_column, wide};
 use crate::kinds::checks::{immutable, one_of};
 use crate::object::Object;
+use crate::volume_keys::{LOCAL_PROVISIONER, NODE};
 
 const ACCESS_MODES: [(&str, &str); 4] = [
     ("ReadOnlyMany", "ROX"),
@@ -71,7 +72,11 @@ pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
             "nodeAffinity",
             "volumeMode",
         ] {
-            if old.at(&["spec", field]).is_some() {
+            // `orc volume move` changes the node of a local volume.
+            let is_moved = field == "nodeAffinity"
+                && old.text(&["spec", "csi", "driver"]) == LOCAL_PROVISIONER
+                && old.label(NODE) != new.label(NODE);
+            if old.at(&["spec", field]).is_some() && !is_moved {
                 immutable(new, old, &["spec", field], causes);
             }
         }
