@@ -84,8 +84,8 @@ impl Names {
                 }
                 Err(error) => tracing::warn!(%error, "ignoring a service that cannot be decoded"),
             },
-            CacheUpdate::Gone { target, .. } if target.kind == Kind::of::<Pod>() => {
-                self.gone(shared, pods, &target);
+            CacheUpdate::Gone { target, uid } if target.kind == Kind::of::<Pod>() => {
+                self.gone(shared, pods, &target, !uid.is_empty());
                 let name = (target.namespace, target.name);
                 shared.statics.change(|state| state.mirrors.remove(&name));
             }
@@ -103,7 +103,7 @@ impl Names {
         let uid = wish.pod.uid().to_owned();
         let name = (wish.pod.namespace().to_owned(), wish.pod.name().to_owned());
         if is_static(&uid) {
-            self.gone(shared, pods, &Ref::to::<Pod>(&name.0, &name.1));
+            self.gone(shared, pods, &Ref::to::<Pod>(&name.0, &name.1), false);
             let mirror = Object::from_value(wish.object.clone()).unwrap_or_default();
             shared
                 .statics
@@ -114,17 +114,24 @@ impl Names {
         let before = self.0.insert(name, uid.clone());
         if let Some(before) = before.filter(|before| *before != uid) {
             let since = shared.now();
-            pods.hint(&before, |mail| mail.wanted = Some(Wanted::Gone { since }));
+            pods.hint(&before, |mail| {
+                mail.wanted = Some(Wanted::Gone {
+                    since,
+                    is_deleted: false,
+                });
+            });
         }
         pods.tell(&uid, |mail| mail.wanted = Some(Wanted::Pod(wish)));
     }
 
-    fn gone(&mut self, shared: &Shared, pods: &Pods, target: &Ref) {
+    fn gone(&mut self, shared: &Shared, pods: &Pods, target: &Ref, is_deleted: bool) {
         let name = (target.namespace.clone(), target.name.clone());
         pods.limited.lock().remove(&name);
         if let Some(uid) = self.0.remove(&name) {
             let since = shared.now();
-            pods.hint(&uid, |mail| mail.wanted = Some(Wanted::Gone { since }));
+            pods.hint(&uid, |mail| {
+                mail.wanted = Some(Wanted::Gone { since, is_deleted });
+            });
         }
     }
 }

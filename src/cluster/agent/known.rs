@@ -28,6 +28,8 @@ pub(crate) enum Wanted {
     Gone {
         /// When that was seen.
         since: Time,
+        /// Its deletion was observed. Otherwise the managers may have lost it, as with an older backup.
+        is_deleted: bool,
     },
 }
 

@@ -72,7 +72,8 @@ impl Pods {
         let since = self.shared.now();
         for (uid, mail) in lock(&self.boxes).iter() {
             if !is_wanted(uid) {
-                mail.put(|mail| mail.wanted = Some(Wanted::Gone { since }));
+                let is_deleted = orc_kube::pod_rules::is_static(uid);
+                mail.put(|mail| mail.wanted = Some(Wanted::Gone { since, is_deleted }));
             }
         }
     }

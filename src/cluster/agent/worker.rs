@@ -285,7 +285,10 @@ impl Worker {
         if leaves && self.known.is_clear() {
             self.known.memory.told = true;
             if is_static(&self.uid) {
-                self.known.wanted = Wanted::Gone { since: now };
+                self.known.wanted = Wanted::Gone {
+                    since: now,
+                    is_deleted: true,
+                };
             }
             return None;
         }

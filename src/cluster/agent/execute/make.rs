@@ -14,13 +14,13 @@ use orc_kube::Target;
 use orc_kube::kinds::NODE;
 
 use crate::agent::attempt::Attempt;
-use crate::agent::execute::anonymous;
 use crate::agent::execute::given::given;
 use crate::agent::execute::hooks::Hooks;
 use crate::agent::execute::outcome::{Failure, Outcome};
 use crate::agent::execute::projection::furnish;
 use crate::agent::execute::run::Job;
 use crate::agent::execute::see::see;
+use crate::agent::execute::{anonymous, orphans};
 use crate::agent::images::credentials::credentials;
 use crate::agent::images::mounted;
 use crate::agent::images::source::Source;
@@ -238,6 +238,7 @@ async fn make(
     let name = marks::container_name(&wish.pod, unit.name(), number);
     let made = async {
         check_volumes(job, &lowered.spec).await?;
+        orphans::wait(job, &lowered.spec).await?;
         directories(job, &lowered).await?;
         // Again, because no container keeps a seed from being removed.
         mounted::fetch(&shared.images, &lowered.spec.mounts).await?;

@@ -4,6 +4,7 @@ pub(crate) mod anonymous;
 mod given;
 mod hooks;
 pub(crate) mod make;
+mod orphans;
 pub(crate) mod outcome;
 pub(crate) mod projection;
 pub(crate) mod remove;

@@ -9,16 +9,24 @@ use orc_kube::{DeleteOptions, Deleted, Reason, Target};
 
 use crate::agent::execute::anonymous;
 use crate::agent::execute::run::Job;
+use crate::agent::known::Wanted;
 use crate::agent::marks;
 use crate::object::Facts;
 
-/// Removes a container, and its anonymous volumes unless they are kept.
+/// Removes a container, and its anonymous volumes unless they are kept or the managers may have lost its pod.
 pub(crate) async fn attempt(job: &Job, id: &str) -> Result<()> {
     let host = &job.shared.parts.host;
+    let is_unknown = matches!(
+        job.known.wanted,
+        Wanted::Gone {
+            is_deleted: false,
+            ..
+        }
+    );
     let removed = async {
         let options = RemoveOptions {
             force: true,
-            volumes: !anonymous::are_kept(&host.inspect_container(id).await?),
+            volumes: !is_unknown && !anonymous::are_kept(&host.inspect_container(id).await?),
         };
         host.remove_container(id, options).await
     };

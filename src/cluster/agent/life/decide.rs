@@ -12,7 +12,7 @@ pub(crate) fn decide(known: &Known, now: Time) -> Decision {
     let mut decision = Decision::default();
     match &known.wanted {
         Wanted::Unknown => {}
-        Wanted::Gone { since } => end::vanished(known, *since, now, &mut decision),
+        Wanted::Gone { since, .. } => end::vanished(known, *since, now, &mut decision),
         Wanted::Pod(wish) if wish.leaves_within().is_some() => {
             end::leave(known, wish, now, &mut decision);
         }
