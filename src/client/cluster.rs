@@ -141,6 +141,39 @@ pub async fn find_volume(
     Ok(Some((node, copy)))
 }
 
+/// A warning for each volume that services or claims cannot use once `node` is drained or removed.
+pub async fn stranded_volumes(
+    membership: &dyn Membership,
+    node: &str,
+    is_removed: bool,
+) -> Vec<String> {
+    let copies = match async { membership.volumes().await?.cluster_volumes().await }.await {
+        Ok(copies) => copies,
+        Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
+        Err(error) => return vec![format!("cannot list the volumes of node {node}: {error}")],
+    };
+    let stranded = copies.iter().filter(|copy| {
+        copy.node == node
+            && (copy.state == VolumeState::Bound
+                || is_removed && copy.state == VolumeState::Available)
+    });
+    let warning = |copy: &ClusterVolume| {
+        let name = &copy.name;
+        let users = match (copy.claim.as_str(), copy.services.join(", ").as_str()) {
+            ("", "") => String::new(),
+            ("", services) => format!(" of {services}"),
+            (claim, _) => format!(" of claim {claim}"),
+        };
+        let fix = if is_removed {
+            format!("join the node again, or restore a backup with `orc volume import {name}`")
+        } else {
+            format!("activate the node, or run `orc volume move {name} NODE`")
+        };
+        format!("volume {name}{users} stays on node {node}, so no task can use it: {fix}")
+    };
+    stranded.map(warning).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -137,6 +137,10 @@ pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String>
                 .remove(0)?;
             node.spec.availability = availability;
             daemon.update_node(&node.id, &node.spec).await?;
+            if availability == Availability::Drain {
+                let stranded = orc_client::cluster::stranded_volumes(daemon, &node.name, false);
+                return Ok(stranded.await.join("\n"));
+            }
         }
         Action::RemoveImage { names } => {
             for name in names {

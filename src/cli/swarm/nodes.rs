@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use orc_base::Result;
-use orc_client::cluster::{SELF, find_nodes, local_node};
+use orc_client::cluster::{SELF, find_nodes, local_node, stranded_volumes};
 use orc_client::exit::{OK, Outcome};
-use orc_host::swarm::{Node, NodeSpec};
+use orc_host::swarm::{Availability, Node, NodeSpec};
 use orc_spec::flags::{env, filter};
 use orc_ui::format::Format;
 use orc_ui::{out, views};
@@ -220,7 +220,13 @@ impl Update {
         let names = std::slice::from_ref(&self.node);
         let node = find_nodes(&*membership, names).await?.remove(0)?;
         let spec = self.change(node.spec)?;
+        let stranded = if self.availability.is_some() && spec.availability == Availability::Drain {
+            stranded_volumes(&*membership, &node.name, false).await
+        } else {
+            Vec::new()
+        };
         membership.update_node(&node.id, &spec).await?;
+        out::warnings(&stranded);
         out::line(&self.node);
         Ok(OK)
     }
@@ -255,7 +261,13 @@ impl Remove {
     async fn run(self, session: &Session) -> Outcome {
         let (membership, force) = (&session.membership().await?, self.force);
         for_each(&self.names, |name| async move {
-            membership.remove_node(&name, force).await.map(|()| name)
+            let node = find_nodes(&**membership, std::slice::from_ref(&name))
+                .await?
+                .remove(0)?;
+            let stranded = stranded_volumes(&**membership, &node.name, true).await;
+            membership.remove_node(&name, force).await?;
+            out::warnings(&stranded);
+            Ok(name)
         })
         .await
     }
