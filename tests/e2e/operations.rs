@@ -24,6 +24,10 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    claims: cluster;
+    prune_cluster: cluster;
+    prune_host: host;
+    restored_volumes: cluster;
     expiry: host;
     restored_members: cluster;
     single_node_expiry: host;

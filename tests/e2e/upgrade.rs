@@ -122,7 +122,7 @@ fn replay_upgrade(lab: &Lab, directory: &str, names: &[&str]) {
             .collect()
     });
     let mut shell = lab.command(["bash"]);
-    shell.env(
+    shell.env("SOURCE", crate::REPOSITORY).env(
         "BUSYBOX",
         format!("{}/target/images/busybox.tar", crate::REPOSITORY),
     );
@@ -168,6 +168,14 @@ fn nodes_are_added_and_upgraded_over_ssh() {
 fn an_upgrade_revives_an_expired_cluster() {
     let lab = Lab::new("upgrade-expired");
     replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_expired"]);
+}
+
+/// Release 0.1.0 has no claims.
+#[test]
+#[ignore = "run `make upgrade`"]
+fn the_claims_of_0_2_become_cluster_volumes() {
+    let lab = Lab::new("upgrade-claims");
+    replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_claims"]);
 }
 
 #[test]

@@ -82,3 +82,43 @@ pub(crate) fn successor<'w>(cache: &'w Cache, lost: Record<'_>) -> Option<&'w No
     let is_certain = nodes.len() == 1 && !cache.nodes.all().any(|node| is_unconfirmed(node));
     nodes.pop().filter(|_| is_certain)
 }
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::PersistentVolume;
+
+    use super::*;
+    use crate::reference::Kind;
+
+    #[test]
+    fn only_a_single_new_copy_is_followed_and_only_when_all_nodes_have_reported() {
+        let stored = include_str!("../../../tests/fixtures/optional-members/restored-volume.json");
+        let stored: serde_json::Value = stored.parse().unwrap();
+        for (holders, is_one_silent, expected) in [
+            (&["n2"][..], false, Some("n2")),
+            (&["n2", "n4"], false, Some("n2")),
+            (&["n2"], true, None),
+            (&["n2", "n5"], false, None),
+            (&["n4"], false, None),
+        ] {
+            let mut cache = Cache::new(informer::kinds());
+            cache
+                .set(Kind::of::<PersistentVolume>(), &stored["volume"])
+                .unwrap();
+            for name in holders {
+                let annotations = json!({ ANNOTATION: r#"{"volumes":{"pvc-1":""}}"# });
+                let node = json!({ "metadata": { "name": name, "uid": name, "annotations": annotations } });
+                cache.set(Kind::of::<Node>(), &node).unwrap();
+            }
+            if is_one_silent {
+                cache.set(Kind::of::<Node>(), &stored["node"]).unwrap();
+            }
+            let lost = Record::provisioned(&cache, "pvc-1").unwrap();
+            assert_eq!(
+                successor(&cache, lost).map(Facts::name),
+                expected,
+                "{holders:?}"
+            );
+        }
+    }
+}
