@@ -36,10 +36,12 @@ pub(super) fn enter(dirs: &Dirs, cgroup: Option<&str>) -> Result<orc_engine::Hos
         }
         None => create(&network).map_err(explain_restriction)?,
     }
+    bridge_net::set(File::open(network)?.into())?;
+    // pasta exits if its interface cannot have IPv6. The keeper of an earlier release needs this too.
+    bridge_net::inside(orc_net::allow_ipv6)?;
     if keeper.is_none() {
         keeper::start(dirs, cgroup)?;
     }
-    bridge_net::set(File::open(network)?.into())?;
     let dirs = dirs.clone();
     Ok(Box::new(move || {
         vec![

@@ -43,5 +43,5 @@ mod worker;
 mod tests;
 
 pub use crate::dns::cluster::ClusterNames;
-pub use crate::kernel::netns::adopt as pin_namespace;
+pub use crate::kernel::netns::{adopt as pin_namespace, allow_ipv6};
 pub use crate::net::{Config, Net};

@@ -13,7 +13,9 @@ use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Result};
 use orc_node::lock;
 use orc_runtime::cgroup::{Cgroup, Layout};
+use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 use rustix::process::{Pid, Signal, WaitOptions};
+use rustix::thread::{UnshareFlags, unshare_unsafe};
 
 use crate::daemon::systemd::output;
 
@@ -91,13 +93,10 @@ fn keep(directory: &Path) -> Result<()> {
     std::io::stdin().read_to_end(&mut Vec::new())?;
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
     while Path::new(LOCK).exists() {
-        let mut pasta = Command::new("pasta");
-        pasta
-            .args(PASTA_OPTIONS.split(' '))
-            .arg("--pid")
-            .arg(directory.join(PASTA_PID));
-        let error = match output(pasta.arg("--netns").arg(directory.join("netns"))) {
-            Ok(_) => String::new(),
+        // A host with broken IPv6 still gets IPv4.
+        let started = start_pasta(directory, &[]).or_else(|_| start_pasta(directory, &["-4"]));
+        let error = match started {
+            Ok(()) => String::new(),
             Err(error) if error.kind() == orc_base::Kind::NotFound => {
                 "install the package passt".into()
             }
@@ -111,4 +110,27 @@ fn keep(directory: &Path) -> Result<()> {
         std::thread::sleep(RETRY_DELAY);
     }
     Ok(())
+}
+
+/// pasta's AppArmor profile allows its files only below `/run/user` and `/tmp`, so it sees any other `directory`,
+/// which is the current one, as `/tmp`.
+fn start_pasta(mut directory: &Path, options: &[&str]) -> Result<()> {
+    let mut pasta = Command::new("pasta");
+    if !directory.starts_with("/run/user") && !directory.starts_with("/tmp") {
+        directory = Path::new("/tmp");
+        // SAFETY: the child makes only system calls with constant strings, and does not unshare its descriptors.
+        unsafe {
+            pasta.pre_exec(|| {
+                unshare_unsafe(UnshareFlags::NEWNS)?;
+                mount_change(
+                    c"/",
+                    MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
+                )?;
+                Ok(mount_bind_recursive(c".", c"/tmp")?)
+            });
+        }
+    }
+    pasta.args(PASTA_OPTIONS.split(' ')).args(options);
+    pasta.arg("--pid").arg(directory.join(PASTA_PID));
+    output(pasta.arg("--netns").arg(directory.join("netns"))).map(drop)
 }

@@ -37,6 +37,11 @@ pub fn adopt(source: &Path, path: &Path) -> Result<()> {
     set_up(path, || enter(open(source)?.as_fd()))
 }
 
+/// Lets later interfaces of the calling thread's namespace have IPv6, as those of a host do.
+pub fn allow_ipv6() -> Result<()> {
+    sysctl("net/ipv6/conf/default/disable_ipv6", "0")
+}
+
 fn set_up(path: &Path, enter: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     remove(path)?;
     let made = on_a_thread(|| {
