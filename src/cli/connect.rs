@@ -1,6 +1,7 @@
 //! Connects to the daemon, and starts the local one if it is not running.
 
 use std::path::Path;
+use std::sync::Once;
 
 use async_trait::async_trait;
 use orc_base::dirs::Dirs;
@@ -11,7 +12,11 @@ use orc_project::remote::endpoint::Endpoint;
 use orc_ui::out;
 
 use crate::cli::endpoint::DaemonEndpoint;
-use crate::daemon::autostart;
+use crate::daemon::rootless::paths;
+use crate::daemon::{autostart, socket};
+
+/// A command may connect several times.
+static NOTED: Once = Once::new();
 
 #[async_trait(?Send)]
 impl Endpoint for DaemonEndpoint {
@@ -30,10 +35,40 @@ pub(crate) async fn connect(place: &DaemonEndpoint) -> Result<Client> {
     // Told also when the daemon runs already, and it does not matter: it is a mistake.
     place.log_level()?;
     orc_base::failpoint::init(|| Some(place.dirs().ok()?.run().to_owned()));
+    if let Some(note) = other_daemon(place) {
+        NOTED.call_once(|| out::note(note));
+    }
     match running(place).await? {
         Some(client) => Ok(client),
         None => start(place, &place.socket()?).await,
     }
+}
+
+/// Joining the group `orc` changes a user's default daemon, so their containers seem to vanish at the next login.
+fn other_daemon(place: &DaemonEndpoint) -> Option<&'static str> {
+    let is_default = !rustix::process::geteuid().is_root()
+        && !place.rootless
+        && std::env::var_os("ORC_ROOTLESS").is_none()
+        && place.host.is_none()
+        && place.run_root.is_none()
+        && matches!(place.remote(), Ok(None));
+    if !is_default {
+        return None;
+    }
+    if place.is_rootless() {
+        return socket::is_listed_in_group().then_some(
+            "orc: using your rootless daemon until you log in again; then the group `orc` selects the system's daemon, which has other containers",
+        );
+    }
+    // That daemon usually ends with the login, so it cannot be asked.
+    let mut containers = paths::data_root()
+        .ok()?
+        .join("containers")
+        .read_dir()
+        .ok()?;
+    containers.next().is_some().then_some(
+        "orc: using the system's daemon; your rootless one has containers too: see `orc --rootless ps -a` (ORC_ROOTLESS=0 hides this note)",
+    )
 }
 
 /// The daemon of `place` if one answers. It is an error if a remote one does not.
@@ -75,7 +110,7 @@ async fn start(place: &DaemonEndpoint, socket: &Path) -> Result<Client> {
         )));
     }
     let client = autostart::start(&dirs, socket, &place.arguments()?).await?;
-    if is_user && !place.rootless && Dirs::default().socket().exists() {
+    if is_user && !place.rootless && !NOTED.is_completed() && Dirs::default().socket().exists() {
         out::note(
             "orc: started your own rootless daemon; the system's daemon needs sudo or the group `orc`",
         );

@@ -70,6 +70,7 @@ impl Listen {
         super::log::init("info");
         orc_runtime::process_state::reset()?;
         super::log_rotation::enable(socket.with_extension("log"));
+        let _ = rustix::thread::set_name(c"orc-proxy");
         if let Some(path) = network {
             bridge_net::set(std::fs::File::open(path)?.into())?;
         }

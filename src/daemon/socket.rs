@@ -118,6 +118,22 @@ pub(crate) fn has_access(path: &Path) -> bool {
         || group_id().is_some_and(is_member)
 }
 
+/// Whether group(5) lists the user in [`GROUP`], which takes effect at their next login.
+pub(crate) fn is_listed_in_group() -> bool {
+    let field = |file: &str, (at, key): (usize, &str), wanted: usize| {
+        let text = fs::read_limited(Path::new(file), MAX_GROUP_BYTES).ok()?;
+        let text = String::from_utf8_lossy(&text);
+        let line = text
+            .lines()
+            .find(|line| line.split(':').nth(at) == Some(key))?;
+        line.split(':').nth(wanted).map(str::to_owned)
+    };
+    let uid = rustix::process::geteuid().as_raw().to_string();
+    field("/etc/passwd", (2, &uid), 0)
+        .zip(field("/etc/group", (0, GROUP), 3))
+        .is_some_and(|(user, members)| members.split(',').any(|member| member == user))
+}
+
 /// The gid of [`GROUP`], if the host has that group.
 fn group_id() -> Option<u32> {
     let text = fs::read_limited(Path::new("/etc/group"), MAX_GROUP_BYTES).ok()?;

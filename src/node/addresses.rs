@@ -51,6 +51,10 @@ pub(crate) fn is_local(address: IpAddr) -> bool {
 
 /// `Conflict` when the cluster would give an address to others that this machine has itself: neither would be found.
 pub(crate) fn check(networks: &Networks) -> Result<()> {
+    // A rootless daemon has its bridges elsewhere, so those of the host belong to another daemon.
+    if orc_base::bridge_net::is_separate() {
+        return apart(networks, &interfaces::addresses_with_bridges()?);
+    }
     apart(networks, &interfaces::addresses()?)
 }
 

@@ -20,6 +20,15 @@ pub struct Own {
 
 /// All addresses but those of loopback, of single wires, and of what was made for containers.
 pub fn addresses() -> Result<Vec<Own>> {
+    list(false)
+}
+
+/// [`addresses`], and those of the bridges of containers.
+pub fn addresses_with_bridges() -> Result<Vec<Own>> {
+    list(true)
+}
+
+fn list(with_bridges: bool) -> Result<Vec<Own>> {
     let mut routes = Routes::open()?;
     let links = routes.links()?;
     let found = routes.addresses().context(|| "list the host's addresses")?;
@@ -30,7 +39,7 @@ pub fn addresses() -> Result<Vec<Own>> {
             IpAddr::V4(address) => address.is_loopback() || address.is_link_local(),
             IpAddr::V6(address) => address.is_loopback() || address.is_unicast_link_local(),
         };
-        (link.up && !is_ours && !is_local).then(|| Own {
+        (link.up && (with_bridges || !is_ours) && !is_local).then(|| Own {
             interface: link.name.clone(),
             address,
         })

@@ -218,9 +218,12 @@ fn check_leads(address: IpAddr, spec: &PortSpec, reach: Reach) -> Result<IpAddr>
 fn refusal(errno: Errno, port: PublishedPort) -> Error {
     match errno {
         Errno::ADDRINUSE => {
-            let owner = bridge_net::on_host(move || port_owner::find(port)).map_or_else(
+            let owner = port_owner::find(port).map_or_else(
                 || "by an unidentified process".to_owned(),
-                |process| format!("by `{}` (pid {})", process.name, process.pid),
+                |process| match process.name.as_str() {
+"orc-proxy" => format!("by orc's proxy for routes (pid {}): choose another port, or set `ingress.http-port` and `ingress.https-port` in daemon.json", process.pid),
+name => format!("by `{name}` (pid {})", process.pid),
+},
             );
             Error::conflict(format!("port {port} is already in use {owner}"))
         }

@@ -22,7 +22,9 @@ pub(crate) struct Process {
 
 /// The process whose socket stands in the way of `port`.
 pub(crate) fn find(port: PublishedPort) -> Option<Process> {
-    let socket = sockets(port).into_iter().find(|socket| socket.inode != 0)?;
+    // Only the tables: that thread has no capabilities, so it cannot read the descriptors of a rootless proxy.
+    let found = orc_base::bridge_net::on_host(move || sockets(port));
+    let socket = found.into_iter().find(|socket| socket.inode != 0)?;
     process_with(socket.inode)
 }
 
