@@ -16,7 +16,7 @@ const RANGES_PER_RULE: usize = 7;
 /// Warns about the ports of one container or, without one, of cluster services. Returns whether it did.
 pub async fn warn(host: &dyn Host, container: Option<&str>) -> bool {
     let mut ports = host.blocked_ports().await.unwrap_or_default();
-    ports.retain(|port| port.container.as_deref() == container);
+    ports.retain(|port| !port.proxy && port.container.as_deref() == container);
     print(&ports);
     !ports.is_empty()
 }
@@ -34,6 +34,13 @@ pub async fn warn_project(host: &dyn Host, project: &str) {
             .iter()
             .any(|one| port.container.as_ref() == Some(&one.id))
     });
+    print(&ports);
+}
+
+/// Warns about the ports of routes.
+pub async fn warn_routes(host: &dyn Host) {
+    let mut ports = host.blocked_ports().await.unwrap_or_default();
+    ports.retain(|port| port.proxy);
     print(&ports);
 }
 

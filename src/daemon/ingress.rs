@@ -118,6 +118,7 @@ impl Settings {
     ) -> Arc<HostIngress> {
         let machine = Daemon {
             listen: self.listen,
+            engine: engine.clone(),
             cgroup,
             network: bridge_net::is_separate().then(|| super::rootless::network_file(dirs)),
             interceptor: Mutex::new(Interceptor::new(tag)),
@@ -135,6 +136,7 @@ impl Settings {
 }
 
 struct Daemon {
+    engine: Arc<Engine>,
     listen: Listen,
     /// Outside the daemon's systemd unit.
     cgroup: Option<String>,
@@ -207,6 +209,11 @@ impl Machine for Daemon {
 
     fn ports(&self) -> [u16; 2] {
         self.listen.ports()
+    }
+
+    async fn blocked_ports(&self, ports: &[u16]) -> Result<Vec<u16>> {
+        let address = self.listen.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        self.engine.blocked_listeners(address, ports).await
     }
 
     async fn lock_project(&self, project: &str) -> Result<Stream<bool>> {

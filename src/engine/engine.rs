@@ -336,6 +336,15 @@ impl Engine {
         }
     }
 
+    /// Those of the TCP ports of a host process on `address` that ufw closes to other hosts.
+    pub async fn blocked_listeners(
+        &self,
+        address: std::net::IpAddr,
+        ports: &[u16],
+    ) -> Result<Vec<u16>> {
+        self.core.net.blocked_listeners(address, ports).await
+    }
+
     /// Ends what ends with the daemon: builds. Containers go on.
     pub async fn end(&self) {
         cluster::save_endpoints(&self.core).await;

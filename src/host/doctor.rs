@@ -52,4 +52,7 @@ pub struct BlockedPort {
     pub port: u16,
     /// TCP or UDP.
     pub protocol: Protocol,
+    /// Whether it is a port of the proxy for routes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub proxy: bool,
 }

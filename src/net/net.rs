@@ -428,8 +428,28 @@ impl Net {
             return Ok(ports);
         }
         self.firewall
-            .run(|firewall| Ok(firewall.blocked_by_ufw(ports)))
+            .run(|firewall| Ok(firewall.blocked_by_ufw(ports, true)))
             .await
+    }
+
+    /// Those of the TCP ports of a host process on `host_ip` that ufw closes to other hosts.
+    pub async fn blocked_listeners(
+        &self,
+        host_ip: std::net::IpAddr,
+        ports: &[u16],
+    ) -> Result<Vec<u16>> {
+        let listener = |port| PublishedPort {
+            host_ip,
+            host_port: port,
+            container_port: port,
+            protocol: crate::model::Protocol::Tcp,
+        };
+        let ports = Vec::from_iter(ports.iter().map(|port| (*port, listener(*port))));
+        let blocked = self
+            .firewall
+            .run(|firewall| Ok(firewall.blocked_by_ufw(ports, false)))
+            .await?;
+        Ok(blocked.into_iter().map(|(port, _)| port).collect())
     }
 
     /// Makes these all the services there are. Until the first call those that an earlier daemon set

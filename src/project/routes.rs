@@ -209,6 +209,9 @@ async fn try_print(work: &Work<'_>, timeout: Duration) -> Result<()> {
             out::warning(&format!("route of {service}: {problem}"));
         }
     }
+    if routes.values().any(|routes| !routes.urls.is_empty()) {
+        orc_client::ufw::warn_routes(host).await;
+    }
     Ok(())
 }
 

@@ -130,6 +130,27 @@ fn the_printed_ufw_command_opens_the_port() {
     lan.eventually(&format!("! {}", fetch(HOST, 8083)));
     lan.eventually(&fetch(HOST, 8081));
 
+    let routed = host.project(
+        "routed",
+        &format!(
+            "services: {{a: {{image: '{IMAGE}', command: httpd -f -h /var/www, init: true,
+          x-orc-route: {{host: a.localhost, port: 80, tls: auto}}}}}}"
+        ),
+    );
+    let open = command(
+        &host
+            .sh(&routed, "orc compose --progress plain up -d 2>&1")
+            .ok(),
+    )
+    .unwrap();
+    assert_eq!(open, "sudo ufw allow 80,443/tcp");
+    assert_eq!(command(&host.script("orc doctor")).unwrap(), open);
+    assert_unreachable(lan, HOST, 80);
+    ufw(&open);
+    lan.eventually(&format!("curl -fm2 -H 'Host: a.localhost' {HOST}"));
+    assert_eq!(command(&host.script("orc doctor")), None);
+    host.sh(&routed, "orc down").ok();
+
     lan.script(NFTABLES);
     site.assert_overlay_works();
     assert_unreachable(lan, HOST, 8090);

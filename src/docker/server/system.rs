@@ -4,6 +4,8 @@ use futures_util::StreamExt;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue, PRAGMA};
 use orc_base::{Error, Result};
+use orc_host::doctor::BlockedPort;
+use orc_host::network::Protocol;
 
 use crate::convert::{cluster, event, filter, info, time};
 use crate::server::call::Call;
@@ -41,7 +43,17 @@ pub(crate) async fn doctor(call: Call) -> Result<Reply> {
 
 /// `GET /orc/v1/blocked-ports`
 pub(crate) async fn blocked_ports(call: Call) -> Result<Reply> {
-    reply::ok(&call.host.blocked_ports().await?)
+    let mut ports = call.host.blocked_ports().await?;
+    if let Some(ingress) = call.ingress.clone() {
+        let blocked = ingress.blocked_ports().await?;
+        ports.extend(blocked.into_iter().map(|port| BlockedPort {
+            container: None,
+            port,
+            protocol: Protocol::Tcp,
+            proxy: true,
+        }));
+    }
+    reply::ok(&ports)
 }
 
 /// `GET /info`

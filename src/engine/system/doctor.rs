@@ -44,11 +44,12 @@ pub(crate) async fn diagnose(core: &Core) -> Result<Vec<Check>> {
         ));
     }
     let network = core.net.diagnose().await?;
-    checks.push(Check::new(
-        "host firewall",
-        Status::Warning,
-        network.firewall,
-    ));
+    let firewall = if orc_base::bridge_net::is_separate() {
+        network.firewall.and_then(|_| firewall_without_root())
+    } else {
+        network.firewall
+    };
+    checks.push(Check::new("host firewall", Status::Warning, firewall));
     checks.extend(
         network
             .traffic
@@ -64,8 +65,20 @@ pub(crate) async fn blocked_ports(core: &Core) -> Result<Vec<BlockedPort>> {
         container: container.map(|id| id.to_string()),
         port: port.host_port,
         protocol: port.protocol,
+        proxy: false,
     });
     Ok(ports.collect())
+}
+
+/// Only root can read the host's rules, but everybody can see that ufw is enabled.
+fn firewall_without_root() -> Result<String> {
+    let settings = std::fs::read_to_string("/etc/ufw/ufw.conf").unwrap_or_default();
+    if settings.lines().any(|line| line.trim() == "ENABLED=yes") {
+        return Err(Error::denied(
+            "ufw is enabled, and only root can read its rules: other hosts reach a published port or a route only after `sudo ufw allow PORT/tcp`",
+        ));
+    }
+    Ok("not checked: only root can read the rules".into())
 }
 
 fn kernel() -> Result<String> {

@@ -39,6 +39,9 @@ pub trait LocalIngress: Ingress {
 
     /// The metrics of the routes, in the Prometheus text format.
     async fn metrics(&self) -> String;
+
+    /// The ports of the routes that ufw closes to other hosts.
+    async fn blocked_ports(&self) -> Result<Vec<u16>>;
 }
 
 /// By service; `None` removes its routes.

@@ -157,6 +157,26 @@ impl LocalIngress for HostIngress {
         stop.await
     }
 
+    async fn blocked_ports(&self) -> Result<Vec<u16>> {
+        let state = self.state.lock().await;
+        let serves = |scheme: &str| {
+            let mut routes = state
+                .report
+                .routes
+                .iter()
+                .chain(&state.cluster.report.routes);
+            routes.any(|route| route.urls.iter().any(|url| url.starts_with(scheme)))
+        };
+        // HTTPS needs the HTTP port too, for redirects and ACME.
+        let count = usize::from(serves("http")) + usize::from(serves("https"));
+        drop(state);
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let ports = self.machine.ports();
+        self.machine.blocked_ports(&ports[..count]).await
+    }
+
     async fn metrics(&self) -> String {
         self.control.metrics().await.unwrap_or_default()
     }

@@ -22,6 +22,9 @@ pub trait Machine: Send + Sync {
     /// The proxy's ports for HTTP and HTTPS.
     fn ports(&self) -> [u16; 2];
 
+    /// Those of the proxy's `ports` that ufw closes to other hosts.
+    async fn blocked_ports(&self, ports: &[u16]) -> Result<Vec<u16>>;
+
     /// The lock that Compose commands hold on a project. Its first item is `false` while one of them has it.
     async fn lock_project(&self, project: &str) -> Result<Stream<bool>>;
 

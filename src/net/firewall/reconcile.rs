@@ -109,16 +109,17 @@ impl HostFirewall {
     pub(crate) fn blocked_by_ufw<T>(
         &mut self,
         mut ports: Vec<(T, PublishedPort)>,
+        are_forwarded: bool,
     ) -> Vec<(T, PublishedPort)> {
         ports.retain(|(_, port)| !port.host_ip.is_loopback());
-        if self.mode != Mode::Auto || ports.is_empty() {
+        if are_forwarded && self.mode != Mode::Auto || ports.is_empty() {
             return Vec::new();
         }
         let listings = self.update_tables().listings;
         ports.retain(|(_, port)| {
             listings.iter().any(|(family, listing)| {
                 (*family == Family::Ip6) == port.host_ip.is_ipv6()
-                    && Ufw::detect(listing).is_some_and(|ufw| ufw.blocks(port))
+                    && Ufw::detect(listing).is_some_and(|ufw| ufw.blocks(port, are_forwarded))
             })
         });
         ports

@@ -67,7 +67,8 @@ impl<'a> Ufw<'a> {
 
     /// Whether the default policy closes the port, and no rule decides on it. A rule for all ports
     /// of some clients, such as a trusted VPN interface, is no decision on this port.
-    pub(super) fn blocks(&self, port: &PublishedPort) -> bool {
+    /// Unless it `is_forwarded`, a process of the host listens on it.
+    pub(super) fn blocks(&self, port: &PublishedPort, is_forwarded: bool) -> bool {
         let decides = |direction, number| {
             self.rules(direction).iter().any(|rule| {
                 let some_clients = rule.value("-s").or(rule.value("-i")).is_some();
@@ -78,10 +79,8 @@ impl<'a> Ufw<'a> {
                     })
             })
         };
-        self.listing.denies("FORWARD")
-            && !self.allows_by_default()
-            && !decides("input", port.host_port)
-            && !decides("forward", port.container_port)
+        let is_routed = !self.listing.denies("FORWARD") || decides("forward", port.container_port);
+        !(self.allows_by_default() || decides("input", port.host_port) || is_forwarded && is_routed)
     }
 }
 
