@@ -22,10 +22,26 @@ pub(crate) fn credentials<'s>(
         let new = parse(".dockerconfigjson").map(|file| file["auths"].clone());
         let accounts = new.or_else(|| parse(".dockercfg")).unwrap_or_default();
         let accounts = accounts.as_object().into_iter().flatten();
-        let theirs = accounts.filter(|(server, _)| registry_host(server) == registry);
+        let theirs = accounts.filter(|(server, _)| covers(registry_host(server), registry));
         found.extend(theirs.filter_map(|(_, account)| read(account)));
     }
     found
+}
+
+/// As in the kubelet, a wildcard stays within one label of the host name, and the ports must be equal.
+fn covers(pattern: &str, registry: &str) -> bool {
+    fn split(server: &str) -> (Vec<&str>, &str) {
+        let (host, port) = server.split_once(':').unwrap_or((server, ""));
+        (host.split('.').collect(), port)
+    }
+    let ((globs, wanted_port), (labels, port)) = (split(pattern), split(registry));
+    pattern == registry
+        || wanted_port == port
+            && globs.len() == labels.len()
+            && globs
+                .iter()
+                .zip(labels)
+                .all(|(glob, label)| orc_spec::glob::matches(glob, label))
 }
 
 fn read(account: &Value) -> Option<Credentials> {
@@ -48,6 +64,23 @@ fn read(account: &Value) -> Option<Credentials> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wildcards_match_one_label() {
+        for (pattern, registry, expected) in [
+            ("*.kubernetes.io", "kubernetes.io", false),
+            ("*.kubernetes.io", "abc.kubernetes.io", true),
+            ("*.*.kubernetes.io", "abc.kubernetes.io", false),
+            ("*.*.kubernetes.io", "abc.def.kubernetes.io", true),
+            ("prefix.*.io", "prefix.kubernetes.io", true),
+            ("*-good.kubernetes.io", "prefix-good.kubernetes.io", true),
+            ("*.reg.example", "a.reg.example:5000", false),
+            ("*.reg.example:5000", "a.reg.example:5000", true),
+            ("[::1]:5000", "[::1]:5000", true),
+        ] {
+            assert_eq!(covers(pattern, registry), expected, "{pattern} {registry}");
+        }
+    }
 
     #[test]
     fn finds_the_account_of_the_registry() {

@@ -216,24 +216,24 @@ async fn fetch(
     parts.host.inspect_image(name).await
 }
 
-/// Asks the registry, as each account until one may.
+/// Tries each of the pod's accounts and then, as the kubelet does, the node's own credentials.
 async fn pull(parts: &Parts, name: &str, accounts: &[Credentials]) -> Result<()> {
-    let mut accounts: Vec<Option<Credentials>> = accounts.iter().cloned().map(Some).collect();
-    if accounts.is_empty() {
-        accounts.push(None);
-    }
-    let mut refused = Error::denied("no registry credentials");
+    let accounts = Vec::from_iter(accounts.iter().cloned().map(Some).chain([None]));
+    let mut first_refusal = None;
     for account in accounts {
         let pulled = match parts.host.pull_image(name, None, account).await {
             Ok(progress) => arrive(progress).await,
             Err(error) => Err(error),
         };
         match pulled {
-            Err(error) if error.kind() == Kind::Denied => refused = error,
+            // Some registries answer an expired token with 400, or hide the repository with 404.
+            Err(error) if matches!(error.kind(), Kind::Denied | Kind::Invalid | Kind::NotFound) => {
+                first_refusal.get_or_insert(error);
+            }
             other => return other,
         }
     }
-    Err(refused)
+    Error::all(first_refusal)
 }
 
 /// Waits until a transfer has ended.
