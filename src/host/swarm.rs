@@ -660,6 +660,17 @@ pub struct UpdateStatus {
     pub message: String,
 }
 
+/// Precedes the reason in the message of an update whose next task would get no node.
+pub const UPDATE_WAITS: &str = "the old tasks keep running until a node fits the new ones: ";
+
+impl Service {
+    /// Why its update cannot continue for now.
+    pub fn blocked_update(&self) -> Option<&str> {
+        let message = self.update.as_ref()?.message.as_str();
+        message.starts_with(UPDATE_WAITS).then_some(message)
+    }
+}
+
 /// Where an update is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -17,6 +17,7 @@ use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
+use crate::control::replacement::{self, Verdict};
 use crate::control::replica_set::owners_of;
 pub(crate) use crate::control::revisions::HASH;
 use crate::control::revisions::History;
@@ -75,12 +76,19 @@ impl Controller for DaemonSets {
         let around = cache.pods_around(set.uid(), &me.namespace);
         let own = claim(me, &**set, &spec.selector, around, &mut decision);
         let view = View::new(cache, me, set, spec, hash(set), &own, now);
+        let mut verdict = Ok(());
         if !set.is_leaving() {
             view.keep_history(cache, &mut decision);
             view.place(cache, &mut decision);
-            view.update(&mut decision);
+            verdict = view.update(cache, &mut decision);
         }
-        view.report(&mut decision);
+        let conditions = set
+            .status
+            .as_ref()
+            .and_then(|status| status.conditions.as_ref());
+        if !replacement::report(verdict, me, view.set, conditions, now, &mut decision) {
+            view.report(&mut decision);
+        }
         decision
     }
 }
@@ -185,19 +193,20 @@ impl<'w> View<'w> {
     }
 
     /// Replaces pods of older templates.
-    fn update(&self, decision: &mut Decision) {
+    fn update(&self, cache: &Cache, decision: &mut Decision) -> Verdict {
         let strategy = self.spec.update_strategy.as_ref();
         if strategy.and_then(|s| s.type_.as_deref()) == Some("OnDelete") {
-            return;
+            return Ok(());
         }
         match self.surge() {
-            0 => self.replace(decision),
+            0 => self.replace(cache, decision)?,
             surge => self.surge_over(surge, decision),
         }
+        Ok(())
     }
 
     /// Deletes old pods as far as enough others are available.
-    fn replace(&self, decision: &mut Decision) {
+    fn replace(&self, cache: &Cache, decision: &mut Decision) -> Verdict {
         let wanted: Vec<&OnNode> = self.nodes.values().filter(|n| n.should_run).collect();
         let missing = wanted.iter().filter(|there| !self.is_served(there)).count();
         let old = |there: &&OnNode<'w>| -> Option<&'w Arc<Pod>> {
@@ -216,8 +225,14 @@ impl<'w> View<'w> {
         }
         let spare = self.unavailable().saturating_sub(missing);
         for pod in serving.into_iter().take(spare) {
+            let mut successor = replacement::successor(pod, &self.spec.template);
+            let mut spec = json!(successor.spec);
+            pin(&mut spec, pods::node(pod).unwrap_or_default());
+            successor.spec = serde_json::from_value(spec).ok();
+            replacement::check(cache, &[&**pod], &[successor])?;
             self.delete(pod, "outdated template", decision);
         }
+        Ok(())
     }
 
     /// Starts new pods beside old ones, and deletes an old one when its successor is available.

@@ -33,6 +33,7 @@ pub mod volume;
 mod claim;
 mod names;
 pub(crate) mod pods;
+pub(crate) mod replacement;
 mod revisions;
 mod rollout;
 pub(crate) mod slots;

@@ -241,7 +241,7 @@ fn create(
 }
 
 /// The `count` pods that can be spared most.
-fn surplus<'p>(
+pub(super) fn surplus<'p>(
     cache: &Cache,
     me: &Ref,
     set: &ReplicaSet,

@@ -17,6 +17,7 @@ use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::{claim, reference};
 use crate::control::conditions::difference;
+use crate::control::replacement::{self, Verdict};
 use crate::control::replica_set::owners_of;
 use crate::control::revisions::{self, HASH, History};
 use crate::control::rollout::resolve;
@@ -104,6 +105,7 @@ impl Controller for StatefulSets {
                 .unwrap_or(&update),
             update: &update,
         };
+        let mut verdict = Ok(());
         if !set.is_leaving() {
             let is_used = |one: &ControllerRevision| {
                 one.name() == view.current || view.count(|pod| revision(pod) == one.name()) > 0
@@ -111,10 +113,16 @@ impl Controller for StatefulSets {
             history.keep(cache, is_used, &mut decision);
             view.apply_retention(&mut decision);
             if view.scale_up(&mut decision) && view.scale_down(&mut decision) {
-                view.roll(&mut decision);
+                verdict = view.roll(&mut decision);
             }
         }
-        view.report(&mut decision);
+        let conditions = set
+            .status
+            .as_ref()
+            .and_then(|status| status.conditions.as_ref());
+        if !replacement::report(verdict, me, view.set, conditions, now, &mut decision) {
+            view.report(&mut decision);
+        }
         decision
     }
 }
@@ -223,9 +231,9 @@ impl View<'_> {
     }
 
     /// Replaces outdated pods from the highest ordinal down to the partition, within `maxUnavailable`.
-    fn roll(&self, decision: &mut Decision) {
+    fn roll(&self, decision: &mut Decision) -> Verdict {
         let Some(partition) = self.partition().filter(|first| *first < self.wanted.end) else {
-            return;
+            return Ok(());
         };
         let rolling = self
             .spec
@@ -249,10 +257,37 @@ impl View<'_> {
             let is_available = self.is_available(pod);
             if revision(pod) != self.update && pods::is_active(pod) && (spare > 0 || !is_available)
             {
+                if is_available {
+                    replacement::check(self.cache, &[*pod], &[self.successor(pod)])?;
+                }
                 spare -= usize::from(is_available);
                 self.delete(pod, "outdated template", decision);
             }
         }
+        Ok(())
+    }
+
+    /// The pod that would replace `old`, with the same claims.
+    fn successor(&self, old: &Pod) -> Pod {
+        let claims = self
+            .spec
+            .volume_claim_templates
+            .as_deref()
+            .unwrap_or_default();
+        let is_claim = |volume: &Volume| claims.iter().any(|claim| claim.name() == volume.name);
+        let mut pod = replacement::successor(old, &self.spec.template);
+        let volumes = pod
+            .spec
+            .get_or_insert_default()
+            .volumes
+            .get_or_insert_default();
+        volumes.retain(|volume| !is_claim(volume));
+        let before = old
+            .spec
+            .iter()
+            .flat_map(|spec| spec.volumes.iter().flatten());
+        volumes.extend(before.filter(|volume| is_claim(volume)).cloned());
+        pod
     }
 
     fn delete(&self, pod: &Pod, cause: &str, decision: &mut Decision) {

@@ -134,7 +134,7 @@ fn service(workload: &Object, fronts: &[Object]) -> Service {
             .iter()
             .find_map(|front| front.annotation(orc_kube::kinds::VIRTUAL_IP)?.parse().ok()),
         ports: ports(&spec, fronts),
-        update: update(workload),
+        update: update(workload).map(|status| explain_wait(workload, status)),
         running,
         wanted,
         completed,
@@ -151,6 +151,15 @@ pub(crate) fn idle_replicas(workload: &Object) -> Option<u64> {
 /// How its last update goes.
 pub(crate) fn update(workload: &Object) -> Option<UpdateStatus> {
     serde_json::from_str(workload.annotation(UPDATE)?).ok()
+}
+
+fn explain_wait(workload: &Object, mut status: UpdateStatus) -> UpdateStatus {
+    let mut conditions = workload.list(&["status", "conditions"]).iter();
+    let blocked = conditions.find(|one| one["type"] == crate::control::replacement::BLOCKED);
+    if let Some(message) = blocked.and_then(|one| one["message"].as_str()) {
+        message.clone_into(&mut status.message);
+    }
+    status
 }
 
 fn address(service: &Object) -> Option<IpAddr> {

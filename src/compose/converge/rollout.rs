@@ -29,6 +29,9 @@ pub(crate) fn assess<'d>(
     if service.spec.is_scheduled() || is_idle(service) {
         return (Rollout::Reached, None);
     }
+    if let Some(why) = service.blocked_update() {
+        return (Rollout::Waiting(why.to_owned()), None);
+    }
     let (current, outdated): (Vec<&Task>, Vec<&Task>) = deployed
         .replicas(service)
         .into_iter()

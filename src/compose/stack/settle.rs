@@ -46,6 +46,9 @@ pub fn progress(service: &Service, tasks: &[Task], until: Until) -> Progress {
     {
         return Progress::Failed(format!("update paused: {}", update.message));
     }
+    if let Some(why) = service.blocked_update() {
+        return Progress::Waits(why.to_owned());
+    }
     let is_updating = matches!(
         state,
         Some(UpdateState::Updating | UpdateState::RollbackStarted)

@@ -83,12 +83,17 @@ pub async fn wait(services: &dyn Services, name: &str, quiet: bool) -> Result<()
 
 async fn follow(services: &dyn Services, name: &str, show: &mut Show) -> Result<Service> {
     let mut since = None;
+    let mut blocked = String::new();
     loop {
         let service = services.inspect_service(name).await?;
         let mut tasks = services.list_tasks().await?;
         tasks.retain(|task| task.service == service.id);
         tasks.sort_by_key(|task| (task.slot, task.created));
         show.tasks(&service.spec.name, &tasks);
+        if let Some(why) = service.blocked_update().filter(|why| *why != blocked) {
+            out::warning(why);
+            why.clone_into(&mut blocked);
+        }
         let is_job = service.spec.mode.is_job();
         let update = service.spec.update.as_ref();
         let monitor = update.map(|update| update.monitor);

@@ -18,6 +18,7 @@ use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::claim::claim;
 use crate::control::deployment::sets::Family;
+use crate::control::replacement::{self, Verdict};
 use crate::control::replica_set::owners_of;
 use crate::object::Facts;
 use crate::operation::Decision;
@@ -77,7 +78,14 @@ impl Controller for Deployments {
         let own = claim(me, &**deployment, &spec.selector, around, &mut decision);
         let family = Family::new(me, deployment, spec, own);
         if !deployment.is_leaving() {
-            step(cache, &family, &mut decision);
+            let verdict = step(cache, &family, &mut decision);
+            if decision.operations.is_empty() {
+                let conditions = deployment
+                    .status
+                    .as_ref()
+                    .and_then(|status| status.conditions.as_ref());
+                replacement::report(verdict, me, &**deployment, conditions, now, &mut decision);
+            }
         }
         // What was changed comes back; the status is told when nothing is left to change.
         if decision.operations.is_empty() {
@@ -88,29 +96,30 @@ impl Controller for Deployments {
 }
 
 /// One step towards what is wanted.
-fn step(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
+fn step(cache: &Cache, family: &Family<'_>, decision: &mut Decision) -> Verdict {
     if let Some(operation) = adoption::in_place(cache, family) {
         decision.operations.push(operation);
-        return;
+        return Ok(());
     }
     let wait_for_pods = family.recreates() && sets::old_pods_remain(cache, family);
     family.revise(decision);
     if !decision.operations.is_empty() {
-        return;
+        return Ok(());
     }
     if !family.is_paused() && canary::hold(cache, family, decision) {
-        return;
+        return Ok(());
     }
     if family.is_paused() || family.was_scaled() {
         scaling::follow_size(family, decision);
     } else if family.recreates() {
-        scaling::recreate(cache, family, wait_for_pods, decision);
+        scaling::recreate(cache, family, wait_for_pods, decision)?;
     } else {
-        scaling::roll(cache, family, decision);
+        scaling::roll(cache, family, decision)?;
     }
     if decision.operations.is_empty() {
         family.forget_history(decision);
     }
+    Ok(())
 }
 
 /// Whether a replica set of a deployment is that of its current template.

@@ -6,23 +6,26 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use crate::cache::Cache;
 use crate::control::deployment::sets::{Family, MAX, number};
-use crate::control::replica_set::{DESIRED, wanted};
+use crate::control::pods;
+use crate::control::replacement::{self, Verdict};
+use crate::control::replica_set::{DESIRED, surplus, wanted};
 use crate::object::Facts;
 use crate::operation::{Action, Decision};
 use crate::reference::Ref;
 
 /// A rolling update: the new set grows as far as it may, then the old ones shrink as far as they may.
-pub(crate) fn roll(cache: &Cache, family: &Family<'_>, decision: &mut Decision) {
+pub(super) fn roll(cache: &Cache, family: &Family<'_>, decision: &mut Decision) -> Verdict {
     let (surge, _) = family.bounds();
     let all: i32 = family.all().map(|set| wanted(set)).sum();
     let room = (family.wanted() + surge - all).max(0);
     let Some(new) = family.new else {
         family.create_new(cache, room.min(family.wanted()), decision);
-        return;
+        return Ok(());
     };
     let size = wanted(new);
     let next = match size > family.wanted() {
@@ -31,27 +34,28 @@ pub(crate) fn roll(cache: &Cache, family: &Family<'_>, decision: &mut Decision) 
     };
     resize(family, new, next, decision);
     if decision.operations.is_empty() {
-        shrink_old(family, new, decision);
+        shrink_old(cache, family, new, decision)?;
     }
+    Ok(())
 }
 
 /// Ends all old pods before the new set starts any.
-pub(crate) fn recreate(
+pub(super) fn recreate(
     cache: &Cache,
     family: &Family<'_>,
     wait_for_pods: bool,
     decision: &mut Decision,
-) {
-    for set in &family.old {
-        resize(family, set, 0, decision);
-    }
+) -> Verdict {
+    let sizes = Vec::from_iter(family.old.iter().map(|set| (*set, 0)));
+    shrink(cache, family, &sizes, decision)?;
     if !decision.operations.is_empty() || wait_for_pods {
-        return;
+        return Ok(());
     }
     match family.new {
         Some(new) => resize(family, new, family.wanted(), decision),
         None => family.create_new(cache, family.wanted(), decision),
     }
+    Ok(())
 }
 
 /// The number of replicas changed, or the rollout is paused: what runs is scaled in proportion, and
@@ -79,7 +83,12 @@ pub(super) fn available(set: &ReplicaSet) -> i32 {
     available.min(wanted(set))
 }
 
-fn shrink_old(family: &Family<'_>, new: &ReplicaSet, decision: &mut Decision) {
+fn shrink_old(
+    cache: &Cache,
+    family: &Family<'_>,
+    new: &ReplicaSet,
+    decision: &mut Decision,
+) -> Verdict {
     let least = family.wanted() - family.bounds().1;
     let all: i32 = family.all().map(|set| wanted(set)).sum();
     let coming = wanted(new) - available(new);
@@ -92,6 +101,7 @@ fn shrink_old(family: &Family<'_>, new: &ReplicaSet, decision: &mut Decision) {
         *size -= broken;
         room -= broken;
     }
+    let without_broken = left.clone();
     // Then what does, as far as enough others do.
     let working: i32 = family.all().map(|set| available(set)).sum();
     let mut spare = (working - least).min(room).max(0);
@@ -100,9 +110,62 @@ fn shrink_old(family: &Family<'_>, new: &ReplicaSet, decision: &mut Decision) {
         *size -= less;
         spare -= less;
     }
-    for (set, size) in left {
-        resize(family, set, size, decision);
+    shrink(cache, family, &left, decision).or_else(|why| {
+        shrink(cache, family, &without_broken, decision)?;
+        Err(why)
+    })
+}
+
+/// Gives all old sets their `sizes`, unless that stops a ready pod whose replacement would get no node.
+fn shrink(
+    cache: &Cache,
+    family: &Family<'_>,
+    sizes: &[(&Arc<ReplicaSet>, i32)],
+    decision: &mut Decision,
+) -> Verdict {
+    if sizes.iter().any(|(set, size)| *size < wanted(set)) {
+        check_replacements(cache, family, sizes)?;
     }
+    for (set, size) in sizes {
+        resize(family, set, *size, decision);
+    }
+    Ok(())
+}
+
+fn check_replacements(
+    cache: &Cache,
+    family: &Family<'_>,
+    sizes: &[(&Arc<ReplicaSet>, i32)],
+) -> Verdict {
+    let count = |number: i32| usize::try_from(number).unwrap_or(0);
+    let active = |set: &ReplicaSet| {
+        let own = cache
+            .dependents(set.uid())
+            .filter_map(|pod| cache.pods.get(&pod.namespace, &pod.name));
+        Vec::from_iter(own.filter(|pod| pods::is_active(pod)))
+    };
+    let new = family.new.map(|set| active(set)).unwrap_or_default();
+    let mut staying = new.iter().filter(|pod| pods::node(pod).is_some()).count();
+    let mut stopped: Vec<&Pod> = Vec::new();
+    for (set, size) in sizes {
+        let (me, own) = (
+            Ref::to::<ReplicaSet>(set.namespace(), set.name()),
+            active(set),
+        );
+        let excess = own.len().saturating_sub(count(*size));
+        stopped.extend(
+            surplus(cache, &me, set, &own, excess)
+                .into_iter()
+                .map(|pod| &**pod),
+        );
+        staying += own.len() - excess;
+    }
+    let successors = stopped
+        .iter()
+        .filter(|pod| pods::is_ready(pod))
+        .take(count(family.wanted()).saturating_sub(staying))
+        .map(|pod| replacement::successor(pod, &family.spec.template));
+    replacement::check(cache, &stopped, &Vec::from_iter(successors))
 }
 
 /// Whether the new set is as large as wanted and works.

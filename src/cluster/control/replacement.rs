@@ -1,0 +1,199 @@
+//! Keeps an update from stopping a ready pod whose replacement no node could run.
+//!
+//! The workload then has the condition [`BLOCKED`], and its update continues by itself when a node fits.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
+use orc_base::Time;
+use orc_host::swarm::UPDATE_WAITS;
+use orc_swarm::keys::SLOT;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::cache::Cache;
+use crate::control::conditions::{Conditions, Says};
+use crate::control::pods;
+use crate::object::Facts;
+use crate::operation::{Action, Decision, EventSpec};
+use crate::reference::Ref;
+use crate::sched::{Assignments, Demand, decide, preempt};
+use crate::volume::placement;
+
+/// The type of the condition.
+pub(crate) const BLOCKED: &str = "UpdateBlocked";
+const RETRY: Duration = Duration::from_secs(3);
+
+/// Why an update has to wait.
+pub(super) type Verdict = Result<(), String>;
+
+/// `old` as it would be with `template`. It keeps its uid, so it does not compete with itself for a volume.
+///
+/// Admission has not seen the template. What it might add is guessed in favour of the update.
+pub(super) fn successor(old: &Pod, template: &PodTemplateSpec) -> Pod {
+    let wanted = template.metadata.clone().unwrap_or_default();
+    let mut metadata = old.metadata.clone();
+    let mut annotations = wanted.annotations.unwrap_or_default();
+    annotations.extend(
+        old.annotations()
+            .get(SLOT)
+            .map(|slot| (SLOT.to_owned(), slot.clone())),
+    );
+    (metadata.labels, metadata.annotations) = (wanted.labels, Some(annotations));
+
+    let before = old.spec.clone().unwrap_or_default();
+    let mut spec = template.spec.clone().unwrap_or_default();
+    let is_new_class = spec.priority_class_name.is_some()
+        && spec.priority_class_name != before.priority_class_name;
+    spec.priority = if is_new_class {
+        Some(i32::MAX)
+    } else {
+        before.priority
+    };
+    spec.tolerations
+        .get_or_insert_default()
+        .extend(before.tolerations.unwrap_or_default());
+    // Their claims are created with the pod.
+    spec.volumes
+        .get_or_insert_default()
+        .retain(|volume| volume.ephemeral.is_none());
+    Pod {
+        metadata,
+        spec: Some(spec),
+        status: None,
+    }
+}
+
+/// Whether all `successors` would get a node once the pods in `stopped` are gone.
+pub(super) fn check(cache: &Cache, stopped: &[&Pod], successors: &[Pod]) -> Verdict {
+    let scheduled = successors.iter().filter(|pod| needs_scheduler(pod));
+    let demands = scheduled
+        .map(|pod| placement::demand(cache, pod))
+        .collect::<Result<Vec<_>, _>>()?;
+    let place_on = |is_candidate: &dyn Fn(&str) -> bool| {
+        let mut assignments = Assignments::new();
+        for namespace in cache.namespaces.all() {
+            assignments.set_namespace(namespace.name(), Some(namespace.labels()));
+        }
+        for node in cache.nodes.all().filter(|node| is_candidate(node.name())) {
+            assignments.set_node(node);
+            for pod in cache.pods_on(node.name()) {
+                if !pod.is_leaving() && !releases_ports(cache, pod) {
+                    assignments.set_pod(pod);
+                }
+            }
+        }
+        stopped
+            .iter()
+            .for_each(|pod| assignments.remove_pod(pod.uid()));
+        place(&mut assignments, demands.clone())
+    };
+    // The freed nodes usually do, which spares reading every pod of the cluster at each step.
+    place_on(&|node| stopped.iter().any(|pod| pods::node(pod) == Some(node)))
+        .or_else(|_| place_on(&|_| true))
+}
+
+fn needs_scheduler(pod: &Pod) -> bool {
+    pod.spec.as_ref().is_some_and(|spec| {
+        spec.node_name.as_deref().is_none_or(str::is_empty)
+            && matches!(
+                spec.scheduler_name.as_deref(),
+                None | Some("" | "default-scheduler")
+            )
+    })
+}
+
+/// Whether the pod's workload no longer wants one of its host ports. Two that swap ports would wait for each other.
+fn releases_ports(cache: &Cache, pod: &Pod) -> bool {
+    let template = || {
+        let (namespace, owner) = (pod.namespace(), pod.controller()?);
+        Some(match owner.kind.as_str() {
+            "DaemonSet" => {
+                &cache
+                    .daemon_sets
+                    .get(namespace, &owner.name)?
+                    .spec
+                    .as_ref()?
+                    .template
+            }
+            "StatefulSet" => {
+                &cache
+                    .stateful_sets
+                    .get(namespace, &owner.name)?
+                    .spec
+                    .as_ref()?
+                    .template
+            }
+            _ => {
+                let owner = cache
+                    .replica_sets
+                    .get(namespace, &owner.name)?
+                    .controller()?;
+                &cache
+                    .deployments
+                    .get(namespace, &owner.name)?
+                    .spec
+                    .as_ref()?
+                    .template
+            }
+        })
+    };
+    let held = Demand::of(pod).ports;
+    !held.is_empty()
+        && template().is_some_and(|template| {
+            let wanted = Demand::of(&successor(pod, template)).ports;
+            held.iter().any(|port| !wanted.contains(port))
+        })
+}
+
+fn place(assignments: &mut Assignments, demands: Vec<Demand>) -> Verdict {
+    for placement in decide(assignments, demands, 0) {
+        if let Err(why) = placement.outcome
+            && preempt::victims(assignments, &placement.demand).is_none()
+        {
+            return Err(why);
+        }
+    }
+    Ok(())
+}
+
+/// Sets or removes the condition. Returns whether that writes the status, which a decision can do only once.
+pub(super) fn report<C: Serialize>(
+    verdict: Verdict,
+    me: &Ref,
+    workload: &impl Facts,
+    conditions: Option<&Vec<C>>,
+    now: Time,
+    decision: &mut Decision,
+) -> bool {
+    let mut conditions = Conditions::of(conditions);
+    let write = |conditions: &Conditions| {
+        Action::status(
+            me.clone(),
+            workload,
+            json!({ "conditions": conditions.to_json() }),
+        )
+    };
+    let Err(why) = verdict else {
+        let was_blocked = conditions.is_true(BLOCKED);
+        if was_blocked {
+            conditions.remove(BLOCKED);
+            decision.push(write(&conditions), "the update can continue");
+        }
+        return was_blocked;
+    };
+    decision.look_again(now.plus(RETRY));
+    let message = format!("{UPDATE_WAITS}{why}");
+    let blocked = Says {
+        kind: BLOCKED,
+        status: "True",
+        reason: "Unschedulable",
+        message: &message,
+    };
+    let is_new = conditions.set(blocked, now);
+    if is_new {
+        let event = EventSpec::warning(me, workload, BLOCKED, message);
+        decision.push_noted(write(&conditions), why, event);
+    }
+    is_new
+}
