@@ -19,7 +19,7 @@ use crate::object::Facts;
 use crate::swarm::read::groups;
 use crate::volume::Connect;
 
-const COPIES: usize = 2;
+pub(crate) const COPIES: usize = 2;
 /// How many nodes are tried for one copy.
 const CANDIDATES: usize = 3;
 const INTERVAL: Duration = Duration::from_secs(5);

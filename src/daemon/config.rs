@@ -60,6 +60,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
     ("metrics-addr", r#""127.0.0.1:9323""#),
     ("mtu", "1400"),
+    ("node", r#"{"system-reserved": {"memory": "512Mi"}}"#),
     ("proc-limits", "true"),
     (
         "proxies",
@@ -192,6 +193,7 @@ impl Config {
             }
             "metrics-addr" => self.metrics_address = listen_address(&typed::<String>(value)?)?,
             "mtu" => engine.net.bridge_mtu = network::mtu(typed(value)?)?,
+            "node" => self.manager.limits = orc_node::NodeLimits::parse(value)?,
             "proc-limits" => engine.isolation.proc_limits = typed(value)?,
             "proxies" => engine.registries.proxies = proxy::from_json(value)?,
             "raft" => self.manager.timing = raft_timing(value)?,

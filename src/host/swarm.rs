@@ -125,6 +125,12 @@ pub trait Membership: Send + Sync {
         no_store()
     }
 
+    /// Lets this node collect an image that was built or pulled only for a deployment, once nothing needs it.
+    async fn adopt_image(&self, name: &str) -> Result<()> {
+        let _ = name;
+        no_store()
+    }
+
     /// Copies the local images of services to a second node now, and removes unused copies.
     async fn sync_images(&self) -> Result<()> {
         no_store()

@@ -72,4 +72,20 @@ pub struct Pressure {
     pub disk: bool,
     /// Process IDs.
     pub pids: bool,
+    /// Inodes in the data root. It implies `disk`.
+    pub inodes: bool,
+    /// The available memory, if it could be read.
+    pub free_memory_bytes: Option<u64>,
+    /// The available space in the data root, if it could be read.
+    pub free_disk_bytes: Option<u64>,
+}
+
+impl Pressure {
+    /// With less available memory, a host is under pressure. It is the kubelet's default.
+    pub const MIN_MEMORY_BYTES: u64 = 100 << 20;
+
+    /// The same for a disk. The kubelet wants a tenth, which on a laptop is tens of gigabytes, so it is capped.
+    pub fn min_disk_bytes(capacity: u64) -> u64 {
+        (capacity / 10).min(1 << 30)
+    }
 }

@@ -56,6 +56,7 @@ mod wiring;
 
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
+pub use orc_cluster::agent::NodeLimits;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -355,6 +356,13 @@ impl Member {
             identity: running.identity.clone(),
             calls: running.calls.clone(),
         })
+    }
+
+    async fn agent(&self) -> Result<Arc<orc_cluster::agent::Agent>> {
+        match &*self.part.lock().await {
+            Part::AtWork(running) => Ok(running.agent.clone()),
+            _ => Err(Error::unavailable("this node is not active in a cluster")),
+        }
     }
 
     async fn name(&self, wanted: Option<&str>) -> Result<String> {

@@ -40,6 +40,8 @@ pub struct ManagerOptions {
     pub timing: Timing,
     /// Of the Kubernetes API.
     pub api: Arc<orc_apiserver::config::Config>,
+    /// Of the node agent, also on a worker.
+    pub limits: orc_cluster::agent::NodeLimits,
 }
 
 /// A manager's part.

@@ -501,8 +501,13 @@ impl Membership for Member {
             .await
     }
 
+    async fn adopt_image(&self, name: &str) -> Result<()> {
+        self.agent().await?.adopt_image(name).await
+    }
+
     async fn sync_images(&self) -> Result<()> {
         let outreach = self.outreach().await?;
+        self.agent().await?.confirm_deployed_images().await?;
         orc_cluster::images::sync(&*outreach.manager.objects, &outreach.daemons()).await
     }
 

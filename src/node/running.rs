@@ -38,6 +38,8 @@ use crate::{autolock, duty, metrics, overlays, vip, wiring};
 
 /// The directory of static pods, in the data root.
 const MANIFESTS: &str = "pod-manifests";
+/// The list of the images that the cluster brought, in the data root.
+const IMAGE_LEDGER: &str = "cluster-images.json";
 /// A pause after a failure.
 const AGAIN: Duration = Duration::from_millis(200);
 
@@ -51,6 +53,7 @@ pub(crate) struct Running {
     pub(crate) calls: NodeClient,
     /// On a manager: the other nodes, and the last log lines of their tasks.
     pub(crate) collector: Option<Arc<Collector>>,
+    pub(crate) agent: Arc<Agent>,
     stop: watch::Sender<bool>,
     port: JoinHandle<()>,
     tasks: Tasks,
@@ -111,7 +114,11 @@ impl Running {
         };
         let find = Arc::new(Nodes(objects.clone(), identity.clone()));
         let calls = NodeClient::new(record.cluster(), identity.client()?, find);
-        let settings = agent::Settings::default();
+        let settings = agent::Settings {
+            limits: options.limits,
+            image_ledger: Some(directory.with_file_name(IMAGE_LEDGER)),
+            ..agent::Settings::default()
+        };
         let place = NodeAddressing {
             node: record.node.clone(),
             pods: networks.all_pods(),
@@ -230,8 +237,9 @@ impl Running {
             sender,
         );
         tasks.spawn("static pod manifests", files);
+        let spawned = agent.clone();
         tasks.spawn("agent", async move {
-            if let Err(error) = agent.run(manifests).await {
+            if let Err(error) = spawned.run(manifests).await {
                 tracing::error!(%error, "run the node agent");
             }
         });
@@ -253,6 +261,7 @@ impl Running {
             identity,
             manager,
             calls,
+            agent,
             collector,
             stop,
             port,

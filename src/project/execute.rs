@@ -192,11 +192,41 @@ impl Work<'_> {
         Ok(plan.updates())
     }
 
+    /// Runs the pulls and builds of `up`. On a cluster, the node may later collect the images that were not `seen` before.
+    pub(crate) async fn fetch_images(
+        &self,
+        plan: &Plan,
+        seen: &Observed,
+        verb: &str,
+    ) -> Result<()> {
+        self.carry_out(plan, verb).await?;
+        if plan.is_empty() || self.options.dry_run || self.target.location() != Location::Cluster {
+            return Ok(());
+        }
+        for service in self.project.services.values() {
+            if let Ok(image) = self
+                .host
+                .inspect_image(&service.image_name(&self.project.name))
+                .await
+                && seen.image(&image.id).is_none()
+            {
+                // An earlier release, or a host that has no cluster yet, just keeps the image.
+                let _ = self
+                    .session
+                    .membership()
+                    .await?
+                    .adopt_image(&image.id)
+                    .await;
+            }
+        }
+        Ok(())
+    }
+
     /// Fetches and builds the images that somebody wants new each time, before anybody decides which
     /// containers differ. The answer is what is left to be done, and what is seen now.
     pub async fn refresh(&self, wanted: Up, seen: Observed, verb: &str) -> Result<(Up, Observed)> {
         let plan = self.decide(&Goal::Refresh(wanted.clone()), &seen).await?;
-        self.carry_out(&plan, verb).await?;
+        self.fetch_images(&plan, &seen, verb).await?;
         let wanted = Up {
             refreshed: true,
             ..wanted

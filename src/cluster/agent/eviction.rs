@@ -10,13 +10,14 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use orc_base::Result;
 use orc_host::Host;
 use orc_host::cluster::{POD_CONTAINER, POD_UID};
-use orc_host::container::ContainerFilter;
-use orc_host::storage::UsageOf;
+use orc_host::container::{Container, ContainerFilter};
+use orc_host::storage::{DiskUsage, UsageOf};
 use orc_kube::Quantity;
 
 use crate::agent::shared::Shared;
 use crate::agent::unit::{DesiredPod, Role, Unit};
 use crate::agent::{marks, reject};
+use crate::control::pods::EVICTED;
 use crate::object::Facts;
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -60,7 +61,7 @@ async fn check(shared: &Shared, wish: &DesiredPod) -> Result<()> {
     let Some(message) = excess(&*shared.parts.host, wish).await? else {
         return Ok(());
     };
-    reject::fail(shared, &wish.pod, "Evicted", &message).await
+    reject::fail(shared, &wish.pod, EVICTED, &message).await
 }
 
 /// Which limit the pod exceeds, in the kubelet's words.
@@ -71,20 +72,7 @@ async fn excess(host: &dyn Host, wish: &DesiredPod) -> Result<Option<String>> {
         ..ContainerFilter::default()
     };
     let running = host.list_containers(&filter).await?;
-    let only_volumes: Vec<String> = empty_dirs(wish)
-        .map(|(name, _)| marks::volume_name(uid, name))
-        .collect();
-    let of = UsageOf {
-        containers: !running.is_empty(),
-        only: running
-            .iter()
-            .map(|container| container.id.to_string())
-            .collect(),
-        volumes: !only_volumes.is_empty(),
-        only_volumes,
-        ..UsageOf::default()
-    };
-    let usage = host.disk_usage(&of).await?;
+    let usage = disk_usage(host, wish, &running).await?;
     let mut total = 0;
     for (name, limit) in empty_dirs(wish) {
         let volume = usage
@@ -131,6 +119,33 @@ async fn excess(host: &dyn Host, wish: &DesiredPod) -> Result<Option<String>> {
     Ok((most > 0 && total > most).then(|| {
         format!("Pod ephemeral local storage usage exceeds the total limit of containers {most}.")
     }))
+}
+
+/// The writable layers of a pod's `containers`, and its `emptyDir` volumes.
+pub(crate) async fn disk_usage(
+    host: &dyn Host,
+    desired: &DesiredPod,
+    containers: &[Container],
+) -> Result<DiskUsage> {
+    let only_volumes = empty_dir_volumes(desired);
+    let of = UsageOf {
+        containers: !containers.is_empty(),
+        only: containers
+            .iter()
+            .map(|container| container.id.clone())
+            .collect(),
+        volumes: !only_volumes.is_empty(),
+        only_volumes,
+        ..UsageOf::default()
+    };
+    host.disk_usage(&of).await
+}
+
+/// The engine's names for the `emptyDir` volumes on disk.
+pub(crate) fn empty_dir_volumes(desired: &DesiredPod) -> Vec<String> {
+    empty_dirs(desired)
+        .map(|(name, _)| marks::volume_name(desired.pod.uid(), name))
+        .collect()
 }
 
 fn limit(unit: &Unit) -> Option<&Text> {

@@ -42,5 +42,7 @@ mod unit;
 mod worker;
 
 pub use execute::anonymous::are_kept as keeps_volumes;
+pub use images::ledger::IMAGE_LEDGER;
+pub use node::limits::NodeLimits;
 pub use parts::{Manifests, Parts, Peers, Settings};
 pub use run::Agent;

@@ -1,6 +1,7 @@
 //! What an agent is made of: its machine, the cluster's objects, and how it speaks to other nodes.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use orc_host::cluster::POD_NETWORK;
 use orc_host::stream::{Bytes, Stream};
 use orc_kube::{Object, Objects};
 use tokio::sync::watch;
+
+use crate::agent::node::limits::NodeLimits;
 
 /// What an agent is made of.
 #[derive(Clone)]
@@ -59,6 +62,10 @@ pub struct Settings {
     pub refresh: Duration,
     /// Pods whose sandboxes and containers are made at the same time, at most.
     pub parallel: usize,
+    /// Reserves and thresholds.
+    pub limits: NodeLimits,
+    /// The file that lists the images which the cluster brought. Without one, a restart forgets them.
+    pub image_ledger: Option<PathBuf>,
 }
 
 impl Default for Settings {
@@ -70,6 +77,8 @@ impl Default for Settings {
             status: Duration::from_secs(10),
             refresh: Duration::from_secs(30),
             parallel: 16,
+            limits: NodeLimits::default(),
+            image_ledger: None,
         }
     }
 }

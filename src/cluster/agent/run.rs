@@ -67,6 +67,10 @@ impl Agent {
             "node",
             node::report::report(shared.clone(), changed.clone()),
         );
+        tasks.spawn(
+            "reclaim",
+            node::reclaim::run(shared.clone(), changed.clone()),
+        );
         let pods = Arc::new(Pods::new(shared.clone()));
         tasks.spawn(
             "disk limits",
@@ -86,6 +90,18 @@ impl Agent {
         tasks.spawn("mirror pods", statics::mirror::sync(shared.clone()));
         cluster::follow(shared.clone(), pods).await;
         Ok(())
+    }
+
+    /// Records that an image was built or pulled only for a deployment, so that it can be collected later.
+    pub async fn adopt_image(&self, name: &str) -> Result<()> {
+        let image = self.host().inspect_image(name).await?;
+        self.shared.images.ledger.add(&image, true, self.now());
+        Ok(())
+    }
+
+    /// Call it after a deployment: until then, adopted images are kept although nothing refers to them.
+    pub async fn confirm_deployed_images(&self) -> Result<()> {
+        crate::agent::images::collect::confirm_deployed(&self.shared).await
     }
 
     /// The machine.

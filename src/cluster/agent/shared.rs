@@ -5,10 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
-use tokio::sync::{Semaphore, mpsc};
+use orc_host::system::Info;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::Instant;
 
 use crate::agent::images::pull::Images;
 use crate::agent::lower::links::links;
+use crate::agent::node::limits::Resource;
 use crate::agent::parts::Parts;
 use crate::agent::statics::state::Statics;
 use crate::agent::unit::DesiredPod;
@@ -37,6 +40,9 @@ pub(crate) struct Shared {
     /// Who makes sandboxes and containers takes one.
     pub(crate) turns: Semaphore,
     pub(crate) statics: Statics,
+    /// The last measurement of the host.
+    pub(crate) measured: watch::Sender<Info>,
+    held_pressure: Mutex<BTreeMap<Resource, Option<Instant>>>,
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
     notes: mpsc::Sender<(EventSpec, Time)>,
@@ -50,6 +56,8 @@ impl Shared {
             images: Images::new(parts.clone()),
             turns: Semaphore::new(parts.settings.parallel.max(1)),
             statics: Statics::default(),
+            measured: watch::Sender::new(Info::default()),
+            held_pressure: Mutex::default(),
             services: Mutex::default(),
             capacity: Mutex::default(),
             notes,
@@ -71,6 +79,27 @@ impl Shared {
     /// Remembers what the machine has.
     pub(crate) fn set_capacity(&self, capacity: Capacity) {
         *self.capacity.lock().unwrap_or_else(PoisonError::into_inner) = capacity;
+    }
+
+    /// Keeps a pressure condition after an eviction, until a time or until the next call.
+    pub(crate) fn hold_pressure(&self, resource: Resource, until: Option<Instant>) {
+        let mut held = self
+            .held_pressure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        held.insert(resource, until);
+    }
+
+    /// Whether the node reports pressure.
+    pub(crate) fn has_pressure(&self, resource: Resource, info: &Info) -> bool {
+        let held = self
+            .held_pressure
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        self.parts.settings.limits.has_pressure(resource, info)
+            || held
+                .get(&resource)
+                .is_some_and(|until| until.is_none_or(|until| Instant::now() < until))
     }
 
     /// Remembers a service, or that it is gone.

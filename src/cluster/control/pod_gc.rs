@@ -2,17 +2,20 @@
 //! and the oldest of the ended ones when they are too many.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::Time;
 
 use crate::cache::{Cache, Change};
 use crate::control::{Controller, pods};
-use crate::object::Facts;
+use crate::object::{Facts, from_kube};
 use crate::operation::{Action, Decision, Dependents, Guard};
 use crate::reference::{Kind, Ref};
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// How long an evicted replica stays for diagnosis. A memory leak would otherwise pile them up.
+const KEEP_EVICTED: Duration = Duration::from_secs(3600);
 
 /// The rule.
 #[derive(Debug, Clone)]
@@ -57,14 +60,25 @@ impl Controller for PodGc {
         }
     }
 
-    fn decide(&self, cache: &Cache, me: &Ref, _: Time) -> Decision {
+    fn decide(&self, cache: &Cache, me: &Ref, now: Time) -> Decision {
         let mut decision = Decision::default();
         if *me == everyone() {
             self.trim(cache, &mut decision);
-        } else if let Some(pod) = cache.pods.get(&me.namespace, &me.name)
-            && let Some(cause) = hopeless(cache, pod)
-        {
-            end(pod, &cause, &mut decision);
+        } else if let Some(pod) = cache.pods.get(&me.namespace, &me.name) {
+            if let Some(cause) = hopeless(cache, pod) {
+                end(pod, &cause, &mut decision);
+            } else if pods::is_evicted(pod)
+                && !pods::is_ready(pod)
+                && !pod.is_leaving()
+                && pod
+                    .controller()
+                    .is_some_and(|owner| owner.kind == "ReplicaSet")
+            {
+                match evicted_at(pod).plus(KEEP_EVICTED) {
+                    due if due > now => decision.look_again(due),
+                    _ => decision.push(Action::delete(me.clone(), &**pod), "evicted and replaced"),
+                }
+            }
         }
         decision
     }
@@ -89,6 +103,20 @@ impl PodGc {
             );
         }
     }
+}
+
+/// Its containers may still be stopping, or be removed already, so this is its last change of a condition.
+fn evicted_at(pod: &Pod) -> Time {
+    let conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .flatten();
+    let changes = conditions.filter_map(|condition| condition.last_transition_time.as_ref());
+    changes
+        .map(from_kube)
+        .max()
+        .unwrap_or_else(|| pod.created())
 }
 
 /// Why nobody will ever end this pod.

@@ -9,6 +9,9 @@ use crate::object::{Facts, from_kube};
 use crate::reference::Ref;
 use orc_swarm::keys::{ENDS, RELOCATING};
 
+/// The `status.reason` of a pod that its node stopped to free memory or disk space.
+pub(crate) const EVICTED: &str = "Evicted";
+
 /// `status.phase`; empty before the node has said anything.
 pub(crate) fn phase(pod: &Pod) -> &str {
     let status = pod.status.as_ref();
@@ -18,6 +21,10 @@ pub(crate) fn phase(pod: &Pod) -> &str {
 /// Whether all its containers have ended for good.
 pub(crate) fn has_ended(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+pub(crate) fn is_evicted(pod: &Pod) -> bool {
+    has_ended(pod) && pod.status.as_ref().and_then(|s| s.reason.as_deref()) == Some(EVICTED)
 }
 
 /// Whether it runs or will run.

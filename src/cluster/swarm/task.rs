@@ -232,6 +232,10 @@ fn desired(pod: &Object, whose: Whose<'_>) -> TaskState {
     }
 }
 
+fn is_evicted(pod: &Object) -> bool {
+    pod.text(&["status", "reason"]) == crate::control::pods::EVICTED
+}
+
 /// What the node says of a container; of the first when it is not named.
 pub(crate) fn container<'p>(pod: &'p Object, name: Option<&str>) -> &'p Value {
     static NOTHING: LazyLock<Value> = LazyLock::new(|| Value::Null);
@@ -272,7 +276,7 @@ impl<'p> Seen<'p> {
             "Succeeded" => return seen(TaskState::Complete, finished, String::new()),
             "Failed" => {
                 let reason = pod.text(&["status", "message"]).to_owned();
-                let error = if ended.is_null() {
+                let error = if ended.is_null() || is_evicted(pod) {
                     reason
                 } else {
                     failure(ended)

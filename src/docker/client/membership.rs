@@ -173,6 +173,13 @@ impl Membership for Client {
         Ok(Arc::new(NodeFiles { client, node }))
     }
 
+    async fn adopt_image(&self, name: &str) -> Result<()> {
+        let ask = Ask::post(Address::new("/orc/v1/cluster/images/adopt").with("name", name));
+        ask.done(&self.connections)
+            .await
+            .map_err(crate::client::storage::outdated)
+    }
+
     async fn sync_images(&self) -> Result<()> {
         let ask = Ask::post(Address::new("/orc/v1/cluster/images/sync"));
         ask.done(&self.connections)

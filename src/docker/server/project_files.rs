@@ -51,3 +51,11 @@ pub(crate) async fn sync_images(call: Call) -> Result<Reply> {
     call.membership.sync_images().await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
+
+/// `POST /orc/v1/cluster/images/adopt`
+pub(crate) async fn adopt_image(call: Call) -> Result<Reply> {
+    call.membership
+        .adopt_image(call.query.needed("name")?)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}

@@ -4,22 +4,24 @@ use std::path::Path;
 
 use orc_host::system::Pressure;
 
-/// The kubelet's default.
-const MIN_MEMORY_KIB: u64 = 100 << 10;
-/// The kubelet wants a tenth of the disk. On a laptop that is tens of gigabytes, so it is capped.
-const ENOUGH_DISK_BYTES: u64 = 256 << 20;
-
 /// What cannot be read counts as sufficient.
 pub(crate) fn measure(data_root: &Path) -> Pressure {
     let read =
         |name: &str| std::fs::read_to_string(Path::new("/proc").join(name)).unwrap_or_default();
     let limits = ["sys/kernel/pid_max", "sys/kernel/threads-max"].map(read);
+    let disk = rustix::fs::statvfs(data_root).ok();
+    let disk = disk.as_ref().filter(|disk| disk.f_blocks > 0);
+    let inodes = disk.is_some_and(|disk| disk.f_favail < disk.f_files / 20);
+    let min_disk_bytes =
+        Pressure::min_disk_bytes(disk.map_or(0, |disk| disk.f_blocks * disk.f_frsize));
+    let free_disk_bytes = disk.map(|disk| disk.f_bavail * disk.f_frsize);
+    let free_memory_bytes = free_memory(&read("meminfo"));
     Pressure {
-        memory: lacks_memory(&read("meminfo")) == Some(true),
-        disk: rustix::fs::statvfs(data_root).is_ok_and(|disk| {
-            let enough = (disk.f_blocks * disk.f_frsize / 10).min(ENOUGH_DISK_BYTES);
-            disk.f_bavail * disk.f_frsize < enough || disk.f_favail < disk.f_files / 20
-        }),
+        memory: free_memory_bytes.is_some_and(|free| free < Pressure::MIN_MEMORY_BYTES),
+        disk: inodes || free_disk_bytes.is_some_and(|free| free < min_disk_bytes),
+        inodes,
+        free_memory_bytes,
+        free_disk_bytes,
         pids: lacks_pids(&read("loadavg"), &limits) == Some(true),
     }
 }
@@ -28,8 +30,8 @@ fn first_number(text: &str) -> Option<u64> {
     text.split_whitespace().next()?.parse().ok()
 }
 
-fn lacks_memory(meminfo: &str) -> Option<bool> {
-    Some(first_number(meminfo.split_once("MemAvailable:")?.1)? < MIN_MEMORY_KIB)
+fn free_memory(meminfo: &str) -> Option<u64> {
+    Some(first_number(meminfo.split_once("MemAvailable:")?.1)? << 10)
 }
 
 /// The number after the slash in proc_loadavg(5) counts all threads.
@@ -45,8 +47,7 @@ mod tests {
     #[test]
     fn thresholds() {
         let meminfo = |kib| format!("MemFree:  10 kB\nMemAvailable:  {kib} kB\nBuffers:  0 kB\n");
-        assert_eq!(lacks_memory(&meminfo(102_399)), Some(true));
-        assert_eq!(lacks_memory(&meminfo(102_400)), Some(false));
+        assert_eq!(free_memory(&meminfo(102_400)), Some(100 << 20));
         let limits = ["4194304\n".to_owned(), "1000\n".to_owned()];
         assert_eq!(lacks_pids("0.1 0.2 0.3 2/951 77\n", &limits), Some(true));
         assert_eq!(lacks_pids("0.1 0.2 0.3 2/950 77\n", &limits), Some(false));

@@ -139,7 +139,7 @@ pub(crate) async fn prepare(
 ) -> Result<(Project, Stack, Deployed)> {
     let dry_run = work.options.dry_run;
     if !wanted.refreshed {
-        work.carry_out(&plan_images(work, wanted, seen).await?, "up")
+        work.fetch_images(&plan_images(work, wanted, seen).await?, seen, "up")
             .await?;
     }
     let scope = wanted.scope(work.project)?;

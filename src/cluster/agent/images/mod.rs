@@ -1,8 +1,10 @@
 //! Images of pods: from this machine, from another node, or from a registry.
 //!
-//! `source` decides where to ask, `credentials` as whom, `pull` asks.
+//! `source` decides where to ask, `credentials` as whom, `pull` asks. `ledger` records what arrived, and `collect` removes it.
 
+pub(crate) mod collect;
 pub(crate) mod credentials;
+pub(crate) mod ledger;
 pub(crate) mod mounted;
 pub(crate) mod pull;
 pub(crate) mod source;

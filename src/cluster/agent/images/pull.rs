@@ -14,6 +14,7 @@ use orc_kube::{ListOptions, Scope};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
+use crate::agent::images::ledger::Ledger;
 use crate::agent::images::source::{Others, Source, id_of_digest, sources};
 use crate::agent::parts::Parts;
 
@@ -43,6 +44,7 @@ struct Asked {
 
 /// The images of a node's pods.
 pub(crate) struct Images {
+    pub(crate) ledger: Arc<Ledger>,
     parts: Parts,
     transfers: Mutex<Vec<(Asked, Transfer)>>,
     turns: Arc<Semaphore>,
@@ -52,6 +54,7 @@ impl Images {
     /// Those of this node.
     pub(crate) fn new(parts: Parts) -> Self {
         Self {
+            ledger: Arc::new(Ledger::open(parts.settings.image_ledger.clone())),
             parts,
             transfers: Mutex::default(),
             turns: Arc::new(Semaphore::new(TRANSFERS)),
@@ -61,6 +64,9 @@ impl Images {
     /// Whether an image has to be brought here first, under a pull policy.
     pub(crate) async fn is_here(&self, name: &str, policy: &str) -> Result<Option<Arc<Image>>> {
         let here = self.here(name).await?;
+        if let Some(image) = &here {
+            self.ledger.touch(&image.id, self.parts.clock.now());
+        }
         let stays = policy != "Always" || here.as_ref().is_some_and(|one| one.digests.is_empty());
         Ok(here.filter(|_| stays).map(Arc::new))
     }
@@ -98,9 +104,18 @@ impl Images {
     /// Begins a transfer that goes on whoever stops waiting for it.
     fn begin(&self, asked: Asked) -> Transfer {
         let (parts, turns) = (self.parts.clone(), self.turns.clone());
+        let ledger = self.ledger.clone();
         let work = tokio::spawn(async move {
             let _turn = turns.acquire().await;
-            bring(&parts, &asked).await
+            // The user may have the same image under another name.
+            let mut of_user = parts.host.list_images().await?;
+            of_user
+                .retain(|image| ledger.get(image).is_none() && image.tags != [copy_tag(&image.id)]);
+            let got = bring(&parts, &asked).await?;
+            if got.from.is_some() && !of_user.iter().any(|image| image.id == got.image.id) {
+                ledger.add(&got.image, false, parts.clock.now());
+            }
+            Ok::<_, Error>(got)
         });
         let work = work.map(|ended| match ended {
             Ok(result) => result,
@@ -156,7 +171,7 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
 }
 
 /// What the other nodes say that they have. Nobody is known to have anything when the cluster cannot be asked.
-async fn others(parts: &Parts) -> Others {
+pub(super) async fn others(parts: &Parts) -> Others {
     let options = ListOptions {
         version: "0".to_owned(),
         ..ListOptions::default()

@@ -10,6 +10,7 @@ use orc_kube::{FieldSelector, Patch, Subresource, Target, WriteOptions};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
+use crate::agent::node::limits::Resource;
 use crate::agent::node::status::{self, Seen};
 use crate::agent::shared::Shared;
 use crate::informer::{CacheUpdate, Followed, Informers, plain, version_of};
@@ -74,14 +75,19 @@ fn learn(node: &mut Option<Value>, news: CacheUpdate) {
 /// Looks at the machine.
 pub(crate) async fn observe(shared: &Shared) -> Result<Seen> {
     let (host, settings) = (&shared.parts.host, &shared.parts.settings);
-    let info = host.info().await.context(|| "get host info")?;
+    let mut info = host.info().await.context(|| "get host info")?;
+    info.pressure.memory = shared.has_pressure(Resource::Memory, &info);
+    info.pressure.disk = shared.has_pressure(Resource::Disk, &info);
+    shared.measured.send_replace(info.clone());
     shared.set_capacity(status::capacity(&info));
     let network = match host.inspect_network(&settings.network).await {
         Ok(_) => true,
         Err(error) if error.kind() == Failure::NotFound => false,
         Err(error) => return Err(error),
     };
+    let listed = shared.now();
     let images = host.list_images().await?;
+    shared.images.ledger.retain(&images, listed);
     Ok(Seen {
         info,
         images,

@@ -5,9 +5,10 @@
 use orc_base::Time;
 use orc_host::image::Image;
 use orc_host::system::Info;
-use orc_kube::seconds;
+use orc_kube::{Quantity, seconds};
 use serde_json::{Map, Value, json};
 
+use crate::agent::node::limits::Resource;
 use crate::agent::parts::Parts;
 use crate::agent::shared::Capacity;
 
@@ -38,16 +39,28 @@ pub(crate) fn capacity(info: &Info) -> Capacity {
 /// The status, all of it.
 pub(crate) fn status(seen: &Seen, parts: &Parts, old: &Value, now: Time) -> Value {
     let info = &seen.info;
-    let resources = json!({
-        "cpu": info.cpus.to_string(),
-        "ephemeral-storage": format!("{}Ki", info.disk_bytes >> 10),
-        "memory": format!("{}Ki", info.memory_bytes >> 10),
-        "pods": parts.settings.max_pods.to_string(),
-    });
+    let limits = &parts.settings.limits;
+    let resources = |cpu_milli: u64, disk: u64, memory: u64| {
+        let cpu = match cpu_milli % 1000 {
+            0 => (cpu_milli / 1000).to_string(),
+            _ => format!("{cpu_milli}m"),
+        };
+        json!({
+            "cpu": cpu,
+            "ephemeral-storage": format!("{}Ki", disk >> 10),
+            "memory": format!("{}Ki", memory >> 10),
+            "pods": parts.settings.max_pods.to_string(),
+        })
+    };
+    let allocatable = resources(
+        limits.allocatable_cpu(info),
+        limits.allocatable(Resource::Disk, info),
+        limits.allocatable(Resource::Memory, info),
+    );
     let (name, address) = (&parts.node, parts.address.to_string());
     json!({
-        "capacity": resources,
-        "allocatable": resources,
+        "capacity": resources(info.cpus as u64 * 1000, info.disk_bytes, info.memory_bytes),
+        "allocatable": allocatable,
         "conditions": conditions(seen, old, now),
         "addresses": [
             { "type": "InternalIP", "address": address },
@@ -95,7 +108,7 @@ fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {
         (
             "True",
             "KubeletHasInsufficientMemory",
-            "the node is low on memory",
+            "the node is low on memory and takes no new tasks: find the cause with `orc stats`, and set memory limits",
         )
     } else {
         (
@@ -108,7 +121,7 @@ fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {
         (
             "True",
             "KubeletHasDiskPressure",
-            "the data root is low on space or inodes",
+            "the data root is low on space or inodes, so the node takes no new tasks: see `orc system df` there, then prune or enlarge the disk",
         )
     } else {
         (
@@ -121,7 +134,7 @@ fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {
         (
             "True",
             "KubeletHasInsufficientPID",
-            "the node is low on process IDs",
+            "the node is low on process IDs and takes no new tasks: find the cause with `orc stats`, and set PID limits",
         )
     } else {
         (
@@ -166,6 +179,13 @@ pub(crate) fn patch(old: &Value, new: &Value) -> Option<Value> {
 
 fn same(field: &str, old: &Value, new: &Value) -> bool {
     let (Some(before), Some(now)) = (old.as_array(), new.as_array()) else {
+        // The API server may store a quantity in another form, such as `1Mi` for `1024Ki`.
+        if let ("capacity" | "allocatable", Some(amounts)) = (field, new.as_object()) {
+            let millis = |amount: &Value| Quantity::of(amount).map(Quantity::millis);
+            return amounts
+                .iter()
+                .all(|(name, amount)| millis(&old[name]) == millis(amount));
+        }
         return old == new;
     };
     let fields = match field {

@@ -151,7 +151,8 @@ pub(super) fn judge(
 /// Whether a new task has failed while it was watched.
 fn has_failed(pod: &Pod, policy: &UpdatePolicy) -> bool {
     if pods::phase(pod) == "Failed" {
-        return true;
+        // A rollback returns to a ReplicaSet that may still have an evicted pod.
+        return !pods::is_evicted(pod);
     }
     let statuses = pod.status.as_ref();
     let statuses = statuses.and_then(|status| status.container_statuses.as_ref());

@@ -1,0 +1,112 @@
+//! Decides, after each measurement of the node, whether to collect images or to evict a pod.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::Result;
+use orc_host::system::Info;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::agent::images::collect::collect;
+use crate::agent::node::limits::Resource;
+use crate::agent::node::pressure;
+use crate::agent::shared::Shared;
+
+/// Between two collections while no image arrives, and the same close to disk pressure.
+const PAUSE: Duration = Duration::from_secs(60);
+const SHORT_PAUSE: Duration = Duration::from_secs(5);
+/// A shorter peak evicts nothing. Meanwhile the node gets the taint that keeps the replacement away.
+const SUSTAINED: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+struct Reclaimer {
+    images: usize,
+    collected: Option<Instant>,
+    /// The last collection failed, so an eviction may be unnecessary.
+    may_free_more: bool,
+    below_threshold: BTreeMap<Resource, Instant>,
+    /// What a pod was evicted for that may still be stopping.
+    evicting: Option<Resource>,
+}
+
+/// Never returns. `changed` makes the node measure and report its status.
+pub(crate) async fn run(shared: Arc<Shared>, changed: Arc<Notify>) {
+    let mut measurements = shared.measured.subscribe();
+    measurements.mark_changed();
+    let (mut reclaimer, mut logged) = (Reclaimer::default(), String::new());
+    while measurements.changed().await.is_ok() {
+        let info = measurements.borrow_and_update().clone();
+        let collected = reclaimer.collect(&shared, &info, &changed).await;
+        let evicted = reclaimer.evict(&shared, &info).await;
+        if let Err(error) = collected.and(evicted)
+            && error.to_string() != logged
+        {
+            logged = error.to_string();
+            tracing::warn!(%error, "cannot free disk space or memory");
+            shared.warn_of_node("ReclaimFailed", logged.clone());
+        }
+    }
+}
+
+impl Reclaimer {
+    async fn collect(&mut self, shared: &Shared, info: &Info, changed: &Notify) -> Result<()> {
+        let limits = &shared.parts.settings.limits;
+        let has_new_image = std::mem::replace(&mut self.images, info.images) < info.images;
+        let pause = if limits.shortfall(info) > 0 {
+            SHORT_PAUSE
+        } else {
+            PAUSE
+        };
+        if limits.is_collection_due(info)
+            && (has_new_image || self.collected.is_none_or(|at| at.elapsed() >= pause))
+        {
+            let collected = collect(shared).await;
+            self.collected = Some(Instant::now());
+            self.may_free_more = collected.is_err();
+            changed.notify_one();
+            collected?;
+        }
+        Ok(())
+    }
+
+    async fn evict(&mut self, shared: &Shared, info: &Info) -> Result<()> {
+        let limits = &shared.parts.settings.limits;
+        let mut due = Vec::new();
+        for resource in [Resource::Memory, Resource::Disk] {
+            if resource.free(info) >= limits.eviction_threshold(resource, info) {
+                self.below_threshold.remove(&resource);
+            } else if self
+                .below_threshold
+                .entry(resource)
+                .or_insert_with(Instant::now)
+                .elapsed()
+                >= SUSTAINED
+            {
+                due.push(resource);
+            }
+        }
+        let frees_disk = limits.has_pressure(Resource::Disk, info);
+        let is_healthy = due.is_empty() && !frees_disk && self.evicting.is_none();
+        if is_healthy || pressure::finish_evictions(shared, frees_disk).await? {
+            return Ok(());
+        }
+        // The next eviction waits for new measurements: the kernel frees memory and files with a delay.
+        if let Some(resource) = self.evicting.take() {
+            shared.hold_pressure(resource, Some(Instant::now() + limits.transition));
+            self.below_threshold.clear();
+            return Ok(());
+        }
+        for resource in due {
+            if (resource == Resource::Memory || !self.may_free_more)
+                && pressure::evict(shared, resource).await?
+            {
+                shared.hold_pressure(resource, None);
+                self.evicting = Some(resource);
+                break;
+            }
+        }
+        Ok(())
+    }
+}
