@@ -6,17 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use k8s_openapi::api::core::v1::Node;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::project_files::{FILES_IMAGE, copy_tag, images_of, is_cluster_image};
 use orc_kube::Objects;
-use orc_kube::kinds::NODE;
+use orc_kube::kinds::{CRON_JOB, NODE, STATEFUL_SET};
+use orc_spec::reference::normalize;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::control::conditions::is_node_ready;
+use crate::control::conditions::{is_node_ready, of_node};
 use crate::informer;
 use crate::object::Facts;
-use crate::swarm::read::groups;
+use crate::swarm::read::{groups, list};
 use crate::volume::Connect;
 
 pub(crate) const COPIES: usize = 2;
@@ -32,8 +34,14 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The leader's loop and a client's request would otherwise copy the same image.
 static PASS: Mutex<()> = Mutex::const_new(());
 
-/// The names of each image of each ready node.
-type Stores = BTreeMap<String, Vec<Vec<String>>>;
+/// By ready node.
+type Stores = BTreeMap<String, Store>;
+
+struct Store {
+    /// The names of each image.
+    images: Vec<Vec<String>>,
+    is_full: bool,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 enum Step<'a> {
@@ -102,29 +110,79 @@ pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
 async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores)> {
     // Nodes first: an image that is seen here was fetched for a service that is seen below.
     let cache = informer::read(objects, &[&NODE]).await?;
-    let ready = cache.nodes.all().filter(|node| is_node_ready(node));
-    let stores = ready.map(|node| {
+    let names = |node: &Node| -> Vec<Vec<String>> {
         let images = node
             .status
             .iter()
             .flat_map(|status| status.images.iter().flatten());
-        (
-            node.name().to_owned(),
-            images.filter_map(|image| image.names.clone()).collect(),
-        )
-    });
-    let stores: Stores = stores.collect();
-    let groups = groups(objects).await?;
-    let tasks = groups.iter().flat_map(|group| group.service.versions());
-    let images = tasks.flat_map(|task| images_of(&task.container));
-    let needed = images.filter(|image| is_cluster_image(image));
-    Ok((needed.map(str::to_owned).collect(), stores))
+        images.filter_map(|image| image.names.clone()).collect()
+    };
+    let ready = cache.nodes.all().filter(|node| is_node_ready(node));
+    let stores: Stores = ready
+        .map(|node| {
+            let is_full = of_node(node, "DiskPressure") == Some("True");
+            (
+                node.name().to_owned(),
+                Store {
+                    images: names(node),
+                    is_full,
+                },
+            )
+        })
+        .collect();
+    let (mut needed, tags): (BTreeSet<_>, BTreeSet<_>) = wanted(objects)
+        .await?
+        .into_iter()
+        .partition(|image| is_cluster_image(image));
+    let tags = BTreeSet::from_iter(tags.iter().map(|tag| normalize(tag)));
+    // A tag is copied by its ID, so that a copy never hides a newer build. A node that is down still resolves it.
+    let (mut tagged, mut pulled) = (BTreeSet::new(), BTreeSet::new());
+    for image in cache.nodes.all().flat_map(|node| names(node)) {
+        let id = image
+            .iter()
+            .find(|name| name.starts_with("sha256:"))
+            .cloned();
+        if image.iter().any(|name| name.contains('@')) {
+            pulled.extend(id);
+        } else if image.iter().any(|name| tags.contains(&normalize(name))) {
+            tagged.extend(id);
+        }
+    }
+    needed.extend(tagged.difference(&pulled).cloned());
+    Ok((needed, stores))
+}
+
+/// The images of the workloads. Unlike [`crate::in_use`], this reads no pods, because it runs all the time.
+async fn wanted(objects: &dyn Objects) -> Result<BTreeSet<String>> {
+    let mut found = BTreeSet::new();
+    for group in groups(objects).await? {
+        let images = group
+            .service
+            .versions()
+            .flat_map(|task| images_of(&task.container));
+        found.extend(images.map(str::to_owned));
+    }
+    for kind in [&STATEFUL_SET, &CRON_JOB] {
+        for workload in list(objects, kind).await? {
+            let spec = workload
+                .at(&["spec", "jobTemplate", "spec"])
+                .unwrap_or(workload.get(&["spec"]));
+            for field in ["initContainers", "containers"] {
+                let containers = spec["template"]["spec"][field]
+                    .as_array()
+                    .into_iter()
+                    .flatten();
+                found.extend(containers.filter_map(|one| one["image"].as_str().map(str::to_owned)));
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn plan<'a>(needed: &'a BTreeSet<String>, stores: &'a Stores) -> Vec<Step<'a>> {
     let mut steps = Vec::new();
     // Removals come first, because `needed` is out of date after a long copy.
-    for (node, images) in stores {
+    for (node, Store { images, .. }) in stores {
         for names in images
             .iter()
             .filter(|names| !names.iter().any(|name| needed.contains(name)))
@@ -141,10 +199,16 @@ fn plan<'a>(needed: &'a BTreeSet<String>, stores: &'a Stores) -> Vec<Step<'a>> {
         }
     }
     for image in needed {
-        let has = |node: &&str| stores[*node].iter().any(|names| names.contains(image));
+        let has = |node: &&str| {
+            stores[*node]
+                .images
+                .iter()
+                .any(|names| names.contains(image))
+        };
         let (holders, mut to): (Vec<_>, Vec<_>) = stores.keys().map(String::as_str).partition(has);
+        to.retain(|node| !stores[*node].is_full);
         if (1..COPIES).contains(&holders.len()) && !to.is_empty() {
-            to.sort_by_key(|node| stores[*node].len());
+            to.sort_by_key(|node| stores[*node].images.len());
             to.truncate(CANDIDATES);
             steps.push(Step::Copy {
                 image,

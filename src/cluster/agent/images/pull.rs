@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::agent::images::ledger::Ledger;
-use crate::agent::images::source::{Others, Source, id_of_digest, sources};
+use crate::agent::images::source::{Others, Source, id_of_build, id_of_digest, sources};
 use crate::agent::parts::Parts;
 
 /// Transfers at the same time, at most.
@@ -165,6 +165,23 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
             Err(error) => errors.push(error),
         }
     }
+    // The node that built it may be down, and the leader's copy has only the ID.
+    if found.is_none()
+        && let Some(id) = id_of_build(name, &listed(parts, true).await)
+    {
+        let by_id = Asked {
+            name: id.clone(),
+            ..asked.clone()
+        };
+        match Box::pin(bring(parts, &by_id)).await {
+            Ok(got) => {
+                parts.host.tag_image(id, name).await?;
+                let image = Arc::new(parts.host.inspect_image(id).await?);
+                return Ok(Got { image, ..got });
+            }
+            Err(error) => errors.push(error),
+        }
+    }
     Err(Error::all(errors)
         .err()
         .unwrap_or_else(|| Error::not_found(format!("image {name} not found"))))
@@ -172,6 +189,11 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
 
 /// What the other nodes say that they have. Nobody is known to have anything when the cluster cannot be asked.
 pub(super) async fn others(parts: &Parts) -> Others {
+    listed(parts, false).await
+}
+
+/// The images of the other nodes that are `down`, or of those that are not.
+async fn listed(parts: &Parts, down: bool) -> Others {
     let options = ListOptions {
         version: "0".to_owned(),
         ..ListOptions::default()
@@ -187,7 +209,7 @@ pub(super) async fn others(parts: &Parts) -> Others {
     let others = list
         .items
         .iter()
-        .filter(|node| node.name() != parts.node && !is_down(node));
+        .filter(|node| node.name() != parts.node && is_down(node) == down);
     let mut others: Others = others
         .map(|node| {
             let images = node.list(&["status", "images"]).iter();

@@ -72,6 +72,17 @@ pub(crate) fn id_of_digest<'a>(wanted: &str, others: &'a Others) -> Option<&'a S
     names.iter().find(|name| name.starts_with("sha256:"))
 }
 
+/// The ID of the image that another node built or loaded with the tag `wanted`.
+pub(crate) fn id_of_build<'a>(wanted: &str, others: &'a Others) -> Option<&'a String> {
+    let tag = Some(normalize(wanted)).filter(|_| !is_cluster_image(wanted))?;
+    let mut images = others.iter().flat_map(|(_, images)| images);
+    let names = images.find(|names| {
+        names.iter().any(|name| normalize(name) == tag)
+            && !names.iter().any(|name| name.contains('@'))
+    })?;
+    names.iter().find(|name| name.starts_with("sha256:"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
