@@ -11,7 +11,10 @@ const BARE_USER: &[&str] = &["unshare", "--mount", LOG_IN, "bare"];
 const ESCAPES: &str = include_str!("isolation/escapes.txt");
 
 fn replay(test: &str, shell: &[&str], texts: &[&str]) {
-    let lab = Lab::new(test);
+    replay_in(&Lab::new(test), shell, texts);
+}
+
+fn replay_in(lab: &Lab, shell: &[&str], texts: &[&str]) {
     let mut shell = lab.command(shell);
     shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
     let all = [&[include_str!("isolation/prelude.txt")], texts].concat();
@@ -66,6 +69,16 @@ fn pods() {
 #[test]
 fn rootless() {
     replay("rootless", USER, &[include_str!("isolation/rootless.txt")]);
+}
+
+#[test]
+fn rootless_beside_the_daemon_of_root() {
+    let lab = Lab::new("shared");
+    lab.script("orc swarm init --advertise-addr 127.0.0.1");
+    lab.eventually("orc node ls | grep Ready");
+    let shell = ["unshare", "--mount", LOG_IN, "shared"];
+    replay_in(&lab, &shell, &[include_str!("isolation/shared.txt")]);
+    lab.script("orc swarm leave --force");
 }
 
 #[test]

@@ -24,7 +24,12 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    blocked_update: host;
     claims: cluster;
+    disk_pressure: host;
+    image_collection: host;
+    memory_pressure: cluster;
+    pull_credentials: host;
     prune_cluster: cluster;
     prune_host: host;
     restored_volumes: cluster;

@@ -1,8 +1,9 @@
 #!/bin/bash
 # Starts a shell for the ordinary user `ann`, on a host without a system daemon. Run it in new mount and network
 # namespaces, in an empty directory. With the argument `bare` she has no subordinate IDs, cgroups or pasta.
+# With `shared` she has no login session, and can edit private copies of /etc/group and /etc/ufw.
 set -eu
-lab=$PWD
+lab=$PWD runtime=$PWD/runtime
 
 # She may not be allowed into the build directory.
 chmod 1777 .
@@ -29,6 +30,15 @@ ip address add 192.0.2.10/24 dev uplink
 ip link set uplink up
 ip link set router up
 ip route add default via 192.0.2.1
+ip address add 2001:db8::10/64 dev uplink nodad
+ip route add default via 2001:db8::1
+
+if [ "${1:-}" = shared ]; then
+    for directory in /dev/shm /etc/ufw; do mount -t tmpfs tmpfs $directory; done
+    mount -t tmpfs -o mode=755 tmpfs /run
+    chown 4321 etc/group
+    runtime=
+fi
 
 settings=()
 if [ "${1:-}" = bare ]; then
@@ -50,4 +60,4 @@ fi
 
 cd home
 exec setpriv --reuid 4321 --regid 4321 --init-groups env -i "${settings[@]}" \
-    PATH="$lab/bin:/usr/local/bin:/usr/bin:/bin" HOME="$PWD" XDG_RUNTIME_DIR="$lab/runtime" SOURCE="$lab/source" bash
+    PATH="$lab/bin:/usr/local/bin:/usr/bin:/bin" HOME="$PWD" XDG_RUNTIME_DIR="$runtime" SOURCE="$lab/source" bash
