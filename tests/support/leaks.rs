@@ -165,8 +165,10 @@ fn walk(directory: &Path, found: &mut BTreeSet<String>) {
             walk(&path, found);
         }
         // Lists that are there from their first use on: of what builds may use again, also when empty,
-        // and of when images were last fetched.
-        let list = path.ends_with("images/cache.json") || path.ends_with("data/pulled.json");
+        // and of when images were last fetched, and by whom.
+        let list = path.ends_with("images/cache.json")
+            || path.ends_with("data/pulled.json")
+            || path.ends_with("data/cluster-images.json");
         if !list {
             found.insert(path.display().to_string());
         }
