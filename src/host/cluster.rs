@@ -16,7 +16,7 @@ use orc_base::subnet::{Subnet, Subnet6};
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::network::{Network, Protocol};
+use crate::network::{MTU, Network, Protocol};
 use crate::policy::Policies;
 
 /// The label of sandboxes and containers with their pod's uid.
@@ -47,6 +47,18 @@ pub fn is_encrypted(options: &BTreeMap<String, String>) -> bool {
     options
         .get("encrypted")
         .is_some_and(|value| value != "false")
+}
+
+/// The MTU of the path between nodes, if the options of an overlay network set one. As in Swarm, 0 is the default.
+pub fn path_mtu(options: &BTreeMap<String, String>) -> Result<Option<u32>> {
+    let text = options.get(MTU).map_or("0", String::as_str);
+    match text.parse() {
+        Ok(0) => Ok(None),
+        Ok(mtu @ 576..=65_535) => Ok(Some(mtu)),
+        _ => Err(Error::invalid(format!(
+            "invalid {MTU} {text:?}: must be between 576 and 65535"
+        ))),
+    }
 }
 
 /// The network of a cluster as one of its machines needs it.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// says so.
 pub const OPTIONS: [&str; 9] = [
     ENABLE_IPV6,
-    "com.docker.network.driver.mtu",
+    MTU,
     "com.docker.network.bridge.name",
     "com.docker.network.bridge.enable_icc",
     "com.docker.network.bridge.enable_ip_masquerade",
@@ -20,6 +20,8 @@ pub const OPTIONS: [&str; 9] = [
     "com.docker.network.bridge.gateway_mode_ipv6",
 ];
 
+/// The option for a network's MTU.
+pub const MTU: &str = "com.docker.network.driver.mtu";
 /// The network option that stands for [`NetworkSpec::ipv6`].
 pub const ENABLE_IPV6: &str = "com.docker.network.enable_ipv6";
 /// The endpoint option with comma-separated sysctls of the interface.

@@ -34,6 +34,9 @@ pub struct SandboxSpec {
     /// The [segments](crate::cluster::Segment) of the cluster that it is on from its first packet, before anybody
     /// else knows its address: their names, and whether they are internal.
     pub segments: BTreeMap<String, bool>,
+    /// The smallest MTU option of those segments.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path_mtu: Option<u32>,
     /// What is reachable from outside.
     pub ports: Vec<PortBinding>,
     /// Servers asked for foreign names instead of the machine's.

@@ -373,12 +373,23 @@ impl Net {
             .await
     }
 
-    /// Changes the MTU of a bridge network, also for the containers that are on it.
+    /// Lowers the MTU of a bridge network, also for the containers that are on it.
     pub async fn set_network_mtu(&self, network: &Id, mtu: u32) -> Result<()> {
         let network = network.clone();
         self.worker
             .run(move |runner| runner.set_network_mtu(&network, mtu))
             .await
+    }
+
+    /// Lowers the MTU of a container's interface on `network`, if it has one.
+    pub async fn lower_endpoint_mtu(&self, container: &Id, network: &Id, mtu: u32) -> Result<()> {
+        let (sandbox, network) = (self.sandbox(container), network.clone());
+        blocking(move || {
+            sandbox.map_or(Ok(()), |sandbox| {
+                overlay::lower_mtu_inside(&sandbox, &network, mtu)
+            })
+        })
+        .await
     }
 
     /// Gives a container a route to the pods of all nodes through its `endpoint` on the pod network.

@@ -25,6 +25,7 @@ pub fn object(spec: &NetworkSpec) -> Result<Object> {
             spec.driver
         )));
     }
+    orc_host::cluster::path_mtu(&spec.options)?;
     let place = NamespacedName::of(&spec.name, &spec.labels)?;
     let name = format!("{}.{NETWORK}", place.name);
     let row = &kinds::CONFIG_MAP;

@@ -36,6 +36,8 @@ pub struct Network {
     pub name: String,
     /// Whether it leads nowhere outside.
     pub internal: bool,
+    /// Its MTU option.
+    pub path_mtu: Option<u32>,
 }
 
 impl References {

@@ -58,6 +58,9 @@ pub(crate) async fn known(objects: &dyn Objects) -> Result<References> {
                 let known_as = Network {
                     name: network.spec.name,
                     internal: network.spec.internal,
+                    // Earlier releases stored any value.
+                    path_mtu: orc_host::cluster::path_mtu(&network.spec.options)
+                        .unwrap_or_default(),
                 };
                 known.networks.insert(network.id, known_as);
             } else if source::is_source(kind, &object) {

@@ -136,7 +136,7 @@ pub(super) fn of_network(project: &Project, key: &str, stack: &mut Stack) {
     if network
         .driver_opts
         .keys()
-        .any(|option| option != "encrypted")
+        .any(|option| option != "encrypted" && option != orc_host::network::MTU)
     {
         stack.warnings.push(format!(
             "networks.{key}.driver_opts: ignored: all networks of a cluster share one overlay"

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::cluster::{self, ClusterNetwork, POD_NETWORK};
 use orc_host::cluster::{POD_NAMESPACE, POD_UID};
 use orc_host::endpoints::EndpointChanges;
-use orc_host::network::{AddressPool, NetworkSpec};
+use orc_host::network::{AddressPool, MTU, NetworkSpec};
 use orc_host::policy::PodPolicy;
 use orc_net::ClusterNames;
 use orc_net::cluster::overlay::{Overlay, PORT, Peer, Transport};
@@ -22,7 +22,7 @@ use orc_net::cluster::segments::Segment;
 use orc_net::model::Network;
 
 use crate::core::{Core, blocking};
-use crate::network::networks::{MTU, OF_CLUSTER};
+use crate::network::networks::OF_CLUSTER;
 use crate::network::overlay_keys::OverlayKeys;
 
 /// The number of the overlay: of the nodes of one cluster, all have the same.
@@ -138,6 +138,20 @@ pub(crate) async fn confine(core: &Core) -> Result<bool> {
         core.net.set_segments(segments(core, network)).await?;
     }
     Ok(now.is_some())
+}
+
+/// Lowers the MTU of a sandbox on the pod network, so that its packets fit `path_mtu` after encapsulation.
+pub(crate) async fn limit_mtu(core: &Core, sandbox: &Id, path_mtu: u32) -> Result<()> {
+    /// Linux removes the IPv6 addresses of an interface with less.
+    const IPV6_MIN_MTU: u32 = 1280;
+    let transport = match &*core.cluster.lock().await {
+        Some(network) if !network.encrypted => Transport::Vxlan,
+        _ => Transport::WireGuard(None),
+    };
+    let pods = core.networks.find(POD_NETWORK)?.network;
+    let least = if pods.ipv6.is_some() { IPV6_MIN_MTU } else { 0 };
+    let mtu = path_mtu.saturating_sub(transport.overhead()).max(least);
+    core.net.lower_endpoint_mtu(sandbox, &pods.id, mtu).await
 }
 
 /// Applies the rules and names after the attached containers changed.

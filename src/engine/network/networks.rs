@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Id, Name, Result, Time};
 use orc_host::cluster::POD_NETWORK;
-use orc_host::network::{AddressPool, ENABLE_IPV6, Network, NetworkEndpoint, NetworkSpec};
+use orc_host::network::{AddressPool, ENABLE_IPV6, MTU, Network, NetworkEndpoint, NetworkSpec};
 use orc_net::Net;
 use orc_net::model::{self, Ipv6Spec};
 use orc_net::underlay::Underlay;
@@ -26,8 +26,6 @@ use crate::state::store::Store;
 pub(crate) const DEFAULT: &str = "bridge";
 /// The label of the network that the pods of a cluster are on.
 pub(crate) const OF_CLUSTER: &str = "orc.cluster";
-/// The option for a network's MTU.
-pub(crate) const MTU: &str = "com.docker.network.driver.mtu";
 /// Networks that are network modes: name and driver.
 const PSEUDO: [(&str, &str); 2] = [("host", "host"), ("none", "null")];
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use orc_base::subnet::Subnet;
 use orc_base::{Context, Error, Id, Kind, Result};
-use orc_host::cluster::{AttachedContainer, ListOverlays, POD_NETWORK};
+use orc_host::cluster::{AttachedContainer, ListOverlays, POD_NETWORK, path_mtu};
 use orc_host::container::ContainerSpec;
 use orc_host::network::{EndpointSpec, Network};
 use orc_host::swarm::find;
@@ -110,6 +110,7 @@ fn attachable(network: &Network) -> Result<OverlayRecord> {
     Ok(OverlayRecord {
         id: network.id.clone(),
         internal: network.spec.internal,
+        path_mtu: path_mtu(&network.spec.options).unwrap_or_default(),
     })
 }
 
@@ -170,6 +171,10 @@ pub(crate) async fn joined(core: &Core, record: &ContainerRecord) -> Result<()> 
         core.net
             .route_to_cluster(&record.id, endpoint, pods)
             .await?;
+    }
+    let overlays = record.places.iter().flat_map(|place| &place.overlay);
+    if let Some(mtu) = overlays.filter_map(|overlay| overlay.path_mtu).min() {
+        cluster::limit_mtu(core, &record.id, mtu).await?;
     }
     publish(core).await
 }

@@ -94,6 +94,9 @@ async fn make(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
     let (shared, attached) = tokio::join!(shared, attached);
     record.network = attached?;
     shared?;
+    if let Some(mtu) = record.spec.path_mtu {
+        cluster::limit_mtu(core, &record.id, mtu).await?;
+    }
     let (spec, network) = (&record.spec, record.network.as_ref());
     let mut subject = Subject::sandbox(spec, &record.hostname, network, core.net.config());
     if spec.dns_policy == DnsPolicy::Cluster {

@@ -107,6 +107,9 @@ pub(crate) struct OverlayRecord {
     pub id: String,
     /// Whether it has no outside access.
     pub internal: bool,
+    /// Its MTU option.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path_mtu: Option<u32>,
 }
 
 /// Where a container is in its life.

@@ -20,7 +20,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use orc_base::subnet::Subnet;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Id, Result};
 use orc_host::cluster::{Ipv6Prefix, PublicKey};
 
 use crate::addressing::address::Mac;
@@ -28,7 +28,7 @@ use crate::cluster::private_key::PrivateKey;
 use crate::kernel::netlink::Request;
 use crate::kernel::netns;
 use crate::kernel::route::{self, Link, Routes, Tunnel};
-use crate::model::Endpoint;
+use crate::model::{Endpoint, Sandbox};
 
 /// What VXLAN adds to a packet, in bytes: Ethernet, IP, UDP and its own header.
 pub const OVERHEAD: u32 = 50;
@@ -292,6 +292,18 @@ pub(crate) fn route_inside(namespace: &Path, endpoint: &Endpoint, cluster: Subne
         let mut routes = Routes::open()?;
         let index = routes.existing(&endpoint.interface)?.index;
         routes.apply(vec![route::add_route(index, cluster, gateway)])
+    })
+}
+
+/// Lowers the MTU of a container's interface on `network`. The outer end stays: it would drop packets of the old size.
+pub(crate) fn lower_mtu_inside(sandbox: &Sandbox, network: &Id, mtu: u32) -> Result<()> {
+    let Some(endpoint) = sandbox.endpoint(network) else {
+        return Ok(());
+    };
+    netns::inside(netns::open(&sandbox.namespace)?.as_fd(), || {
+        let mut routes = Routes::open()?;
+        let mtu = mtu.min(routes.existing(&endpoint.interface)?.mtu);
+        routes.apply(vec![route::set_mtu(&endpoint.interface, mtu)])
     })
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use orc_base::subnet::Subnet;
@@ -18,7 +17,7 @@ use crate::cluster::{ipv6, policies, services, sources};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::firewall::rules;
 use crate::firewall::ruleset::Ruleset;
-use crate::kernel::route::{self, Routes};
+use crate::kernel::route;
 use crate::kernel::{conntrack, netns};
 use crate::runner::Runner;
 
@@ -131,20 +130,12 @@ impl Runner {
         }
     }
 
-    /// Changes the MTU of a bridge network and of the containers that are on it.
+    /// Lowers the MTU of a bridge network and of the containers that are on it.
     pub(crate) fn set_network_mtu(&mut self, id: &Id, mtu: u32) -> Result<()> {
         let bridge = self.registry().network(id)?.bridge.clone();
         let sandboxes = self.registry().sandboxes.clone();
         for sandbox in sandboxes.values() {
-            let Some(endpoint) = sandbox.endpoint(id) else {
-                continue;
-            };
-            // Only the inner end: the outer one would drop packets of the old size.
-            let changed = netns::open(&sandbox.namespace).and_then(|namespace| {
-                let request = route::set_mtu(&endpoint.interface, mtu);
-                netns::inside(namespace.as_fd(), || Routes::open()?.apply(vec![request]))
-            });
-            if let Err(error) = changed {
+            if let Err(error) = overlay::lower_mtu_inside(sandbox, id, mtu) {
                 tracing::warn!(%error, container = %sandbox.name, "cannot change the MTU");
             }
         }

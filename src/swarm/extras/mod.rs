@@ -62,6 +62,9 @@ pub struct Extras {
     /// The networks that the sandbox is on, and whether they are internal.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub networks: BTreeMap<String, bool>,
+    /// The smallest MTU option of those networks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path_mtu: Option<u32>,
     /// How the container is started again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pace: Option<RestartTiming>,
@@ -184,6 +187,7 @@ impl Extras {
         // So the network namespace belongs to it too.
         sandbox.user_namespace |= self.container.userns == UserNamespace::Auto;
         sandbox.segments.clone_from(&self.networks);
+        sandbox.path_mtu = self.path_mtu;
         // With `pid: service:app` the program of `app` has number 1, as on one machine.
         sandbox.shares_processes &= self.beside.is_empty();
         Ok(())

@@ -49,6 +49,7 @@ fn placeholders(spec: &ServiceSpec) -> References {
             Network {
                 name,
                 internal: false,
+                path_mtu: None,
             },
         );
     }

@@ -37,6 +37,10 @@ pub(super) fn template(
     pod.containers.push(main.fields.clone());
     let mut extras = main.extras_of_pod(spec, me)?;
     extras.networks = networks(spec, known)?;
+    let endpoints = spec.task.container.networks.iter();
+    extras.path_mtu = endpoints
+        .filter_map(|endpoint| known.network(&endpoint.network).ok()?.path_mtu)
+        .min();
     for (one, part) in spec.task.beside.iter().zip(sidecars) {
         pod.containers.push(part.fields.clone());
         let name = |service| NamespacedName::of(service, &spec.labels).map(|it| it.name);

@@ -44,6 +44,7 @@ fn services_lower_to_the_released_objects() {
             let network = Network {
                 name: "shop_default".into(),
                 internal: false,
+                path_mtu: None,
             };
             known.networks.insert(endpoint.network.clone(), network);
         }
