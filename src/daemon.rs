@@ -174,6 +174,7 @@ async fn serve(
     let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
     let engine = Engine::open(options).await?;
     let references = references::Sources::register(&engine);
+    let audit = orc_node::audit::sink(&manager.api);
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
@@ -219,6 +220,7 @@ async fn serve(
         storage: Some(storage),
         volume_data: Some(engine.clone()),
         ingress: Some(ingress),
+        audit,
         buildkit: Some(Arc::new(orc_buildkit::Service::new(engine.clone()))),
         ..orc_docker::Options::default()
     };

@@ -1,6 +1,7 @@
 //! The `kubernetes` section of a manager's configuration file. Its keys are named like kube-apiserver's flags.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use orc_base::{Context as _, Error, Result};
 use serde::Deserialize;
@@ -11,6 +12,7 @@ use crate::auth::oidc::Oidc;
 use crate::auth::static_tokens::StaticTokens;
 use crate::auth::webhook::WebhookAuthorizer;
 use crate::outbound::{Endpoint, Trust};
+use crate::server::audit_log::AuditLog;
 
 const MAX_FILE: u64 = 16 << 20;
 
@@ -45,7 +47,8 @@ struct Keys {
 /// The section, with the files that it names.
 #[derive(Default)]
 pub struct Config {
-    pub(crate) audit_log: Option<PathBuf>,
+    /// The log at `audit-log-path`.
+    pub audit_log: Option<Arc<AuditLog>>,
     pub(crate) admission_plugins: Vec<AdmissionPlugin>,
     pub(crate) unsafe_sysctls: Vec<String>,
     pub(crate) runtime_handlers: Vec<String>,
@@ -83,7 +86,7 @@ impl Config {
             .authorization_webhook_url
             .map(|url| endpoint(url, keys.authorization_webhook_ca_file.as_deref()));
         Ok(Self {
-            audit_log: keys.audit_log_path,
+            audit_log: keys.audit_log_path.map(AuditLog::new).map(Arc::new),
             admission_plugins: keys.enable_admission_plugins,
             unsafe_sysctls: keys.allowed_unsafe_sysctls,
             runtime_handlers: keys.runtime_handlers,

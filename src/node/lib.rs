@@ -15,6 +15,7 @@
 mod address;
 mod addresses;
 pub mod allocator;
+pub mod audit;
 mod autolock;
 mod damage;
 mod duty;

@@ -2,25 +2,25 @@
 
 /// What somebody wants to do, as Kubernetes says it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Attributes {
+pub struct Attributes {
     /// As in `list`.
-    pub(crate) verb: String,
+    pub verb: String,
     /// As in `apps`.
-    pub(crate) group: String,
+    pub group: String,
     /// As in `pods`; empty for what is no resource.
-    pub(crate) resource: String,
+    pub resource: String,
     /// As in `log`.
-    pub(crate) subresource: String,
+    pub subresource: String,
     /// Empty for all of them, and for what has none.
-    pub(crate) namespace: String,
+    pub namespace: String,
     /// Empty for many at once.
-    pub(crate) name: String,
+    pub name: String,
     /// The path of what is no resource.
-    pub(crate) path: String,
+    pub path: String,
     /// Equality in the field selector, as in `spec.nodeName`, `n1`.
-    pub(crate) fields: Vec<(String, String)>,
+    pub fields: Vec<(String, String)>,
     /// The label selector as it was sent.
-    pub(crate) labels: String,
+    pub labels: String,
 }
 
 /// The answer.

@@ -7,10 +7,10 @@
 //! Kubernetes' RBAC objects are not here: the table is fixed until those kinds come.
 
 pub mod authenticator;
+pub mod decision;
 pub mod jwt;
 
 pub(crate) mod abac;
-pub(crate) mod decision;
 pub(crate) mod default_roles;
 pub(crate) mod node;
 pub(crate) mod oidc;

@@ -16,31 +16,40 @@ use crate::auth::decision::Attributes;
 /// A larger file is renamed to `PATH.1`.
 const MAX_BYTES: u64 = 100 << 20;
 
-pub(super) struct AuditLog {
+/// The file, which both APIs share.
+pub struct AuditLog {
     path: PathBuf,
     file: Mutex<Option<File>>,
 }
 
 /// A request that was answered.
-pub(super) struct Entry<'e> {
-    pub(super) sender: &'e User,
+pub struct Entry<'e> {
+    /// Who sent it.
+    pub sender: &'e User,
     /// Whom the sender acted as.
-    pub(super) user: &'e User,
-    pub(super) wanted: &'e Attributes,
-    pub(super) head: &'e hyper::http::request::Parts,
-    pub(super) received: Time,
-    pub(super) code: u16,
+    pub user: &'e User,
+    /// Its verb and object.
+    pub wanted: &'e Attributes,
+    /// Its path and query.
+    pub uri: Option<&'e str>,
+    /// Its `User-Agent` header.
+    pub agent: Option<&'e str>,
+    /// When it arrived.
+    pub received: Time,
+    /// The status of the response.
+    pub code: u16,
 }
 
 impl AuditLog {
-    pub(super) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self {
             path,
             file: Mutex::default(),
         }
     }
 
-    pub(super) fn record(&self, entry: &Entry<'_>, now: Time) {
+    /// Appends an event. A failure is logged.
+    pub fn record(&self, entry: &Entry<'_>, now: Time) {
         if let Err(error) = self.append(&format!("{}\n", event(entry, now))) {
             tracing::error!(%error, path = %self.path.display(), "cannot write the audit log");
         }
@@ -75,10 +84,10 @@ fn event(entry: &Entry<'_>, now: Time) -> Value {
         "level": "Metadata",
         "auditID": meta::uid(),
         "stage": "ResponseComplete",
-        "requestURI": entry.head.uri.path_and_query().map(|path| path.as_str()),
+        "requestURI": entry.uri,
         "verb": wanted.verb,
         "user": entry.sender.to_json(),
-        "userAgent": entry.head.headers.get("user-agent").and_then(|agent| agent.to_str().ok()),
+        "userAgent": entry.agent,
         "objectRef": {
             "apiGroup": wanted.group, "resource": wanted.resource, "subresource": wanted.subresource,
             "namespace": wanted.namespace, "name": wanted.name,

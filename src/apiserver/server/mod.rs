@@ -7,6 +7,7 @@
 //! TLS listener). What happens to objects is the business of [`orc_kube::Objects`].
 
 pub mod audit;
+pub mod audit_log;
 mod authorize;
 mod impersonation;
 pub mod kubeconfig;
@@ -18,7 +19,6 @@ pub mod state;
 pub mod streams;
 mod watch;
 
-mod audit_log;
 mod body;
 mod discovery;
 mod duplicates;

@@ -140,7 +140,11 @@ impl Service {
             sender: &sender,
             user: &user,
             wanted: &wanted,
-            head: &head,
+            uri: head.uri.path_and_query().map(|path| path.as_str()),
+            agent: head
+                .headers
+                .get("user-agent")
+                .and_then(|agent| agent.to_str().ok()),
             received: began,
             code,
         });

@@ -86,7 +86,7 @@ pub(super) struct Call {
 /// The parts, and what is counted.
 pub(super) struct State {
     parts: Parts,
-    audit_log: Option<AuditLog>,
+    audit_log: Option<Arc<AuditLog>>,
     watches: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     stop: watch::Sender<bool>,
@@ -96,14 +96,7 @@ impl State {
     pub(super) fn new(parts: Parts) -> Arc<Self> {
         Arc::new(Self {
             watches: Arc::new(Semaphore::new(parts.max_watches)),
-            audit_log: parts
-                .objects
-                .context
-                .settings
-                .config
-                .audit_log
-                .clone()
-                .map(AuditLog::new),
+            audit_log: parts.objects.context.settings.config.audit_log.clone(),
             parts,
             streams: Arc::new(Semaphore::new(MAX_STREAMS)),
             stop: watch::Sender::new(false),

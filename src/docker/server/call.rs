@@ -141,6 +141,7 @@ impl Call {
                 "unsupported `Content-Type` {plain}: expected application/json"
             )));
         }
+        super::audit::note_body(bytes);
         path::decode(bytes)
     }
 

@@ -12,12 +12,15 @@ use orc_base::{Clock, Error, Result};
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
+use tokio::net::unix::UCred;
 use tokio::task::JoinHandle;
+use tracing::Instrument as _;
 
 use crate::body;
 use crate::buildkit::BuildKit;
 use crate::convert::info::{API_VERSION, MIN_API_VERSION, version_text};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
+use crate::server::audit;
 use crate::server::call::Call;
 use crate::server::elsewhere::Elsewhere;
 use crate::server::query::Query;
@@ -36,17 +39,25 @@ pub(crate) struct Shared {
     /// The HTTP routes of this machine.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) audit: Option<audit::Sink>,
     /// The header `Server`.
     pub(crate) server: HeaderValue,
 }
 
 /// Answers a request.
-pub(crate) async fn answer(shared: &Shared, request: Request<Incoming>) -> Reply {
+pub(crate) async fn answer(
+    shared: &Shared,
+    peer: Option<UCred>,
+    request: Request<Incoming>,
+) -> Reply {
     let head = request.method() == "HEAD";
-    let mut reply = match route(shared, request).await {
+    let span =
+        tracing::info_span!("request", method = %request.method(), path = request.uri().path());
+    let mut reply = match route(shared, peer, request).instrument(span.clone()).await {
         Ok(reply) => reply,
         Err(error) => reply::refusal(&error),
     };
+    span.in_scope(|| tracing::debug!(status = reply.status().as_u16(), "responded"));
     if head {
         *reply.body_mut() = body::whole("");
     }
@@ -63,7 +74,11 @@ fn add_headers(headers: &mut HeaderMap, shared: &Shared) {
     headers.insert(SERVER, shared.server.clone());
 }
 
-async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply> {
+async fn route(
+    shared: &Shared,
+    peer: Option<UCred>,
+    mut request: Request<Incoming>,
+) -> Result<Reply> {
     let (version, path) = route::split_version(request.uri().path());
     if let Some(version) = version {
         check_version(version)?;
@@ -106,7 +121,26 @@ async fn route(shared: &Shared, mut request: Request<Incoming>) -> Result<Reply>
         body,
         upgrade,
     };
-    run(route, call).await
+    let sink = shared
+        .audit
+        .clone()
+        .filter(|_| audit::covers(route.method, route.pattern));
+    let audited = sink.map(|sink| {
+        let name = Some(call.name.as_str())
+            .filter(|name| !name.is_empty())
+            .or(call.query.get("name"));
+        let request = audit::Request {
+            peer,
+            method: route.method,
+            pattern: route.pattern,
+            name: name.unwrap_or_default().to_owned(),
+            uri: audit::uri(parts.uri.path(), &call.query),
+            agent: call.header("user-agent").map(str::to_owned),
+            received: call.now(),
+        };
+        (sink, request)
+    });
+    run(route, call, audited).await
 }
 
 /// Docker's words for a client that is too old or too new.
@@ -127,10 +161,19 @@ fn check_version(version: (u32, u32)) -> Result<()> {
     Ok(())
 }
 
-async fn run(route: &Route, call: Call) -> Result<Reply> {
+async fn run(
+    route: &Route,
+    call: Call,
+    audited: Option<(audit::Sink, audit::Request)>,
+) -> Result<Reply> {
     let proxies = call.header(PROXY_HEADER).map(proxies_from_header);
     let proxies = proxies.transpose()?.unwrap_or_default();
-    let task = tokio::spawn(proxies.scope((route.handler)(call)));
+    let mut handler = (route.handler)(call);
+    // Within the task, so that a change is recorded even if its client has left.
+    if let Some((sink, request)) = audited {
+        handler = Box::pin(audit::record(sink, request, handler));
+    }
+    let task = tokio::spawn(proxies.scope(handler).in_current_span());
     let _look = (route.method == "GET").then(|| EndWithClient(task.abort_handle()));
     finished(task, route).await
 }

@@ -18,11 +18,13 @@ use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
 use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest};
+use tokio::net::unix::UCred;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::buildkit::BuildKit;
+use crate::server::audit;
 use crate::server::dispatch::{self, Shared};
 use crate::server::elsewhere::Elsewhere;
 use crate::storage::Storage;
@@ -54,6 +56,8 @@ pub struct Options {
     pub volume_data: Option<Arc<dyn VolumeData>>,
     /// Without it, the routes of [`LocalIngress`] answer 501.
     pub ingress: Option<Arc<dyn LocalIngress>>,
+    /// Receives the requests that change something.
+    pub audit: Option<audit::Sink>,
 }
 
 impl Default for Options {
@@ -66,6 +70,7 @@ impl Default for Options {
             buildkit: None,
             volume_data: None,
             ingress: None,
+            audit: None,
         }
     }
 }
@@ -90,6 +95,7 @@ pub async fn serve(
         buildkit: options.buildkit,
         volume_data: options.volume_data,
         ingress: options.ingress,
+        audit: options.audit,
         server,
     });
     let stop = CancellationToken::new();
@@ -105,13 +111,14 @@ async fn connection(
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) -> hyper::Result<()> {
+    let peer = stream.peer_cred().ok();
     let line = timeout(HEAD_TIMEOUT, take_unescaped_line(&mut stream));
     match stop.run_until_cancelled(line).await {
-        Some(Ok(Ok(None))) => serve_http(stream, shared, stop).await,
+        Some(Ok(Ok(None))) => serve_http(stream, peer, shared, stop).await,
         Some(Ok(Ok(Some(line)))) => {
             let (reader, writer) = stream.into_split();
             let stream = tokio::io::join(Cursor::new(line).chain(reader), writer);
-            serve_http(stream, shared, stop).await
+            serve_http(stream, peer, shared, stop).await
         }
         Some(Ok(Err(_)) | Err(_)) | None => Ok(()),
     }
@@ -141,12 +148,13 @@ async fn take_unescaped_line(stream: &mut UnixStream) -> io::Result<Option<Vec<u
 
 async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    peer: Option<UCred>,
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) -> hyper::Result<()> {
     let service = service_fn(move |request| {
         let shared = shared.clone();
-        async move { Ok::<_, Infallible>(dispatch::answer(&shared, request).await) }
+        async move { Ok::<_, Infallible>(dispatch::answer(&shared, peer, request).await) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())

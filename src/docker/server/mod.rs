@@ -5,6 +5,7 @@
 
 pub mod alone;
 pub(crate) mod archive;
+pub mod audit;
 pub(crate) mod build_query;
 pub(crate) mod buildkit;
 pub(crate) mod builds;

@@ -1,0 +1,129 @@
+//! Reports the requests that change something. Of a body only the name is kept, and of a query only known parameters.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use orc_base::error::excerpt;
+use orc_base::{Result, Time, url};
+use serde::Deserialize;
+use tokio::net::unix::UCred;
+
+use crate::convert::kind;
+use crate::server::query::Query;
+use crate::server::reply::Reply;
+
+/// Routes that change nothing despite their method, or that the leader calls all the time.
+const EXEMPT: [&str; 12] = [
+    "/containers/{}/resize",
+    "/containers/{}/wait",
+    "/exec/{}/resize",
+    "/orc/v1/cluster/probe",
+    "/orc/v1/doctor",
+    "/orc/v1/project-files/inspect",
+    "/orc/v1/routes/sync",
+    "/orc/v1/staging/probe",
+    "/orc/v1/trace",
+    "/orc/v1/trace/listener",
+    "/orc/v1/trace/source",
+    "/orc/v1/volumes/{}/changes",
+];
+/// `GET` routes that take input or issue credentials.
+const SENSITIVE: [&str; 3] = [
+    "/containers/{}/attach/ws",
+    "/orc/cluster/kubeconfig",
+    "/swarm/unlockkey",
+];
+/// Others, such as `buildargs` and `fromSrc`, may hold secrets.
+const PARAMETERS: [&str; 12] = [
+    "container",
+    "force",
+    "fromImage",
+    "name",
+    "node",
+    "path",
+    "repo",
+    "rollback",
+    "signal",
+    "t",
+    "tag",
+    "v",
+];
+
+/// Receives each request with the status code of its response.
+pub type Sink = Arc<dyn Fn(&Request, u16) + Send + Sync>;
+
+/// The metadata of a request.
+#[derive(Debug)]
+pub struct Request {
+    /// The process at the other end of the socket.
+    pub peer: Option<UCred>,
+    /// The HTTP method.
+    pub method: &'static str,
+    /// The route, such as `/containers/{}/stop`.
+    pub pattern: &'static str,
+    /// The name or ID of the object, if the request has one.
+    pub name: String,
+    /// The path and the harmless parameters.
+    pub uri: String,
+    /// The `User-Agent` header.
+    pub agent: Option<String>,
+    /// When it arrived.
+    pub received: Time,
+}
+
+tokio::task_local! {
+    static NAME: RefCell<String>;
+}
+
+pub(crate) fn covers(method: &str, pattern: &str) -> bool {
+    if matches!(method, "GET" | "HEAD") {
+        SENSITIVE.contains(&pattern)
+    } else {
+        !EXEMPT.contains(&pattern)
+    }
+}
+
+pub(crate) fn uri(path: &str, query: &Query) -> String {
+    let mut uri = path.to_owned();
+    for name in PARAMETERS {
+        for value in query.all(name) {
+            url::append_parameter(&mut uri, name, value);
+        }
+    }
+    uri
+}
+
+/// Takes the name of a new object from the JSON body of the current request.
+pub(crate) fn note_body(body: &[u8]) {
+    #[derive(Deserialize)]
+    struct Named {
+        #[serde(alias = "Name")]
+        name: String,
+    }
+    // It is unset for requests that are not audited.
+    let _ = NAME.try_with(|name| {
+        if name.borrow().is_empty()
+            && body.trim_ascii_start().starts_with(b"{")
+            && let Ok(named) = serde_json::from_slice::<Named>(body)
+        {
+            name.replace(excerpt(&named.name));
+        }
+    });
+}
+
+/// Runs a handler and reports its result.
+pub(crate) async fn record(
+    sink: Sink,
+    mut request: Request,
+    handler: impl Future<Output = Result<Reply>>,
+) -> Result<Reply> {
+    let named = async { (handler.await, NAME.with(RefCell::take)) };
+    let (result, name) = NAME.scope(RefCell::new(request.name.clone()), named).await;
+    request.name = name;
+    let code = match &result {
+        Ok(reply) => reply.status().as_u16(),
+        Err(error) => kind::status(error.kind()),
+    };
+    sink(&request, code);
+    result
+}
