@@ -272,9 +272,11 @@ pub(crate) fn below_parent<'a>(own: &str, wanted: &'a str) -> &'a str {
 pub(crate) async fn whole<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    tokio::spawn(work).await.unwrap_or_else(|error| {
-        Err(Error::internal(format!(
-            "internal error (this is a bug in orc): {error}"
-        )))
-    })
+    tokio::spawn(tracing::Instrument::in_current_span(work))
+        .await
+        .unwrap_or_else(|error| {
+            Err(Error::internal(format!(
+                "internal error (this is a bug in orc): {error}"
+            )))
+        })
 }

@@ -7,6 +7,7 @@ use hyper::body::Body;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, ORIGIN, USER_AGENT};
 use hyper::http::request;
 use hyper::{Method, Request};
+use tracing::Instrument as _;
 
 use crate::aggregation::METRICS;
 use crate::auth::authenticator::{Credential, Token};
@@ -50,7 +51,9 @@ impl Service {
         B::Data: Send,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        match self.reply(request, peer).await {
+        let span =
+            tracing::info_span!("request", method = %request.method(), path = request.uri().path());
+        match self.reply(request, peer).instrument(span).await {
             Ok(reply) => reply,
             Err(status) => response::failure(&status),
         }

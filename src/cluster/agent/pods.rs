@@ -43,7 +43,8 @@ impl Pods {
         let worker = Worker::new(self.shared.clone(), uid.to_owned(), mail);
         let (boxes, uid) = (self.boxes.clone(), uid.to_owned());
         self.workers.spawn("pod", async move {
-            worker.run().await;
+            let span = tracing::info_span!("pod", %uid);
+            tracing::Instrument::instrument(worker.run(), span).await;
             lock(&boxes).remove(&uid);
         });
     }

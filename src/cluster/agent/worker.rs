@@ -216,7 +216,8 @@ impl Worker {
         };
         self.known.begin(&operation);
         let own = operation.clone();
-        let work = tokio::spawn(async move { carry(job, &own).await });
+        let work = async move { carry(job, &own).await };
+        let work = tokio::spawn(tracing::Instrument::in_current_span(work));
         // A panic is a bug, and tried again later as any other failure.
         let work = work.map(|ended| ended.unwrap_or(Some(Outcome::Broken)));
         let work = work.map(|outcome| Done::Did(Box::new((operation, outcome))));

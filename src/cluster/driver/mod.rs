@@ -22,6 +22,7 @@ use k8s_openapi::api::core::v1::Node;
 use orc_base::{Clock, Result, Time};
 use orc_kube::Objects;
 use serde_json::Value;
+use tracing::Instrument as _;
 
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
@@ -104,6 +105,9 @@ const CALM: Duration = Duration::from_secs(60);
 const MAX_BUSY: Duration = Duration::from_millis(500);
 /// How long work continues before the watches are polled again.
 const TIME_SLICE: Duration = Duration::from_micros(500);
+/// Consecutive failures until a warning, and between warnings: about 5 s and 30 minutes with [`backoff`].
+const WARN_AFTER: u32 = 10;
+const WARN_EVERY: u32 = 60;
 
 impl Driver {
     /// Reads all objects and begins to follow them. Errors as reading does.
@@ -229,7 +233,8 @@ impl Driver {
             self.busy_since.get_or_insert(now);
             let name = [("name", self.rules[rule].name())];
             metrics::WAITS.observe(&name, now.since(since));
-            self.decide(rule, &subject, now).await;
+            let span = tracing::info_span!("reconcile", controller = self.rules[rule].name(), object = %subject);
+            self.decide(rule, &subject, now).instrument(span).await;
             metrics::WORKS.observe(&name, self.clock.now().since(now));
             return Turn::Worked;
         }
@@ -281,7 +286,7 @@ impl Driver {
                 outcome,
             }
         };
-        if let Some(finished) = self.slow.run(key, writes.boxed()).await {
+        if let Some(finished) = self.slow.run(key, writes.in_current_span().boxed()).await {
             self.finish(finished);
         }
     }
@@ -322,7 +327,11 @@ impl Driver {
             Some(error) => {
                 let tries = self.queue.failed(&key);
                 metrics::RETRIES.with(&[("name", name)]).inc();
-                tracing::debug!(rule = name, %subject, %error, tries, "reconcile failed, will retry");
+                if tries % WARN_EVERY == WARN_AFTER {
+                    tracing::warn!(%error, tries, "{name} keeps failing to reconcile {subject}");
+                } else {
+                    tracing::debug!(%error, tries, "{name} failed to reconcile {subject}");
+                }
                 self.queue.hold(key, now.plus(backoff(tries)));
                 // Only the user can resolve a refusal by admission or validation, or a broken webhook.
                 let is_refusal = matches!(
