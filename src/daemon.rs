@@ -6,6 +6,7 @@ pub(crate) mod autostart;
 mod check;
 pub(crate) mod config;
 mod exporter;
+mod health;
 pub(crate) mod ingress;
 pub(crate) mod install;
 mod log;
@@ -113,6 +114,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
         config.engine,
         config.manager,
         config.ingress,
+        config.alerts,
         config.metrics_address,
         &socket,
     ));
@@ -165,6 +167,7 @@ async fn serve(
     options: orc_engine::Options,
     manager: orc_node::ManagerOptions,
     ingress: ingress::Settings,
+    alerts: Option<orc_attention::Webhook>,
     metrics_address: Option<std::net::SocketAddr>,
     socket: &Socket,
 ) -> Result<()> {
@@ -191,6 +194,13 @@ async fn serve(
     references.set(member.clone(), storage.clone(), ingress.clone());
     tasks.spawn("heap trim", memory::trim_when_idle());
     tasks.spawn("ingress", ingress.clone().run());
+    let health = health::start(
+        engine.clone(),
+        member.clone(),
+        ingress.clone(),
+        alerts,
+        &tasks,
+    )?;
     if let Some(address) = metrics_address {
         tasks.spawn(
             "metrics exporter",
@@ -221,6 +231,7 @@ async fn serve(
         volume_data: Some(engine.clone()),
         ingress: Some(ingress),
         audit,
+        health: Some(health),
         buildkit: Some(Arc::new(orc_buildkit::Service::new(engine.clone()))),
         ..orc_docker::Options::default()
     };

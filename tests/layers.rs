@@ -56,6 +56,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "telemetry",
         ],
     ),
+    (
+        "attention",
+        &["base", "compose", "docker", "host", "kube", "swarm"],
+    ),
     ("ui", &["base", "compose", "host", "spec"]),
     (
         "client",
@@ -85,7 +89,16 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "dashboard",
         &[
-            "apply", "base", "client", "cluster", "compose", "docker", "host", "kube", "project",
+            "apply",
+            "attention",
+            "base",
+            "client",
+            "cluster",
+            "compose",
+            "docker",
+            "host",
+            "kube",
+            "project",
             "ui",
         ],
     ),

@@ -22,6 +22,10 @@ const MAX_BYTES: u64 = 1 << 20;
 
 /// Every key of [`Config::set`] with a valid value, which errors show as an example.
 const EXAMPLES: &[(&str, &str)] = &[
+    (
+        "alerts",
+        r#"{"url": "https://ntfy.example/orc", "format": "ntfy"}"#,
+    ),
     ("bip", r#""10.200.0.1/24""#),
     ("build-cache-limit", r#""20GB""#),
     ("cdi-spec-dirs", r#"["/etc/cdi", "/var/run/cdi"]"#),
@@ -101,6 +105,7 @@ pub(crate) struct Config {
     pub(crate) cgroup_parent: Option<String>,
     pub(crate) manager: orc_node::ManagerOptions,
     pub(crate) ingress: ingress::Settings,
+    pub(crate) alerts: Option<orc_attention::Webhook>,
     /// Where Prometheus scrapes.
     pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) log_level: &'static str,
@@ -128,6 +133,7 @@ impl Config {
             cgroup_parent: None,
             manager: Default::default(),
             ingress: Default::default(),
+            alerts: None,
             metrics_address: None,
             log_level: "info",
             warnings: Vec::new(),
@@ -141,6 +147,9 @@ impl Config {
             let example = example.unwrap_or_default();
             Some(Error::invalid(format!("{key:?}: {error}{example}")))
         }))?;
+        if let Some(webhook) = &mut config.alerts {
+            webhook.proxy = proxy::select(&config.engine.registries.proxies, &webhook.url)?;
+        }
         if keys.get("debug") == Some(&Value::Bool(true)) {
             config.log_level = "debug";
         }
@@ -150,6 +159,7 @@ impl Config {
     fn set(&mut self, key: &str, value: &Value) -> Result<()> {
         let engine = &mut self.engine;
         match key {
+            "alerts" => self.alerts = Some(orc_attention::Webhook::parse(value)?),
             "bip" => engine.net.bridge_address = network::bridge_address(&typed::<String>(value)?)?,
             "build-cache-limit" => engine.build_cache_limit = Some(bytes(value)?),
             "cdi-spec-dirs" => {

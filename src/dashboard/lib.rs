@@ -16,7 +16,6 @@ mod guard;
 mod projection;
 mod projects;
 mod read;
-mod redact;
 mod reply;
 mod routes;
 mod server;

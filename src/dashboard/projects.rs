@@ -3,6 +3,7 @@
 //! Those are not `Send`, so they queue for the task that runs the dashboard.
 
 use futures_util::{StreamExt as _, stream};
+use orc_attention::redact::{Secrets, redact};
 use orc_base::{Error, Result};
 use orc_compose::converge::MAX_AT_ONCE;
 use orc_compose::model::Project;
@@ -19,8 +20,6 @@ use orc_ui::progress::Mode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
-
-use crate::redact::{Secrets, redact};
 
 /// How many operations run at once, and how many more wait.
 const MAX_OPERATIONS: usize = 16;

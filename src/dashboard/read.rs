@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _};
 use hyper::StatusCode;
+use orc_attention::redact::{Secrets, redact};
 use orc_base::task::blocking;
 use orc_base::{Error, Result, url};
 use orc_host::stream::{Bytes, Stream};
@@ -16,7 +17,6 @@ use tokio_util::io::StreamReader;
 
 use crate::backend::Backend;
 use crate::projection::Projection;
-use crate::redact::{Secrets, redact};
 use crate::reply::{self, JSON, Reply};
 use crate::websocket::{self, Socket, closed};
 
@@ -52,7 +52,12 @@ impl Read {
             return Err(refused());
         }
         let (mut accept, secrets) = match &segments[..] {
-            ["docker", "orc", "v1", "logs" | "resources" | "routes"]
+            [
+                "docker",
+                "orc",
+                "v1",
+                "attention" | "logs" | "resources" | "routes",
+            ]
             | ["docker", "orc", "v1", "resources", _] => (None, None),
             ["docker", "info" | "events" | "nodes" | "networks"]
             | ["docker", "containers", "json"]

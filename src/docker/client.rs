@@ -6,6 +6,7 @@
 mod address;
 mod attach;
 pub(crate) mod connection;
+mod health;
 mod ingress;
 pub mod inspect;
 mod membership;

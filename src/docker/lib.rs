@@ -10,6 +10,7 @@ mod body;
 pub mod buildkit;
 pub mod client;
 mod convert;
+pub mod health;
 pub mod server;
 pub mod storage;
 mod stream;

@@ -85,6 +85,7 @@ async fn govern(outreach: &Outreach, dirs: &Dirs) -> Result<()> {
         ended = driver.run() => ended,
         ended = keep(manager, identity, heartbeat, &roots) => ended,
         ended = outreach.run() => ended,
+        never = crate::paths::survey::run(outreach) => never,
         ended = autoscale(&*manager.objects, &outreach.calls, &rates, &*clock) => ended,
         never = ingress::run(manager.objects.clone(), dirs, &daemon, &rates, &*clock) => never,
         ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,

@@ -17,6 +17,7 @@ mod addresses;
 pub mod allocator;
 pub mod audit;
 mod autolock;
+mod conditions;
 mod damage;
 mod duty;
 #[cfg(test)]
@@ -40,6 +41,7 @@ mod node;
 mod nodes;
 mod outreach;
 mod overlays;
+mod paths;
 mod peers;
 mod pipe;
 mod record;
@@ -58,6 +60,7 @@ mod wiring;
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
 pub use orc_cluster::agent::NodeLimits;
+pub use paths::probe::probe_peers;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -197,6 +200,16 @@ impl Member {
             Part::Halted(identity, _) => (identity.clone(), false),
         };
         damage::check(&self.directory, &identity, is_running, repair).await
+    }
+
+    /// The cluster's API, with this node's permissions.
+    pub async fn cluster_objects(self: Arc<Self>) -> Result<Arc<dyn orc_kube::Objects>> {
+        match &*self.part.lock().await {
+            Part::AtWork(running) => Ok(running.objects.clone()),
+            _ => Err(Error::unavailable(
+                "this node is not connected to a cluster",
+            )),
+        }
     }
 
     /// Stops the cluster components; a leader hands over. The node still reports that it is a member.

@@ -17,7 +17,7 @@ static ALL: [&[&dyn Collector]; 5] = [
     orc_cluster::metrics::METRICS,
     orc_store::metrics::METRICS,
     crate::renewal::METRICS,
-    &[&BUILD, &Process],
+    &[&crate::conditions::CONDITIONS, &BUILD, &Process],
 ];
 
 static BUILD: Gauge = Gauge::new("orc_build_info", "Always 1, labeled with the orc version.");

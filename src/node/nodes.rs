@@ -91,7 +91,12 @@ fn lift(object: &Object, seat: Option<u64>, status: &Status) -> Node {
                 .and_then(|ready| ready["message"].as_str())
                 .unwrap_or_default()
                 .to_owned(),
-            _ => String::new(),
+            _ => {
+                let problems = orc_swarm::node::problems(object);
+                let lines = problems
+                    .map(|(kind, message)| format!("{kind}: {}", message.replace('\n', " ")));
+                Vec::from_iter(lines).join("\n")
+            }
         },
         address: address.map(|address| address.ip()),
         manager: seat.zip(address).map(|(seat, address)| ManagerStatus {

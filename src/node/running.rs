@@ -51,6 +51,8 @@ pub(crate) struct Running {
     pub(crate) manager: Option<Manager>,
     /// The way to other nodes.
     pub(crate) calls: NodeClient,
+    /// The cluster's API.
+    pub(crate) objects: Arc<dyn Objects>,
     /// On a manager: the other nodes, and the last log lines of their tasks.
     pub(crate) collector: Option<Arc<Collector>>,
     pub(crate) agent: Arc<Agent>,
@@ -226,6 +228,11 @@ impl Running {
         });
         let wires = wiring::wire(engine.clone(), objects.clone(), place);
         tasks.spawn("pod network", wires);
+        let only = manager.is_none().then(|| record.node.clone());
+        tasks.spawn(
+            "node conditions",
+            crate::conditions::follow(objects.clone(), only),
+        );
         engine.set_overlay_lookup(overlays::lookup(&objects));
         let attached = overlays::advertise(engine.clone(), objects.clone(), record.node.clone());
         tasks.spawn("attached containers", attached);
@@ -246,7 +253,7 @@ impl Running {
         let follower = Follower {
             engine: engine.clone(),
             identity: identity.clone(),
-            objects,
+            objects: objects.clone(),
             api,
             store: manager.as_ref().map(|manager| manager.store.clone()),
             members: manager.as_ref().map(|manager| manager.members.clone()),
@@ -262,6 +269,7 @@ impl Running {
             manager,
             calls,
             agent,
+            objects,
             collector,
             stop,
             port,

@@ -17,5 +17,6 @@ pub mod lift;
 pub mod lower;
 pub mod names;
 pub mod network;
+pub mod node;
 pub mod references;
 pub mod source;

@@ -24,6 +24,10 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    alerts: host;
+    audit: host;
+    cluster_alerts: cluster;
+    paths: cluster;
     blocked_update: host;
     claims: cluster;
     disk_pressure: host;

@@ -109,6 +109,14 @@ impl List {
             }
         }
         format.print(views::node::COLUMNS, &rows)?;
+        for node in nodes.iter().filter(|_| format == Format::Table) {
+            for (_, message) in views::node::problems(node) {
+                out::warning(&orc_ui::escape::line(&format!(
+                    "node {}: {message}",
+                    node.name
+                )));
+            }
+        }
         Ok(OK)
     }
 }

@@ -6,6 +6,7 @@ use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_client::exit::{Failure, OK, Outcome};
 use orc_client::ufw;
+use orc_docker::health::Health as _;
 use orc_host::doctor::{Check, Status};
 use orc_host::swarm::{LocalState, PORT};
 use orc_net::cluster::overlay;
@@ -69,10 +70,36 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
         status: Status::Warning,
         detail,
     }));
+    checks.extend(problems(session).await?);
     if state == LocalState::Inactive && session.place.remote()?.is_none() {
         checks.extend(cluster_ports());
     }
     Ok(checks)
+}
+
+/// What needs attention on nodes and in the webhook. Failing services are not the host's fault.
+async fn problems(session: &Session) -> Result<Vec<Check>> {
+    let mut problems = match session.client().await?.attention().await {
+        Ok(problems) => problems,
+        Err(error) => {
+            return Ok(vec![Check::new(
+                "node problems",
+                Status::Warning,
+                Err(error),
+            )]);
+        }
+    };
+    problems.retain(|problem| matches!(problem.kind.as_str(), "node" | "webhook"));
+    let checks = problems.iter().map(|problem| Check {
+        name: format!("{} {}", problem.kind, problem.name),
+        status: if problem.cluster && problem.status != "Down" {
+            Status::Failed
+        } else {
+            Status::Warning
+        },
+        detail: format!("{}: {}", problem.status, problem.reason),
+    });
+    Ok(checks.collect())
 }
 
 /// The machine's checks may show why the daemon does not start.

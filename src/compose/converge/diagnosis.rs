@@ -41,6 +41,15 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// The log is left empty if it cannot be read in time.
     pub async fn of(host: &dyn Host, container: &Container) -> Self {
+        let log = tokio::time::timeout(LOG_TIMEOUT, last_lines(host, container));
+        Self {
+            log: log.await.unwrap_or_default(),
+            ..Self::without_log(container)
+        }
+    }
+
+    /// From the container's state alone.
+    pub fn without_log(container: &Container) -> Self {
         let health = container
             .health
             .as_ref()
@@ -81,14 +90,13 @@ impl Diagnosis {
             },
             state => (false, format!("is {}", state.as_str())),
         };
-        let log = tokio::time::timeout(LOG_TIMEOUT, last_lines(host, container));
         Self {
             container: container.name.clone(),
             status,
             ok,
             failed: has_failed(container),
             probe: probe.map(|probe| probe_summary(&probe.output, probe.exit_code)),
-            log: log.await.unwrap_or_default(),
+            log: Vec::new(),
         }
     }
 

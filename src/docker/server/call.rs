@@ -23,6 +23,7 @@ use crate::body;
 use crate::buildkit::BuildKit;
 use crate::convert::path;
 use crate::convert::unsupported::printable;
+use crate::health::Health;
 use crate::server::elsewhere::Elsewhere;
 use crate::server::query::Query;
 use crate::storage::Storage;
@@ -46,6 +47,8 @@ pub(crate) struct Call {
     pub(crate) storage: Option<Arc<dyn Storage>>,
     /// BuildKit's API.
     pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
+    /// Problems and probes.
+    pub(crate) health: Option<Arc<dyn Health>>,
     /// The data of this machine's volumes.
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     /// The HTTP routes of this machine.

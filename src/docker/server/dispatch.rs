@@ -20,6 +20,7 @@ use crate::body;
 use crate::buildkit::BuildKit;
 use crate::convert::info::{API_VERSION, MIN_API_VERSION, version_text};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
+use crate::health::Health;
 use crate::server::audit;
 use crate::server::call::Call;
 use crate::server::elsewhere::Elsewhere;
@@ -35,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) elsewhere: Arc<Elsewhere>,
     pub(crate) storage: Option<Arc<dyn Storage>>,
     pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
+    pub(crate) health: Option<Arc<dyn Health>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     /// The HTTP routes of this machine.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
@@ -111,6 +113,7 @@ async fn route(
         elsewhere: shared.elsewhere.clone(),
         storage: shared.storage.clone(),
         buildkit: shared.buildkit.clone(),
+        health: shared.health.clone(),
         volume_data: shared.volume_data.clone(),
         ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),

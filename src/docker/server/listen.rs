@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::buildkit::BuildKit;
+use crate::health::Health;
 use crate::server::audit;
 use crate::server::dispatch::{self, Shared};
 use crate::server::elsewhere::Elsewhere;
@@ -52,6 +53,8 @@ pub struct Options {
     pub storage: Option<Arc<dyn Storage>>,
     /// Without it, the routes of [`BuildKit`] answer 501.
     pub buildkit: Option<Arc<dyn BuildKit>>,
+    /// Without it, the routes of [`Health`] answer 501.
+    pub health: Option<Arc<dyn Health>>,
     /// Without it, the routes of [`VolumeData`] answer 501.
     pub volume_data: Option<Arc<dyn VolumeData>>,
     /// Without it, the routes of [`LocalIngress`] answer 501.
@@ -68,6 +71,7 @@ impl Default for Options {
             clock: Arc::new(SystemClock),
             storage: None,
             buildkit: None,
+            health: None,
             volume_data: None,
             ingress: None,
             audit: None,
@@ -93,6 +97,7 @@ pub async fn serve(
         clock: options.clock,
         storage: options.storage,
         buildkit: options.buildkit,
+        health: options.health,
         volume_data: options.volume_data,
         ingress: options.ingress,
         audit: options.audit,

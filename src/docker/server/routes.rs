@@ -9,7 +9,7 @@ use crate::server::{
     ingress, networks, nodes, output, plugins, registries, services, sources, stats, storage,
     system, tasks, telemetry, transfers, volume_data, volumes,
 };
-use crate::server::{buildkit, project_files};
+use crate::server::{buildkit, health, project_files};
 
 macro_rules! table {
     ($($method:ident $pattern:literal $handler:path;)*) => {
@@ -39,6 +39,8 @@ pub(crate) static ROUTES: &[Route] = &table! {
     DELETE "/plugins/{..}" plugins::not_found;
     POST "/orc/system/check" disk::check;
     POST "/orc/v1/doctor" system::doctor;
+    GET "/orc/v1/attention" health::attention;
+    POST "/orc/v1/cluster/probe" health::probe;
     GET "/orc/v1/blocked-ports" system::blocked_ports;
     GET "/orc/v1/metrics" telemetry::metrics;
     GET "/orc/v1/resources" telemetry::resources;

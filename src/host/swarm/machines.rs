@@ -243,7 +243,7 @@ pub struct Node {
     pub spec: NodeSpec,
     /// Whether it answers.
     pub state: NodeState,
-    /// Why it does not.
+    /// Why it does not. Of a ready node: a line `TYPE: MESSAGE` for each problem.
     pub message: String,
     /// Where it is.
     pub address: Option<IpAddr>,

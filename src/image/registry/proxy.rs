@@ -35,7 +35,7 @@ pub fn from_json(value: &serde_json::Value) -> Result<Proxies> {
 }
 
 /// The proxy for `url`, or `None` for a direct connection.
-pub(crate) fn select(proxies: &Proxies, url: &Url) -> Result<Option<Url>> {
+pub fn select(proxies: &Proxies, url: &Url) -> Result<Option<Url>> {
     let mut exceptions = proxies.no_proxy.split([',', ' ']);
     if is_loopback(url) || exceptions.any(|entry| is_exempt(url, entry)) {
         Ok(None)

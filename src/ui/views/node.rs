@@ -1,7 +1,7 @@
 //! `node ls` and `node inspect --pretty`.
 
 use orc_base::units;
-use orc_host::swarm::{Cluster, Node};
+use orc_host::swarm::{Cluster, Node, NodeState};
 
 use crate::format::{Column, Row};
 use crate::outline::Outline;
@@ -18,6 +18,25 @@ pub const COLUMNS: &[Column] = &[
     ("ENGINE VERSION", "EngineVersion"),
 ];
 
+/// The type and message of each problem of a node that is up.
+pub fn problems(node: &Node) -> impl Iterator<Item = (&str, &str)> {
+    let lines = node
+        .message
+        .lines()
+        .filter(|_| node.state == NodeState::Ready);
+    lines.filter_map(|line| line.split_once(": "))
+}
+
+/// One word, so that the columns stay where scripts expect them.
+fn status(node: &Node) -> String {
+    let kinds = Vec::from_iter(problems(node).map(|(kind, _)| kind));
+    if kinds.is_empty() {
+        capital(node.state.as_str())
+    } else {
+        kinds.join(",")
+    }
+}
+
 /// One row of `node ls`.
 pub fn row(node: &Node, is_own: bool) -> Row {
     let manager = match &node.manager {
@@ -33,7 +52,7 @@ pub fn row(node: &Node, is_own: bool) -> Row {
         .with("ID", node.id.clone())
         .with("ManagerStatus", manager)
         .with("Self", is_own)
-        .with("Status", capital(node.state.as_str()))
+        .with("Status", status(node))
         // Nodes renew their certificates themselves.
         .with("TLSStatus", "Ready")
 }
@@ -47,7 +66,7 @@ pub fn pretty(node: &Node, cluster: &Cluster) -> String {
         .say("Joined at", &node.created.to_string())
         .head("Status")
         .say(" State", &capital(node.state.as_str()))
-        .say(" Message", &node.message)
+        .say(" Message", &node.message.replace('\n', "; "))
         .say(" Availability", &capital(node.spec.availability.as_str()));
     if let Some(address) = node.address {
         page.say(" Address", &address.to_string());

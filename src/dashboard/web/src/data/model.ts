@@ -1,16 +1,6 @@
 // One view of Compose projects on the host and of namespaces on the cluster: projects, services and instances.
 
-import {
-  containerStatus,
-  diagnosed,
-  type Health,
-  IDLE,
-  nodeStatus,
-  podStatus,
-  routeProblems,
-  SCHEDULED,
-  type Status,
-} from "./status";
+import { containerStatus, diagnosed, type Health, IDLE, nodeStatus, podStatus, SCHEDULED, type Status } from "./status";
 import { isManager, store, type WorkloadKind } from "./store";
 import * as T from "./types";
 
@@ -78,7 +68,7 @@ export interface Problem {
   where: string;
   href: string;
   status: Status;
-  /** How many instances of the service fail in the same way. */
+  /** How many instances of the service fail. */
   count: number;
 }
 
@@ -311,18 +301,24 @@ function serviceStatus(service: Service): Status {
     : combined(service.instances.map((one) => one.status).filter((one) => one.health !== "failing"));
 }
 
-function problemsOf(service: Service): Problem[] {
-  const where = service.project.name;
-  const failed = failures(service);
-  if (failed.length === 0) {
-    return service.status.health === "failing"
-      ? [{ name: service.name, where, href: service.project.href, status: service.status, count: 1 }]
-      : [];
-  }
-  const groups = Map.groupBy(failed, (one) => (service.kind === "Group" ? one.id : one.status.text));
-  return [...groups.values()].flatMap(([first, ...rest]) =>
-    first ? [{ name: first.name, where, href: first.href, status: first.status, count: rest.length + 1 }] : [],
+/** The daemon decides what needs attention. The page adds links, and reasons that quote a container's output. */
+function linked(problem: T.Problem, instances: Map<string, Instance>): Problem {
+  const { kind, project, count } = problem;
+  const instance = instances.get(
+    problem.cluster && isManager() ? path("pods", project, problem.instance) : path("containers", problem.instance),
   );
+  const pages: Record<string, string> = {
+    node: "/cluster",
+    route: "/routes",
+    service: path(problem.cluster ? "namespaces" : "projects", project),
+  };
+  return {
+    name: instance?.name ?? problem.name,
+    where: project || kind,
+    href: instance?.href ?? pages[kind] ?? "/",
+    status: { health: "failing", text: problem.status, reason: instance?.status.reason ?? problem.reason },
+    count,
+  };
 }
 
 export function build(): Model {
@@ -339,19 +335,12 @@ export function build(): Model {
   }
   for (const pod of store.pods.values()) builder.pod(pod, down);
 
-  const problems: Problem[] = [];
   for (const project of builder.projects.values()) {
     const all = [...project.services.values()];
     for (const service of all) {
       service.status = serviceStatus(service);
-      problems.push(...problemsOf(service));
     }
     project.status = combined(all.map((service) => service.status));
-  }
-  for (const route of store.routes) {
-    const reason = routeProblems(route).join("; ");
-    const status: Status = { health: "failing", text: "Error", reason };
-    if (reason) problems.push({ name: route.name, where: "route", href: "/routes", status, count: 1 });
   }
   const placed = Map.groupBy(builder.instances.values(), (one) => one.node);
   const machines: Machine[] = nodes.map(({ node: { metadata, status: details }, status }) => ({
@@ -373,14 +362,10 @@ export function build(): Model {
       instances: [...builder.instances.values()],
     });
   }
-  const failedMachines = machines.filter(({ status }) => status.health === "failing");
   return {
     projects: bySeverity(builder.projects.values(), (project) => project.status.health),
     instances: builder.instances,
     machines: bySeverity(machines, ({ status }) => (status.health === "failing" ? "failing" : "running")),
-    problems: [
-      ...failedMachines.map(({ name, status }) => ({ name, where: "node", href: "/cluster", status, count: 1 })),
-      ...problems,
-    ],
+    problems: (store.problems ?? []).map((problem) => linked(problem, builder.instances)),
   };
 }

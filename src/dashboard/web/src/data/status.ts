@@ -95,8 +95,8 @@ export function nodeStatus(node: Node): Status {
   const ready = conditions.find((one) => one.type === "Ready");
   if (!ready) return { health: "pending", text: "Joining" };
   if (ready.status !== "True") return { health: "failing", text: "Down", reason: ready.message };
-  const pressure = conditions.find((one) => one.type.endsWith("Pressure") && one.status === "True");
-  if (pressure) return { health: "failing", text: pressure.type, reason: pressure.message };
+  const problem = conditions.find((one) => one !== ready && one.status === "True");
+  if (problem) return { health: "failing", text: problem.type, reason: problem.message };
   if (node.spec?.taints?.some((taint) => taint.key === "orc.dev/drained"))
     return { health: "stopped", text: "Drained" };
   return node.spec?.unschedulable ? { health: "stopped", text: "Cordoned" } : { health: "running", text: "Ready" };

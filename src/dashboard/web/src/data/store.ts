@@ -28,6 +28,8 @@ export const store = {
   /** The same for the tasks of services, by the UID of the pod. */
   taskDiagnoses: new Map<string, T.Diagnosis>(),
   routes: [] as T.Route[],
+  /** `null` if the daemon is too old to report them. */
+  problems: [] as T.Problem[] | null,
   pods: new Map<string, T.Pod>(),
   nodes: new Map<string, T.Node>(),
   services: new Map<string, T.KubeService>(),
@@ -102,6 +104,13 @@ async function readRoutes(): Promise<void> {
   // The page of the routes reports a daemon that has none.
   const report = await get<{ routes: T.Route[] }>("docker/orc/v1/routes", { local: 1 }).catch(() => undefined);
   store.routes = report?.routes ?? [];
+}
+
+async function readProblems(): Promise<void> {
+  store.problems = await get<T.Problem[]>("docker/orc/v1/attention").catch((error: unknown) => {
+    if (error instanceof ApiError && error.status === 404) return null;
+    throw error;
+  });
 }
 
 async function readContainers(ids?: string[]): Promise<void> {
@@ -184,7 +193,7 @@ function followCluster(signal: AbortSignal): void {
   for (const [kind, objects] of store.workloads) follow(WORKLOADS[kind], T.WORKLOAD_FIELDS, objects);
 }
 
-/** Neither API has events for these: the host's cluster role, the raft leader, routes, diagnoses and samples. */
+/** Neither API has events for these: the host's cluster role, the raft leader, routes, problems, diagnoses and samples. */
 function poll(source: string, read: () => Promise<void>): void {
   run(source, new AbortController().signal, async () => {
     for (;;) {
@@ -232,6 +241,7 @@ export function start(onRequested: () => void): void {
   });
   run("containers", new AbortController().signal, followContainers);
   poll("routes", readRoutes);
+  poll("problems", readProblems);
   poll("tasks", diagnoseTasks);
   poll("samples", async () => {
     await readSamples();

@@ -53,6 +53,17 @@ export interface Route {
   percentiles: (number | null)[];
 }
 
+export interface Problem {
+  kind: string;
+  project: string;
+  name: string;
+  status: string;
+  reason: string;
+  instance: string;
+  count: number;
+  cluster: boolean;
+}
+
 export interface Metadata {
   name: string;
   namespace?: string;

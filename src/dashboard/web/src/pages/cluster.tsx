@@ -34,7 +34,9 @@ async function placements(): Promise<Placement[]> {
   // Named volumes are stored as PersistentVolumes of their own class.
   const claimed = persistent.items.filter(({ spec }) => spec.storageClassName !== "volumes.orc.dev");
   return [
-    ...named.map(({ name, node, state, project }) => ({ name, node, state, owner: project })),
+    ...named
+      .filter(({ name }) => !claimed.some(({ metadata }) => metadata.name === name))
+      .map(({ name, node, state, project }) => ({ name, node, state, owner: project })),
     ...claimed.map(({ metadata, spec, status }) => ({
       name: spec.claimRef?.name ?? metadata.name,
       node: metadata.labels?.["orc.dev/node"] ?? (spec.nfs ? `NFS server ${spec.nfs.server}` : "not managed by orc"),

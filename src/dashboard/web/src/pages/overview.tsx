@@ -15,7 +15,7 @@ function Problems({ problems }: { problems: Problem[] }): VNode {
     <Section title="Needs attention">
       <ul class="card problems">
         {shown.map(({ name, where, href, status, count }) => (
-          <li key={`${href}/${name}`}>
+          <li key={`${href}/${name}/${status.text}`}>
             <span class="row">
               <Badge status={status} />
               <a href={href}>{name}</a>
@@ -58,6 +58,9 @@ export function Overview({ model }: { model: Model }): VNode {
         <p class="notice pending">
           This node is a worker and shows only its own containers. Run orc ui on a manager to see the cluster.
         </p>
+      )}
+      {store.problems === null && (
+        <p class="notice pending">This daemon is too old to list what needs attention. Upgrade and restart it.</p>
       )}
       {!search && model.problems.length > 0 && <Problems problems={model.problems} />}
       {!search && (

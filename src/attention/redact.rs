@@ -1,4 +1,4 @@
-//! Hides secret values before a response reaches the page.
+//! Hides secret values before they reach the dashboard's page or a webhook.
 //!
 //! The data of a Secret is always hidden. Elsewhere, a value is recognised by the name of its variable,
 //! field or flag, or as a private key or the password of a URL.
@@ -13,7 +13,7 @@ const HIDDEN: &str = "<hidden>";
 
 /// What is secret in a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Secrets {
+pub enum Secrets {
     /// What looks like it.
     ByName,
     /// Also all `data`: it has Secret objects.
@@ -44,7 +44,8 @@ fn is_sensitive(name: &str) -> bool {
     SENSITIVE.is_match(name) && !REFERENCE.is_match(name)
 }
 
-pub(crate) fn redact(value: &mut Value, secrets: Secrets) {
+/// Replaces the secrets of a document.
+pub fn redact(value: &mut Value, secrets: Secrets) {
     match value {
         Value::String(text) => redact_text(text, secrets),
         Value::Array(items) => {
@@ -97,7 +98,7 @@ fn hide(value: &mut Value) {
     }
 }
 
-fn redact_text(text: &mut String, secrets: Secrets) {
+pub(crate) fn redact_text(text: &mut String, secrets: Secrets) {
     // Annotations hold whole objects, such as kubectl's last applied configuration.
     if text.starts_with('{')
         && let Ok(mut inner) = serde_json::from_str::<Value>(text)

@@ -1,0 +1,262 @@
+//! The problems of nodes, workloads and pods. Pure.
+//!
+//! Termination messages and those of probes and hooks are a container's output, so they are left out.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_docker::health::Problem;
+use orc_host::container::SCHEDULE_LABEL;
+use orc_kube::Object;
+use orc_kube::json::text;
+use orc_swarm::keys::UNHEALTHY;
+use serde_json::Value;
+
+use crate::problem;
+
+fn conditions(object: &Object) -> &[Value] {
+    object.list(&["status", "conditions"])
+}
+
+fn condition<'a>(object: &'a Object, kind: &str, status: &str) -> Option<&'a Value> {
+    conditions(object)
+        .iter()
+        .find(|one| one["type"] == kind && one["status"] == status)
+}
+
+fn outage(node: &Object) -> Option<&Value> {
+    condition(node, "Ready", "Unknown").or_else(|| condition(node, "Ready", "False"))
+}
+
+/// `objects` are nodes, pods, Deployments, StatefulSets, DaemonSets and Jobs.
+pub(crate) fn problems(objects: &[Object]) -> Vec<Problem> {
+    let (mut problems, mut down, mut workloads) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut pods = BTreeMap::<_, Vec<&Object>>::new();
+    for object in objects {
+        match object.kind() {
+            "Node" => {
+                let outage = outage(object).map(|ready| ("Down", text(ready, "message")));
+                down.extend(outage.map(|_| object.name()));
+                for (status, reason) in outage.into_iter().chain(orc_swarm::node::problems(object))
+                {
+                    problems.push(problem::new("node", "", object.name(), status, reason));
+                }
+            }
+            "Pod" => pods
+                .entry((object.namespace(), owner(object)))
+                .or_default()
+                .push(object),
+            _ => workloads.push(object),
+        }
+    }
+    // Only the last finished run of a CronJob counts.
+    workloads.sort_by_key(|workload| Reverse(workload.creation_time()));
+    let mut finished = BTreeSet::new();
+    for workload in workloads {
+        let namespace = workload.namespace();
+        let pods = pods
+            .remove(&(namespace, (workload.kind(), workload.name())))
+            .unwrap_or_default();
+        let (kind, parent) = owner(workload);
+        let name = if kind == "CronJob" {
+            parent
+        } else {
+            workload.name()
+        };
+        let has_finished = ["Complete", "Failed"]
+            .iter()
+            .any(|kind| condition(workload, kind, "True").is_some());
+        if kind == "CronJob" && has_finished && !finished.insert((namespace, name)) {
+            continue;
+        }
+        let current = current_pods(workload, pods);
+        problems.extend(
+            current
+                .iter()
+                .filter_map(|pod| of_pod(pod, "service", name, &down)),
+        );
+        let failures = [
+            ("ReplicaFailure", "True"),
+            ("Progressing", "False"),
+            ("Failed", "True"),
+        ];
+        let failure = failures
+            .iter()
+            .find_map(|(kind, status)| condition(workload, kind, status));
+        problems.extend(failure.map(|one| {
+            problem::new(
+                "service",
+                namespace,
+                name,
+                text(one, "reason"),
+                text(one, "message"),
+            )
+        }));
+    }
+    let unowned = pods.into_values().flatten();
+    problems.extend(unowned.filter_map(|pod| of_pod(pod, "pod", pod.name(), &down)));
+    for problem in &mut problems {
+        problem.cluster = true;
+    }
+    problems
+}
+
+/// Its kind and name. A ReplicaSet stands for its Deployment.
+fn owner(object: &Object) -> (&str, &str) {
+    let Some(owner) = object.list(&["metadata", "ownerReferences"]).first() else {
+        return ("", "");
+    };
+    let (kind, name) = (text(owner, "kind"), text(owner, "name"));
+    let hash = object
+        .label("pod-template-hash")
+        .filter(|_| kind == "ReplicaSet");
+    let deployment = hash.and_then(|hash| name.strip_suffix(hash)?.strip_suffix('-'));
+    deployment.map_or((kind, name), |name| ("Deployment", name))
+}
+
+/// Newest first. A failed pod that has been replaced, or that a finished Job retried, is history.
+fn current_pods<'a>(workload: &Object, mut pods: Vec<&'a Object>) -> Vec<&'a Object> {
+    let desired = match workload.kind() {
+        "DaemonSet" => workload.number(&["status", "desiredNumberScheduled"]),
+        "Job" => workload.number(&["spec", "completions"]),
+        _ => workload.number(&["spec", "replicas"]),
+    };
+    let desired = usize::try_from(desired.unwrap_or(1)).unwrap_or(0);
+    let ready = pods
+        .iter()
+        .filter(|pod| condition(pod, "Ready", "True").is_some())
+        .count();
+    pods.sort_by_key(|pod| Reverse(pod.creation_time()));
+    if workload.annotation(SCHEDULE_LABEL).is_some() {
+        pods.truncate(desired);
+    } else if ready >= desired || condition(workload, "Complete", "True").is_some() {
+        pods.retain(|pod| pod.text(&["status", "phase"]) != "Failed");
+    }
+    pods
+}
+
+fn of_pod(pod: &Object, kind: &str, name: &str, down: &BTreeSet<&str>) -> Option<Problem> {
+    let (status, reason) = failure(pod, down)?;
+    Some(Problem {
+        instance: pod.name().to_owned(),
+        ..problem::new(kind, pod.namespace(), name, status, &reason)
+    })
+}
+
+fn failure<'a>(pod: &'a Object, down: &BTreeSet<&str>) -> Option<(&'a str, String)> {
+    let (phase, node) = (
+        pod.text(&["status", "phase"]),
+        pod.text(&["spec", "nodeName"]),
+    );
+    if phase == "Succeeded" || pod.is_being_deleted() {
+        return None;
+    }
+    if phase != "Failed" && down.contains(node) {
+        return Some(("Unknown", format!("its node {node} is down")));
+    }
+    if pod.text(&["status", "reason"]) == "Evicted" {
+        return Some(("Evicted", pod.text(&["status", "message"]).to_owned()));
+    }
+    let init = pod.list(&["status", "initContainerStatuses"]).iter();
+    let mut containers = init.chain(pod.list(&["status", "containerStatuses"]));
+    if let Some(failure) = containers.find_map(container_failure) {
+        return Some(failure);
+    }
+    if phase == "Failed" {
+        return Some(("Failed", pod.text(&["status", "reason"]).to_owned()));
+    }
+    conditions(pod)
+        .iter()
+        .find_map(|one| match text(one, "reason") {
+            "Unschedulable" => Some(("Unschedulable", text(one, "message").to_owned())),
+            UNHEALTHY => Some((UNHEALTHY, "its health check fails".to_owned())),
+            _ => None,
+        })
+}
+
+fn container_failure(status: &Value) -> Option<(&str, String)> {
+    let exit = |ended: &Value| {
+        let cause = if ended["reason"] == "OOMKilled" {
+            " (out of memory)"
+        } else {
+            ""
+        };
+        Some(format!(
+            "exited with code {}{cause}",
+            ended["exitCode"].as_i64()?
+        ))
+    };
+    let (waiting, ended) = (&status["state"]["waiting"], &status["state"]["terminated"]);
+    match text(waiting, "reason") {
+        "" if ended["exitCode"] != 0 => Some(("Error", exit(ended)?)),
+        "" | "ContainerCreating" | "PodInitializing" => None,
+        reason if reason.contains("Image") || reason == "CreateContainerConfigError" => {
+            Some((reason, text(waiting, "message").to_owned()))
+        }
+        reason => Some((
+            reason,
+            exit(&status["lastState"]["terminated"]).unwrap_or_default(),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn object(kind: &str, name: &str, owner: (&str, &str), day: u32, status: Value) -> Object {
+        let mut object = Object::new("v1", kind, "shop", name);
+        object.set(
+            &["metadata", "ownerReferences"],
+            json!([{ "kind": owner.0, "name": owner.1 }]),
+        );
+        object.set(
+            &["metadata", "creationTimestamp"],
+            format!("2026-01-0{day}T00:00:00Z"),
+        );
+        object.set(&["status"], status);
+        object
+    }
+
+    fn is(kind: &str) -> Value {
+        json!({ "conditions": [{ "type": kind, "status": "True" }] })
+    }
+
+    #[test]
+    fn a_replaced_pod_is_history() {
+        let ended = json!({ "state": { "terminated": { "exitCode": 3, "message": "hunter2" } } });
+        let failed = json!({ "phase": "Failed", "containerStatuses": [ended] });
+        let owner = ("DaemonSet", "web");
+        let mut objects = vec![
+            object("DaemonSet", "web", ("", ""), 1, json!({})),
+            object("Pod", "web-a", owner, 1, failed),
+        ];
+        let found = &problems(&objects)[0];
+        assert_eq!(
+            (&*found.name, &*found.reason),
+            ("web", "exited with code 3")
+        );
+        objects.push(object("Pod", "web-b", owner, 2, is("Ready")));
+        assert!(problems(&objects).is_empty());
+    }
+
+    #[test]
+    fn a_cron_job_fails_until_a_run_succeeds() {
+        let run = |day, status| {
+            object(
+                "Job",
+                &format!("backup-{day}"),
+                ("CronJob", "backup"),
+                day,
+                status,
+            )
+        };
+        assert_eq!(
+            problems(&[run(1, is("Failed")), run(2, json!({}))])[0].name,
+            "backup"
+        );
+        assert!(problems(&[run(1, is("Failed")), run(2, is("Complete"))]).is_empty());
+    }
+}

@@ -1,0 +1,52 @@
+//! The problems of containers and routes. Pure.
+
+use orc_compose::converge::diagnosis::Diagnosis;
+use orc_compose::state::labels::ONE_OFF;
+use orc_docker::health::Problem;
+use orc_host::container::{Container, State};
+use orc_host::ingress::{RouteStatus, refusal};
+use orc_host::origin::Origin;
+
+use crate::problem;
+
+pub(crate) fn of_container(container: &Container, routes: &[RouteStatus]) -> Option<Problem> {
+    let diagnosis = Diagnosis::without_log(container);
+    if !diagnosis.failed {
+        return None;
+    }
+    let origin = Origin::new(&container.id, &container.name, &container.labels);
+    let route = format!("{}/{}", origin.project, origin.service);
+    let is_idle = routes
+        .iter()
+        .any(|one| one.name == route && one.notes.iter().any(|note| note == "idle"));
+    let status = match &container.state {
+        State::Exited { .. } if is_idle => return None,
+        State::Exited { exit } => format!("Exited ({})", exit.code),
+        State::Restarting { .. } => "Restarting".to_owned(),
+        State::Created { .. } => "Cannot start".to_owned(),
+        _ => "Unhealthy".to_owned(),
+    };
+    let is_one_off = container
+        .labels
+        .get(ONE_OFF)
+        .is_some_and(|value| value == "True");
+    let (kind, name) = if origin.service.is_empty() || is_one_off {
+        ("container", &origin.name)
+    } else {
+        ("service", &origin.service)
+    };
+    Some(Problem {
+        instance: container.name.clone(),
+        cluster: !origin.pod.is_empty(),
+        ..problem::new(kind, &origin.project, name, &status, &diagnosis.status)
+    })
+}
+
+pub(crate) fn of_route(route: &RouteStatus) -> Option<Problem> {
+    let mut errors = route.errors.clone();
+    errors.extend(route.refused_ports.iter().copied().map(refusal));
+    (!errors.is_empty()).then(|| Problem {
+        cluster: route.cluster,
+        ..problem::new("route", "", &route.name, "Error", &errors.join("; "))
+    })
+}

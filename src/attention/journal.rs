@@ -1,0 +1,134 @@
+//! Turns observations into events, and remembers what has been reported. Pure.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use orc_base::{Id, Time};
+use orc_docker::health::Problem;
+use serde::{Deserialize, Serialize};
+
+use crate::problem;
+
+/// Together they keep a journal within a ConfigMap. Further problems and events wait for room.
+const MAX_REPORTED: usize = 400;
+const MAX_OUTBOX: usize = 100;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum State {
+    Firing,
+    Resolved,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Event {
+    /// The same in each attempt.
+    pub(crate) id: String,
+    pub(crate) state: State,
+    pub(crate) time: Time,
+    pub(crate) problem: Problem,
+}
+
+/// The stored state of a host's or a cluster's alerts.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Journal {
+    reported: BTreeMap<String, Problem>,
+    /// Undelivered events, oldest first.
+    pub(crate) outbox: VecDeque<Event>,
+}
+
+/// When each problem was first seen, and since when it has been absent.
+#[derive(Default)]
+pub(crate) struct Sightings(BTreeMap<String, (Instant, Option<Instant>)>);
+
+impl Journal {
+    /// A problem fires when it is seen again after `delay`, and resolves when it has been absent for that long.
+    /// So a crash loop is one problem, although its container runs now and then.
+    pub(crate) fn update(
+        &mut self,
+        sightings: &mut Sightings,
+        problems: Vec<Problem>,
+        delay: Duration,
+        now: Instant,
+        time: Time,
+    ) {
+        let problems = problem::grouped(problems).into_iter();
+        let mut current = BTreeMap::from_iter(problems.map(|one| (problem::key(&one), one)));
+        for key in current.keys().chain(self.reported.keys()) {
+            sightings.0.entry(key.clone()).or_insert((now, None));
+        }
+        let event = |state, problem| Event {
+            id: Id::random().short().to_owned(),
+            state,
+            time,
+            problem,
+        };
+        sightings.0.retain(|key, (first, absent)| {
+            let has_room = self.outbox.len() < MAX_OUTBOX;
+            if let Some(problem) = current.remove(key) {
+                *absent = None;
+                if has_room
+                    && now - *first >= delay
+                    && self.reported.len() < MAX_REPORTED
+                    && !self.reported.contains_key(key)
+                {
+                    self.reported.insert(key.clone(), problem.clone());
+                    self.outbox.push_back(event(State::Firing, problem));
+                }
+                return true;
+            }
+            let is_over = now - *absent.get_or_insert(now) >= delay;
+            if is_over
+                && has_room
+                && let Some(problem) = self.reported.remove(key)
+            {
+                self.outbox.push_back(event(State::Resolved, problem));
+            }
+            !is_over
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One observation per second, `x` where the service fails, with a delay of 3 s.
+    fn events(journal: &mut Journal, timeline: &str) -> Vec<State> {
+        let (mut sightings, start) = (Sightings::default(), Instant::now());
+        for (second, mark) in (0..).zip(timeline.chars()) {
+            let problems = Vec::from_iter(
+                (mark == 'x').then(|| problem::new("service", "shop", "web", "Error", "")),
+            );
+            journal.update(
+                &mut sightings,
+                problems,
+                Duration::from_secs(3),
+                start + Duration::from_secs(second),
+                Time::EPOCH,
+            );
+        }
+        journal.outbox.drain(..).map(|event| event.state).collect()
+    }
+
+    #[test]
+    fn a_blip_is_nothing_and_a_crash_loop_is_one_problem() {
+        let journal = &mut Journal::default();
+        assert!(events(journal, "xx....xx....").is_empty());
+        assert_eq!(events(journal, "x.x..x.xx..x"), [State::Firing]);
+        assert!(events(journal, "..xxxxx").is_empty());
+        assert_eq!(events(journal, "........"), [State::Resolved]);
+        assert_eq!(events(journal, &"xxxx....".repeat(200)).len(), MAX_OUTBOX);
+    }
+
+    #[test]
+    fn continues_a_stored_journal() {
+        let stored = include_str!("../../tests/fixtures/alerts-1/alerts.json");
+        let journal = &mut serde_json::from_str(stored).unwrap();
+        assert_eq!(
+            events(journal, "xxxxx...."),
+            [State::Firing, State::Resolved]
+        );
+    }
+}

@@ -1,0 +1,241 @@
+//! Delivers the events of a host and of its cluster, in order and with retries.
+//!
+//! The cluster's journal is a ConfigMap that is also a lease: one of the managers that have a webhook holds it,
+//! whichever is the leader. An event is stored before it is sent, so only a crash just after a delivery repeats it.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use orc_base::format::Format;
+use orc_base::fs::Durability;
+use orc_base::{Clock, Error, Kind, Result};
+use orc_docker::health::Problem;
+use orc_host::swarm::LocalNode;
+use orc_kube::kinds::CONFIG_MAP;
+use orc_kube::{Object, Scope, Target, WriteOptions};
+use tokio::sync::watch;
+
+use crate::journal::{Journal, Sightings};
+use crate::problem;
+use crate::sources::{Sources, within_timeout};
+use crate::webhook::Webhook;
+
+const FORMAT: Format = Format {
+    name: "alert journal",
+    version: 1,
+};
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const NAMESPACE: &str = "kube-system";
+const NAME: &str = "orc-alerts";
+/// The bounds of the pause between observations. Slack accepts one message per second.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const RENEW_AFTER: Duration = Duration::from_secs(10);
+/// Well above the timeout of a request, which follows a renewal.
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(30);
+
+/// Sends what enters or leaves "Needs attention" to a webhook.
+pub struct Notifier {
+    sources: Sources,
+    webhook: Webhook,
+    clock: Arc<dyn Clock>,
+    failure: watch::Sender<Option<Problem>>,
+    backoff: Duration,
+    next_attempt: Instant,
+    path: PathBuf,
+    /// The host's journal. The file is only a copy, so that a full disk can be reported.
+    journal: Journal,
+    saved: Journal,
+    on_host: Sightings,
+    in_cluster: Sightings,
+    /// The ConfigMap's version, and when it was first seen. The clocks of managers may differ.
+    lease: (String, Instant),
+    /// The cluster's last delivered event, in case its removal could not be stored.
+    delivered: String,
+}
+
+impl Notifier {
+    /// Continues the host's journal at `path`.
+    pub fn open(
+        sources: Sources,
+        webhook: Webhook,
+        path: PathBuf,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self> {
+        FORMAT.check_file(&path, MAX_FILE_BYTES)?;
+        let journal = FORMAT.read::<Journal>(&path, MAX_FILE_BYTES).unwrap_or_else(|error| {
+            tracing::warn!(%error, "the alert journal is damaged: current problems are reported again");
+            let _ = orc_base::fs::remove_file(&path);
+            None
+        });
+        let journal = journal.unwrap_or_default();
+        Ok(Self {
+            sources,
+            webhook,
+            clock,
+            failure: watch::Sender::new(None),
+            backoff: MIN_PAUSE,
+            next_attempt: Instant::now(),
+            path,
+            saved: journal.clone(),
+            journal,
+            on_host: Sightings::default(),
+            in_cluster: Sightings::default(),
+            lease: (String::new(), Instant::now()),
+            delivered: String::new(),
+        })
+    }
+
+    /// Set while deliveries fail.
+    pub fn failure(&self) -> watch::Receiver<Option<Problem>> {
+        self.failure.subscribe()
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(mut self) {
+        loop {
+            if let Err(error) = self.tick().await {
+                tracing::debug!(%error, "check what needs attention");
+            }
+            tokio::time::sleep((self.webhook.delay / 10).clamp(MIN_PAUSE, MAX_PAUSE)).await;
+        }
+    }
+
+    async fn tick(&mut self) -> Result<()> {
+        let local = self.sources.local().await?;
+        let (shared, own): (Vec<_>, Vec<_>) = local
+            .problems
+            .into_iter()
+            .partition(|problem| problem.cluster);
+        self.journal.update(
+            &mut self.on_host,
+            own,
+            self.webhook.delay,
+            Instant::now(),
+            self.clock.now(),
+        );
+        self.save_file();
+        if let Some(event) = self.journal.outbox.front().filter(|_| self.is_due()) {
+            let result = self.webhook.send(event, &local.name).await;
+            if self.note_attempt(result.err()) {
+                self.journal.outbox.pop_front();
+                self.save_file();
+            }
+        }
+        let mut is_waiting = !self.journal.outbox.is_empty();
+        if let Some(manager) = &local.manager {
+            is_waiting |= self.report_cluster(manager, shared).await?;
+        }
+        if !is_waiting {
+            self.failure.send_replace(None);
+        }
+        Ok(())
+    }
+
+    fn save_file(&mut self) {
+        if self.saved != self.journal {
+            match FORMAT.write(&self.path, &self.journal, Durability::Process) {
+                Ok(()) => self.saved.clone_from(&self.journal),
+                Err(error) => tracing::debug!(%error, "save the alert journal"),
+            }
+        }
+    }
+
+    /// Returns whether this manager has events left to send.
+    async fn report_cluster(
+        &mut self,
+        manager: &LocalNode,
+        mut problems: Vec<Problem>,
+    ) -> Result<bool> {
+        let mut map = self.load().await?;
+        if self.lease.0 != map.resource_version() {
+            self.lease = (map.resource_version().to_owned(), Instant::now());
+        }
+        let (sender, age) = (map.text(&["data", "sender"]), self.lease.1.elapsed());
+        let is_sender = sender == manager.name;
+        if !is_sender && !sender.is_empty() && age < TAKE_OVER_AFTER {
+            self.in_cluster = Sightings::default();
+            return Ok(false);
+        }
+        let stored: Journal =
+            serde_json::from_str(map.text(&["data", "journal"])).unwrap_or_default();
+        let mut journal = stored.clone();
+        journal.outbox.retain(|event| event.id != self.delivered);
+        problems.extend(self.sources.of_cluster().await?);
+        journal.update(
+            &mut self.in_cluster,
+            problems,
+            self.webhook.delay,
+            Instant::now(),
+            self.clock.now(),
+        );
+        let next = journal.outbox.front().filter(|_| self.is_due()).cloned();
+        let must_renew =
+            !is_sender || (manager.managers.len() > 1 && (next.is_some() || age >= RENEW_AFTER));
+        if must_renew || journal != stored {
+            map.set(&["data", "sender"], manager.name.as_str());
+            map = self.store(map, &journal).await?;
+        }
+        if let Some(event) = next {
+            let result = self.webhook.send(&event, &manager.name).await;
+            if self.note_attempt(result.err()) {
+                self.delivered = event.id;
+                journal.outbox.pop_front();
+                self.store(map, &journal).await?;
+            }
+        }
+        Ok(!journal.outbox.is_empty())
+    }
+
+    async fn load(&self) -> Result<Object> {
+        let objects = (self.sources.objects)().await?;
+        let target = Target::new(&CONFIG_MAP, NAMESPACE, NAME);
+        match within_timeout(objects.get(&target, "")).await {
+            Err(error) if error.kind() == Kind::NotFound => {
+                Ok(Object::new("v1", CONFIG_MAP.kind, NAMESPACE, NAME))
+            }
+            found => found,
+        }
+    }
+
+    /// Fails if another manager has written since `map` was read.
+    async fn store(&self, mut map: Object, journal: &Journal) -> Result<Object> {
+        map.set(&["metadata", "labels", orc_swarm::keys::PART], "alerts");
+        map.set(&["data", "journal"], serde_json::to_string(journal)?);
+        map.set(&["data", "renewed"], self.clock.now().to_string());
+        let (objects, options) = ((self.sources.objects)().await?, WriteOptions::by(NAME));
+        let (scope, target) = (
+            Scope::inside(&CONFIG_MAP, NAMESPACE),
+            Target::new(&CONFIG_MAP, NAMESPACE, NAME),
+        );
+        let write = if map.resource_version().is_empty() {
+            objects.create(&scope, map, &options)
+        } else {
+            objects.update(&target, map, &options)
+        };
+        Ok(within_timeout(write).await?.object)
+    }
+
+    fn is_due(&self) -> bool {
+        self.next_attempt <= Instant::now()
+    }
+
+    /// Returns whether it succeeded.
+    fn note_attempt(&mut self, error: Option<Error>) -> bool {
+        let Some(error) = error else {
+            self.backoff = MIN_PAUSE;
+            self.failure.send_replace(None);
+            return true;
+        };
+        self.next_attempt = Instant::now() + self.backoff;
+        self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
+        let reason = format!("{error}: check `alerts` in daemon.json");
+        let failure = problem::new("webhook", "", "alerts", "Undelivered", &reason);
+        if self.failure.send_replace(Some(failure)).is_none() {
+            tracing::warn!("cannot deliver an alert, will retry: {reason}");
+        }
+        false
+    }
+}

@@ -1,0 +1,49 @@
+//! Builds and groups problems.
+
+use std::collections::BTreeMap;
+
+use orc_docker::health::Problem;
+
+use crate::redact::{Secrets, redact_text};
+
+const MAX_REASON_BYTES: usize = 500;
+
+pub(crate) fn new(kind: &str, project: &str, name: &str, status: &str, reason: &str) -> Problem {
+    let mut reason = reason.to_owned();
+    redact_text(&mut reason, Secrets::ByName);
+    reason.truncate(reason.floor_char_boundary(MAX_REASON_BYTES));
+    Problem {
+        kind: kind.to_owned(),
+        project: project.to_owned(),
+        name: name.to_owned(),
+        status: status.to_owned(),
+        reason,
+        count: 1,
+        ..Problem::default()
+    }
+}
+
+/// Stays the same while a crashing service changes its status and its instances. A node can have several problems.
+pub(crate) fn key(problem: &Problem) -> String {
+    let status = if problem.kind == "node" {
+        problem.status.as_str()
+    } else {
+        ""
+    };
+    format!(
+        "{}/{}/{}/{status}",
+        problem.kind, problem.project, problem.name
+    )
+}
+
+/// Merges the instances of each service, and puts nodes first.
+pub(crate) fn grouped(problems: Vec<Problem>) -> Vec<Problem> {
+    let mut groups = BTreeMap::<_, Problem>::new();
+    for problem in problems {
+        let group = groups.entry((problem.kind != "node", key(&problem), problem.cluster));
+        group
+            .and_modify(|first| first.count += usize::from(!problem.instance.is_empty()))
+            .or_insert(problem);
+    }
+    groups.into_values().collect()
+}

@@ -1,0 +1,127 @@
+//! Collects the problems of a host and of its cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use orc_base::{Error, Result};
+use orc_docker::health::Problem;
+use orc_host::Host;
+use orc_host::container::ContainerFilter;
+use orc_host::ingress::LocalIngress;
+use orc_host::swarm::{LocalNode, LocalState, Membership};
+use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, STATEFUL_SET};
+use orc_kube::{ListOptions, Objects, Scope, Target};
+
+use crate::{cluster, host, problem};
+
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Returns the cluster's API, which changes with the node's role.
+pub type ClusterObjects =
+    Arc<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn Objects>>> + Send + Sync>;
+
+/// The parts of a daemon that can have problems.
+#[derive(Clone)]
+pub struct Sources {
+    /// Its engine.
+    pub host: Arc<dyn Host>,
+    /// Its cluster role.
+    pub membership: Arc<dyn Membership>,
+    /// Its routes.
+    pub ingress: Arc<dyn LocalIngress>,
+    /// Its cluster.
+    pub objects: ClusterObjects,
+}
+
+/// What a daemon knows without listing the cluster's objects.
+pub(crate) struct Local {
+    /// The name of the node or host.
+    pub(crate) name: String,
+    pub(crate) problems: Vec<Problem>,
+    /// Set on a running manager.
+    pub(crate) manager: Option<LocalNode>,
+}
+
+pub(crate) async fn within_timeout<T>(
+    request: impl Future<Output = orc_kube::Result<T>>,
+) -> Result<T> {
+    let late = |_| Error::timeout(format!("the cluster did not respond within {TIMEOUT:?}"));
+    Ok(tokio::time::timeout(TIMEOUT, request)
+        .await
+        .map_err(late)??)
+}
+
+impl Sources {
+    /// Everything that needs attention, with nodes first.
+    pub async fn problems(&self) -> Result<Vec<Problem>> {
+        let mut local = self.local().await?;
+        if local.manager.is_some() {
+            local.problems.extend(self.of_cluster().await?);
+        }
+        Ok(problem::grouped(local.problems))
+    }
+
+    pub(crate) async fn local(&self) -> Result<Local> {
+        let (state, info) = (self.membership.state().await?, self.host.info().await?);
+        let name = match &state {
+            LocalState::Active(node) | LocalState::Error { node, .. } if !node.name.is_empty() => {
+                node.name.clone()
+            }
+            _ => info.name.clone(),
+        };
+        let of_node = |status: &str, reason: &str| problem::new("node", "", &name, status, reason);
+        let (mut problems, mut manager) = (Vec::new(), None);
+        match state {
+            LocalState::Inactive if info.pressure.disk => {
+                problems.push(of_node(
+                    "DiskPressure",
+                    "the data root is low on space or inodes: see `orc system df`",
+                ));
+            }
+            LocalState::Inactive => {}
+            LocalState::Error { error, .. } => problems.push(of_node("Disconnected", &error)),
+            LocalState::Active(node) => {
+                let objects = (self.objects)().await?;
+                // This read needs a quorum.
+                match within_timeout(objects.get(&Target::new(&NODE, "", &name), "")).await {
+                    Ok(_) if node.is_manager => {}
+                    Ok(own) => problems = cluster::problems(&[own]),
+                    Err(error) => problems.push(of_node("Disconnected", &error.to_string())),
+                }
+                manager = node.is_manager.then_some(node);
+            }
+        }
+        let routes = self.ingress.routes(true).await?.routes;
+        let all = ContainerFilter {
+            all: true,
+            ..ContainerFilter::default()
+        };
+        for container in self.host.list_containers(&all).await? {
+            // A manager reports the pod instead of its containers.
+            problems.extend(
+                host::of_container(&container, &routes)
+                    .filter(|one| !one.cluster || manager.is_none()),
+            );
+        }
+        problems.extend(routes.iter().filter_map(host::of_route));
+        Ok(Local {
+            name,
+            problems,
+            manager,
+        })
+    }
+
+    /// From this manager's copy of the store.
+    pub(crate) async fn of_cluster(&self) -> Result<Vec<Problem>> {
+        let (objects, mut all) = ((self.objects)().await?, Vec::new());
+        let options = ListOptions {
+            version: "0".into(),
+            ..ListOptions::default()
+        };
+        for kind in [&NODE, &POD, &DEPLOYMENT, &STATEFUL_SET, &DAEMON_SET, &JOB] {
+            all.extend(objects.list(&Scope::all(kind), &options).await?.items);
+        }
+        orc_base::task::blocking(move || Ok(cluster::problems(&all))).await
+    }
+}

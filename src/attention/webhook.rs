@@ -1,0 +1,156 @@
+//! The webhook's settings, formats and requests. Its URL is a secret, so no error contains it.
+
+use std::time::Duration;
+
+use orc_base::{Context as _, Error, Result, units};
+use reqwest::{Client, Proxy, Url};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::journal::{Event, State};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Format {
+    Json,
+    Slack,
+    Ntfy,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Keys {
+    url: String,
+    format: Option<Format>,
+    token: Option<String>,
+    delay: Option<String>,
+}
+
+/// The key `alerts` of the daemon's configuration.
+pub struct Webhook {
+    /// Where events go.
+    pub url: Url,
+    /// The HTTP proxy for that URL.
+    pub proxy: Option<Url>,
+    format: Format,
+    token: Option<String>,
+    pub(crate) delay: Duration,
+}
+
+impl Webhook {
+    /// Reads and checks the settings.
+    pub fn parse(section: &Value) -> Result<Self> {
+        if !section.is_object() {
+            return Err(Error::invalid("expected an object"));
+        }
+        let keys = Keys::deserialize(section).map_err(|error| Error::invalid(error.to_string()))?;
+        let url = Url::parse(&keys.url)
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"));
+        let url = url.ok_or_else(|| Error::invalid("`url` must be an http:// or https:// URL"))?;
+        Ok(Self {
+            format: keys.format.unwrap_or(match url.host_str() {
+                Some("hooks.slack.com") => Format::Slack,
+                Some("ntfy.sh") => Format::Ntfy,
+                _ => Format::Json,
+            }),
+            url,
+            proxy: None,
+            token: keys.token,
+            delay: units::parse_duration(keys.delay.as_deref().unwrap_or("30s"))
+                .context(|| "delay")?,
+        })
+    }
+
+    pub(crate) async fn send(&self, event: &Event, sender: &str) -> Result<()> {
+        let mut request = self.client()?.post(self.url.clone());
+        if let Some(token) = &self.token {
+            request = request.bearer_auth(token);
+        }
+        let text = summary(event, sender);
+        let request = match self.format {
+            Format::Json => {
+                let mut body = json!(event);
+                body["sender"] = sender.into();
+                body["text"] = text.into();
+                request.json(&body)
+            }
+            Format::Slack => {
+                let text = text
+                    .replace('&', "&amp;")
+                    .replace('<', "&lt;")
+                    .replace('>', "&gt;");
+                request.json(&json!({ "text": text }))
+            }
+            Format::Ntfy => {
+                let (priority, tag) = match event.state {
+                    State::Firing => ("high", "warning"),
+                    State::Resolved => ("default", "white_check_mark"),
+                };
+                request
+                    .header("Title", "orc")
+                    .header("Priority", priority)
+                    .header("Tags", tag)
+                    .body(text)
+            }
+        };
+        let status = request.send().await.map_err(root_cause)?.status();
+        if !status.is_success() {
+            return Err(Error::unavailable(format!(
+                "the server responded with {status}"
+            )));
+        }
+        Ok(())
+    }
+
+    fn client(&self) -> Result<Client> {
+        // Plain HTTP must work on a host without CA certificates.
+        let uses_tls = self
+            .proxy
+            .iter()
+            .chain([&self.url])
+            .any(|url| url.scheme() == "https");
+        let roots = uses_tls.then(|| rustls_native_certs::load_native_certs().certs);
+        let mut builder = Client::builder()
+            .tls_backend_preconfigured(orc_kube::pki::foreign::client(roots)?)
+            .http1_only()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
+            .timeout(TIMEOUT);
+        if let Some(proxy) = &self.proxy {
+            builder = builder.proxy(Proxy::all(proxy.clone()).map_err(root_cause)?);
+        }
+        builder.build().map_err(root_cause)
+    }
+}
+
+fn root_cause(error: reqwest::Error) -> Error {
+    let error = error.without_url();
+    let mut cause: &dyn std::error::Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    Error::unavailable(cause.to_string())
+}
+
+fn summary(event: &Event, sender: &str) -> String {
+    let problem = &event.problem;
+    let slash = if problem.project.is_empty() { "" } else { "/" };
+    let place = if problem.cluster {
+        "in the cluster of"
+    } else {
+        "on"
+    };
+    let subject = format!(
+        "{place} {sender}: {} {}{slash}{}: {}",
+        problem.kind, problem.project, problem.name, problem.status
+    );
+    match event.state {
+        State::Firing if problem.reason.is_empty() => format!("Needs attention {subject}"),
+        State::Firing => format!("Needs attention {subject}: {}", problem.reason),
+        State::Resolved => format!("Resolved {subject}"),
+    }
+}

@@ -1,0 +1,213 @@
+//! The leader's rounds of probes. Nodes of earlier releases are only probed.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt as _, stream};
+use orc_base::{Result, Time};
+use orc_cluster::control::node::LEASES;
+use orc_docker::Client;
+use orc_docker::health::{Health as _, ProbeTarget};
+use orc_host::Networks as _;
+use orc_host::cluster::POD_NETWORK;
+use orc_host::network::MTU;
+use orc_kube::kinds::{LEASE, NODE};
+use orc_kube::{Object, Patch, Subresource, Target, WriteOptions, seconds};
+use orc_net::cluster::overlay;
+use serde_json::{Value, json};
+
+use crate::follow::is_ready;
+use crate::node::address;
+use crate::outreach::Outreach;
+use crate::paths::findings::{Fault, Findings, Verdict};
+use crate::peers::{Peers, within_timeout};
+
+/// How often new nodes are looked for and suspect paths are probed again.
+const TICK: Duration = Duration::from_secs(3);
+/// Slows the rounds of a large cluster down.
+const PAUSE_PER_NODE: Duration = Duration::from_millis(50);
+const TICKS_PER_ROUND: u32 = 5;
+const CONCURRENCY: usize = 32;
+
+struct Survey {
+    peers: Peers,
+    data_port: u16,
+    findings: Findings,
+    /// The nodes that were ready at the last tick.
+    ready: Vec<String>,
+    round: usize,
+    ticks_to_skip: u32,
+}
+
+pub(crate) async fn run(outreach: &Outreach) -> Result<()> {
+    let record = outreach.identity.record();
+    let mut survey = Survey {
+        data_port: record.welcome.networks.data_port.unwrap_or(overlay::PORT),
+        peers: Peers {
+            own: record.node.clone(),
+            objects: outreach.manager.objects.clone(),
+            calls: outreach.calls.clone(),
+        },
+        findings: Findings::default(),
+        ready: Vec::new(),
+        round: 0,
+        ticks_to_skip: 0,
+    };
+    loop {
+        let now = outreach.identity.clock().now();
+        if let Err(error) = survey.tick(now).await {
+            tracing::debug!(%error, "check the paths between nodes");
+        }
+        tokio::time::sleep(TICK + PAUSE_PER_NODE * survey.ready.len() as u32).await;
+    }
+}
+
+impl Survey {
+    async fn tick(&mut self, now: Time) -> Result<()> {
+        let mut nodes = self.peers.list(&NODE, "").await?;
+        nodes.retain(|node| address(node).is_some() && is_ready(node));
+        let before = std::mem::replace(&mut self.ready, names(&nodes));
+        self.findings
+            .retain(|from, to| self.ready.contains(from) && self.ready.contains(to));
+        // A new node waits a tick for its key to spread: a lost handshake would delay its tasks' traffic too.
+        nodes.retain(|node| before.iter().any(|name| name == node.name()));
+        let is_due = self.ticks_to_skip == 0 || !self.findings.is_settled();
+        self.ticks_to_skip = if nodes.len() < self.ready.len() {
+            0
+        } else if is_due {
+            TICKS_PER_ROUND - 1
+        } else {
+            self.ticks_to_skip - 1
+        };
+        if !is_due {
+            return Ok(());
+        }
+        if nodes.len() > 1 {
+            self.probe(&nodes).await?;
+        }
+        for node in &nodes {
+            let conditions = Vec::from_iter(
+                Fault::ALL
+                    .into_iter()
+                    .filter_map(|fault| self.changed_condition(node, fault, now)),
+            );
+            if !conditions.is_empty() {
+                let target = Target::of(&NODE, node).below(Subresource::Status);
+                let patch = Patch::Strategic(json!({ "status": { "conditions": conditions } }));
+                self.peers
+                    .objects
+                    .patch(&target, &patch, &WriteOptions::by("orc-paths"))
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn probe(&mut self, nodes: &[Object]) -> Result<()> {
+        let leases = self.peers.list(&LEASE, LEASES).await?;
+        let heartbeats = BTreeMap::from_iter(
+            leases
+                .iter()
+                .map(|lease| (lease.name(), lease.text(&["spec", "renewTime"]))),
+        );
+        let (names, addresses) = (
+            names(nodes),
+            Vec::from_iter(nodes.iter().filter_map(address)),
+        );
+        let daemons = Vec::from_iter(names.iter().map(|name| self.peers.client(name)));
+        let requests = Vec::from_iter(daemons.iter().map(pod_mtu));
+        let mtus: Vec<_> = stream::iter(requests).buffered(CONCURRENCY).collect().await;
+        let mut requests = Vec::new();
+        for (own, daemon) in daemons.iter().enumerate() {
+            let indexes = self.findings.targets(&names, own, self.round);
+            let targets = Vec::from_iter(indexes.iter().map(|&other| ProbeTarget {
+                address: addresses[other],
+                // TCP uses the smaller one.
+                mtu: mtus[own].min(mtus[other]),
+            }));
+            if mtus[own].is_some() {
+                requests.push(async move {
+                    (own, indexes, within_timeout(daemon.probe(&targets)).await)
+                });
+            } else {
+                self.findings.retain(|from, _| *from != names[own]);
+            }
+        }
+        let responses: Vec<_> = stream::iter(requests).buffered(CONCURRENCY).collect().await;
+        let now = Instant::now();
+        for (own, indexes, results) in responses {
+            let results = results.unwrap_or_else(|error| {
+                tracing::debug!(node = %names[own], %error, "a node did not probe its peers");
+                self.findings.retain(|from, _| *from != names[own]);
+                Vec::new()
+            });
+            for (other, result) in indexes.into_iter().zip(results) {
+                let heartbeat = heartbeats
+                    .get(names[other].as_str())
+                    .copied()
+                    .unwrap_or_default();
+                self.findings
+                    .record(&names[own], &names[other], result, heartbeat, now);
+            }
+        }
+        self.round += 1;
+        Ok(())
+    }
+
+    /// A node that never had a fault has no condition for it.
+    fn changed_condition(&self, node: &Object, fault: Fault, now: Time) -> Option<Value> {
+        let (name, kind) = (node.name(), fault.condition());
+        let mut conditions = node.list(&["status", "conditions"]).iter();
+        let active = conditions.find(|one| one["type"] == kind && one["status"] == "True");
+        let (status, reason, message) = match self.findings.verdict(fault, name) {
+            Verdict::Healthy if active.is_some() => (
+                "False",
+                "ProbeSucceeded",
+                "the paths to other nodes work".to_owned(),
+            ),
+            Verdict::Healthy | Verdict::Undecided => return None,
+            Verdict::Broken { peers, path_mtu } => {
+                let (address, peers) = (address(node)?, Vec::from_iter(peers).join(", "));
+                let between = format!("between {name} ({}) and {peers}", address.ip());
+                let nat = "behind NAT, forward it and run `orc swarm update --advertise-addr PUBLIC_IP` on the node";
+                let message = match fault {
+                    Fault::Port => format!(
+                        "connections fail {between}: open {}/tcp; {nat}",
+                        address.port()
+                    ),
+                    Fault::Overlay => format!(
+                        "container traffic is lost {between}: open {}/udp; {nat}",
+                        self.data_port
+                    ),
+                    Fault::Mtu => format!(
+                        "large packets are lost {between}: set the MTU of the node's interface to {} and run `orc daemon restart` there",
+                        path_mtu?
+                    ),
+                };
+                if active.is_some_and(|active| active["message"] == message) {
+                    return None;
+                }
+                tracing::warn!("{kind}: {message}");
+                ("True", "ProbeFailed", message)
+            }
+        };
+        let mut condition =
+            json!({ "type": kind, "status": status, "reason": reason, "message": message });
+        condition["lastHeartbeatTime"] = seconds(now).into();
+        if active.is_none() || status == "False" {
+            condition["lastTransitionTime"] = seconds(now).into();
+        }
+        Some(condition)
+    }
+}
+
+fn names(nodes: &[Object]) -> Vec<String> {
+    nodes.iter().map(|node| node.name().to_owned()).collect()
+}
+
+async fn pod_mtu(daemon: &Client) -> Option<u32> {
+    let network = within_timeout(daemon.inspect_network(POD_NETWORK))
+        .await
+        .ok()?;
+    network.spec.options.get(MTU)?.parse().ok()
+}
