@@ -77,6 +77,7 @@ pub(crate) fn problems(objects: &[Object]) -> Vec<Problem> {
         );
         let failures = [
             ("ReplicaFailure", "True"),
+            ("UpdateBlocked", "True"),
             ("Progressing", "False"),
             ("Failed", "True"),
         ];
