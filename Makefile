@@ -157,9 +157,10 @@ CYCLES ?= 300
 # How many random sequences of deployments run.
 SEEDS ?= 200
 
-soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, hundreds of cycles of one, and random deployments
+soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, hundreds of cycles of one, random deployments, a simulated year, and damage to every stored file
 	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
 	SEEDS=$(SEEDS) LABS=4 $(E2E) --nocapture random_sequences
+	DEPLOYS=365 DAMAGE=all $(E2E) --nocapture a_year_needs_no_repair a_damaged_file_is_recovered_or_named
 
 APPS ?= wordpress django etcd sentinel
 

@@ -14,6 +14,17 @@ fn a_damaged_file_is_recovered_or_named() {
     );
 }
 
+#[test]
+fn a_year_needs_no_repair() {
+    script_on(
+        &Lab::new("year"),
+        "host",
+        7200,
+        "tests/e2e/operations/year.sh",
+        &[],
+    );
+}
+
 macro_rules! transcripts {
     ($($name:ident: $target:ident;)*) => {
         $(#[test]
