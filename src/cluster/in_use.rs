@@ -7,13 +7,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Pod;
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_host::container::Mount;
 use orc_host::in_use::{KEPT_REVISIONS, References};
 use orc_host::project_files::mounted_image;
 use orc_host::swarm::STACK;
 use orc_kube::kinds::{
-    CONTROLLER_REVISION, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, PERSISTENT_VOLUME, POD,
+    CONTROLLER_REVISION, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD,
     REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET,
 };
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
@@ -24,11 +24,12 @@ use serde_json::Value;
 
 use crate::control::deployment::sets::REVISION;
 use crate::informer;
+use crate::object::Facts as _;
 use crate::swarm::applied::Applied;
 use crate::swarm::projects;
 use crate::swarm::read::list;
 use crate::volume::mounts::SLOT;
-use crate::volume::record::Record;
+use crate::volume::record::{KEPT, Record};
 
 const TEMPLATE: &[&str] = &["spec", "template"];
 /// Every kind that has a pod template, and its path.
@@ -66,7 +67,16 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     for pod in list(objects, &POD).await? {
         found.add_pod(&pod.into_value(), node);
     }
-    let cache = informer::read(objects, &[&PERSISTENT_VOLUME]).await?;
+    let cache = informer::read(objects, &[&NODE, &PERSISTENT_VOLUME]).await?;
+    if cache
+        .nodes
+        .get("", node)
+        .is_some_and(|node| node.annotations().contains_key(KEPT))
+    {
+        return Err(Error::unavailable(format!(
+            "node {node} has not reported its volumes since the restore: try again shortly"
+        )));
+    }
     let Found {
         mut references,
         templates,
@@ -88,10 +98,12 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     references
         .volumes
         .extend(names.into_iter().filter(|name| own.contains(name.as_str())));
-    let moving = Record::all(&cache).filter(|copy| copy.moving().is_some());
+    let held = Record::all(&cache).filter(|copy| {
+        copy.moving().is_some() || copy.node == node && !copy.annotation(KEPT).is_empty()
+    });
     references
         .volumes
-        .extend(moving.map(|copy| copy.volume.to_owned()));
+        .extend(held.map(|copy| copy.volume.to_owned()));
     for name in projects::histories(objects).await? {
         if let Some(project) = name.strip_suffix(".handover") {
             references.add_handover(&projects::history(objects, &name).await?);

@@ -152,9 +152,13 @@ fn three_managers_are_upgraded_one_by_one_under_load() {
 
 #[test]
 #[ignore = "run `make upgrade`"]
-fn anonymous_volumes_and_duplicate_projects_survive_an_upgrade() {
+fn anonymous_volumes_claims_and_duplicate_projects_survive_an_upgrade() {
     let lab = Lab::new("upgrade-data");
-    replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_data"]);
+    replay_upgrade(
+        &lab,
+        "work",
+        &["cluster/promises/lab", "upgrade_data", "upgrade_claims"],
+    );
 }
 
 #[test]
@@ -168,14 +172,6 @@ fn nodes_are_added_and_upgraded_over_ssh() {
 fn an_upgrade_revives_an_expired_cluster() {
     let lab = Lab::new("upgrade-expired");
     replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_expired"]);
-}
-
-/// Release 0.1.0 has no claims.
-#[test]
-#[ignore = "run `make upgrade`"]
-fn the_claims_of_0_2_become_cluster_volumes() {
-    let lab = Lab::new("upgrade-claims");
-    replay_upgrade(&lab, "work", &["cluster/promises/lab", "upgrade_claims"]);
 }
 
 #[test]

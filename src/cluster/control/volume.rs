@@ -22,8 +22,8 @@ use crate::sched::place::meets_affinity;
 use crate::volume::inventory::{ANNOTATION, Inventory};
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{
-    self, CLAIM_NAMESPACE, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, RESTORED, Record,
-    is_claimed,
+    self, CLAIM_NAMESPACE, KEPT, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, RESTORED,
+    Record, is_claimed,
 };
 use crate::volume::restore::successor;
 
@@ -96,6 +96,7 @@ impl Controller for Volumes {
         let mut decision = Decision::default();
         view.adopt(&mut decision);
         view.release_missing(&mut decision);
+        view.finish_restore(&mut decision);
         for record in Record::all(cache).filter(|record| record.node == me.name) {
             if view.replace_lost(record, &mut decision) {
                 continue;
@@ -182,6 +183,28 @@ impl View<'_> {
             let patch = json!({ "metadata": { "annotations": { ANNOTATION: next.to_text() } } });
             let action = Action::patch(Ref::to::<Node>("", node.name()), node, patch);
             decision.push(action, "missing volume is no longer needed");
+        }
+    }
+
+    fn is_restoring(&self) -> bool {
+        self.node
+            .is_some_and(|node| node.annotations().contains_key(KEPT))
+    }
+
+    /// Allows prunes on the node again once each of its volumes is used or kept.
+    fn finish_restore(&self, decision: &mut Decision) {
+        let Some((node, inventory)) = self.node.zip(self.inventory.as_ref()) else {
+            return;
+        };
+        let is_safe = |volume: &String| {
+            let record = Record::find(self.cache, volume, node.name());
+            !self.users(volume).is_empty()
+                || record.is_some_and(|record| !record.annotation(KEPT).is_empty())
+        };
+        if self.is_restoring() && inventory.volumes.keys().all(is_safe) {
+            let patch = json!({ "metadata": { "annotations": { KEPT: null } } });
+            let action = Action::patch(Ref::to::<Node>("", node.name()), node, patch);
+            decision.push(action, "node has reported after the restore");
         }
     }
 
@@ -275,6 +298,11 @@ impl View<'_> {
                 (RESTORED, ""),
                 (PROJECT, project),
             ]);
+        }
+        if !self.users(record.volume).is_empty() {
+            annotations.push((KEPT, ""));
+        } else if self.is_restoring() {
+            annotations.push((KEPT, "true"));
         }
         annotations.retain(|(key, value)| record.annotation(key) != *value);
         let differs = state != record.state() || !annotations.is_empty();

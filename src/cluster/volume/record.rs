@@ -40,6 +40,9 @@ pub(crate) const NODE_UID: &str = "orc.dev/node-uid";
 pub(crate) const REPORTED: &str = "orc.dev/reported";
 /// Set from a restore until the node has listed the volume: the nodes that had a copy in the backup.
 pub(crate) const RESTORED: &str = "orc.dev/restored";
+/// On a record: it existed at a restore and no task has used it since, so a service that the backup lacks may
+/// need it. On a Node: its records have yet to be marked.
+pub(crate) const KEPT: &str = "orc.dev/kept";
 const MOVE: &str = "orc.dev/move";
 
 /// A move in progress. It is a lease: the controller removes it when it expires.

@@ -16,7 +16,7 @@ use crate::operation::Action;
 use crate::reference::Ref;
 use crate::swarm::commit::commit;
 use crate::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
-use crate::volume::record::{RESTORED, Record};
+use crate::volume::record::{KEPT, RESTORED, Record};
 use crate::volume::remote::RECORDS;
 
 /// Marks the bound volumes as unconfirmed. Must run before any node can read the restored objects.
@@ -43,7 +43,7 @@ pub async fn mark_restored(objects: &dyn Objects) -> Result<()> {
             inventory.missing.insert(copy.volume.to_owned());
         }
         inventory.restored = true;
-        let patch = json!({ "metadata": { "annotations": { ANNOTATION: inventory.to_text() } } });
+        let patch = json!({ "metadata": { "annotations": { ANNOTATION: inventory.to_text(), KEPT: "true" } } });
         actions.push(Action::patch(
             Ref::to::<Node>("", node.name()),
             &**node,
