@@ -15,6 +15,7 @@ use orc_compose::stack::{deploy, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
 use orc_host::container::Mount;
+use orc_host::project_files::copy_tag;
 use orc_host::swarm::{LocalState, ServiceSpec};
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Objects, Scope};
@@ -268,8 +269,10 @@ async fn keep_unchanged(
                 .as_ref()
                 .filter(|image| image.id != container.image_id)
             {
+                // Nor is it one if the leader has put a copy of that image here.
+                let old = work.host.inspect_image(&container.image_id).await;
                 is_outdated |= image.created > Some(container.created)
-                    || work.host.inspect_image(&container.image_id).await.is_ok();
+                    || old.is_ok_and(|old| !old.tags.contains(&copy_tag(&old.id)));
             }
         }
         if !is_outdated {
