@@ -121,7 +121,7 @@ mod tests {
         );
         let ledger = Ledger::open(Some(file.into()));
         let entry = ledger.lock().images.values().next().cloned().unwrap();
-        assert_eq!(entry.tags, ["localhost:5000/app:1"]);
+        assert_eq!(entry.tags, ["127.0.0.1:5000/app:latest"]);
         assert!(entry.pulled.is_some_and(|pulled| pulled <= entry.used) && !entry.pending);
     }
 }
