@@ -13,7 +13,7 @@ use orc_kube::Objects;
 use orc_kube::kinds::{CRON_JOB, NODE, STATEFUL_SET};
 use orc_spec::reference::normalize;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::control::conditions::{is_node_ready, of_node};
 use crate::informer;
@@ -25,8 +25,8 @@ pub(crate) const COPIES: usize = 2;
 /// How many nodes are tried for one copy.
 const CANDIDATES: usize = 3;
 const INTERVAL: Duration = Duration::from_secs(5);
-/// In a large cluster, the pause is this many times as long as reading the objects took.
-const PAUSE_FACTOR: u32 = 100;
+/// In a large cluster, the pause grows with its nodes and workloads.
+const PAUSE_PER_OBJECT: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(120);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -60,12 +60,10 @@ enum Step<'a> {
 /// The leader's loop.
 pub async fn run(objects: &dyn Objects, connect: Connect) -> Result<()> {
     loop {
-        let started = Instant::now();
-        let has_work = observe(objects)
-            .await
-            .is_ok_and(|(needed, stores)| !plan(&needed, &stores).is_empty());
+        let (needed, stores, size) = observe(objects).await.unwrap_or_default();
+        let has_work = !plan(&needed, &stores).is_empty();
         // Meanwhile, the nodes of new tasks fetch their images themselves.
-        sleep((started.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_PAUSE)).await;
+        sleep((PAUSE_PER_OBJECT * size as u32).clamp(INTERVAL, MAX_PAUSE)).await;
         if has_work && let Err(error) = sync(objects, &connect).await {
             tracing::warn!(%error, "replicate local images");
         }
@@ -75,7 +73,7 @@ pub async fn run(objects: &dyn Objects, connect: Connect) -> Result<()> {
 /// Makes the missing copies, and removes those that are no longer needed.
 pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
     let _pass = PASS.lock().await;
-    let (needed, stores) = observe(objects).await?;
+    let (needed, stores, _) = observe(objects).await?;
     let mut errors = Vec::new();
     for step in plan(&needed, &stores) {
         match step {
@@ -107,7 +105,8 @@ pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
     Error::all(errors)
 }
 
-async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores)> {
+/// The needed images, those of the nodes, and about how many objects were read.
+async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores, usize)> {
     // Nodes first: an image that is seen here was fetched for a service that is seen below.
     let cache = informer::read(objects, &[&NODE]).await?;
     let names = |node: &Node| -> Vec<Vec<String>> {
@@ -130,8 +129,9 @@ async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores)> {
             )
         })
         .collect();
-    let (mut needed, tags): (BTreeSet<_>, BTreeSet<_>) = wanted(objects)
-        .await?
+    let wanted = wanted(objects).await?;
+    let size = wanted.len() + stores.len();
+    let (mut needed, tags): (BTreeSet<_>, BTreeSet<_>) = wanted
         .into_iter()
         .partition(|image| is_cluster_image(image));
     let tags = BTreeSet::from_iter(tags.iter().map(|tag| normalize(tag)));
@@ -149,12 +149,12 @@ async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores)> {
         }
     }
     needed.extend(tagged.difference(&pulled).cloned());
-    Ok((needed, stores))
+    Ok((needed, stores, size))
 }
 
 /// The images of the workloads. Unlike [`crate::in_use`], this reads no pods, because it runs all the time.
-async fn wanted(objects: &dyn Objects) -> Result<BTreeSet<String>> {
-    let mut found = BTreeSet::new();
+async fn wanted(objects: &dyn Objects) -> Result<Vec<String>> {
+    let mut found = Vec::new();
     for group in groups(objects).await? {
         let images = group
             .service
