@@ -65,11 +65,13 @@ pub(crate) async fn plan_images(work: &Work<'_>, wanted: &Up, seen: &Observed) -
         .filter_map(|one| one.image.as_ref());
     let mut available = BTreeSet::new();
     if pulled.any(|image| seen.image(image).is_none()) && has_cluster(work).await? {
-        // Without the list, a missing image is pulled.
-        available = images_of_nodes(work).await.unwrap_or_default();
+        // Without the list, only a deployed image is not pulled: a registry may have another of that name.
+        let listed = images_of_nodes(work).await;
+        let is_unknown = listed.is_err();
+        available = listed.unwrap_or_default();
         // Other nodes have a deployed image only by its ID.
         for service in deployed(work).await?.services {
-            if available.contains(&service.spec.task.container.image) {
+            if is_unknown || available.contains(&service.spec.task.container.image) {
                 let name = service.spec.labels.get(orc_host::swarm::STACK_IMAGE);
                 available.extend(name.map(|name| reference::normalize(name)));
             }
