@@ -1,11 +1,16 @@
 //! `system check` for the files of the data root that are not the engine's.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use orc_base::task::blocking;
-use orc_base::{Kind, Result, fs};
+use orc_base::{Error, Kind, Name, Result, fs};
+use orc_compose::state::history::History;
+use orc_compose::state::labels::PROJECT;
 use orc_engine::Engine;
+use orc_host::Containers as _;
+use orc_host::container::{Container, ContainerFilter};
 use orc_host::ingress::table::KeyPair;
 use orc_host::storage::{CheckFinding, CheckOutcome};
 use orc_node::Member;
@@ -50,18 +55,55 @@ const FILES: [(&str, Option<&str>); 14] = [
 ];
 const RECREATED: &str = "orc creates it again when it needs it";
 
-pub(super) fn register(engine: &Engine, member: &Arc<Member>) {
-    let (root, member) = (engine.dirs().data().to_owned(), Arc::downgrade(member));
+pub(super) fn register(engine: &Arc<Engine>, member: &Arc<Member>) {
+    let parts = (Arc::downgrade(engine), Arc::downgrade(member));
     engine.set_file_check(Box::new(move |repair| {
-        let (root, member) = (root.clone(), member.upgrade());
+        let parts = parts.0.upgrade().zip(parts.1.upgrade());
         Box::pin(async move {
-            let mut findings = blocking(move || Ok(files(&root, repair))).await?;
-            if let Some(member) = member {
-                findings.extend(member.check_files(repair).await);
-            }
+            let (engine, member) =
+                parts.ok_or_else(|| Error::unavailable("the daemon is stopping"))?;
+            let root = engine.dirs().data().to_owned();
+            let containers = engine.list_containers(&ContainerFilter::default()).await?;
+            let mut findings = blocking(move || {
+                Ok(Vec::from_iter(
+                    missing_routes(&root, &containers)
+                        .into_iter()
+                        .chain(files(&root, repair)),
+                ))
+            })
+            .await?;
+            findings.extend(member.check_files(repair).await);
             Ok(findings)
         })
     }));
+}
+
+/// Only the histories of the running projects say that there should be routes.
+fn missing_routes(root: &Path, containers: &[Container]) -> Option<CheckFinding> {
+    let path = Some(root.join("ingress/routes.json")).filter(|path| !path.exists())?;
+    let standalone = containers.iter().filter(|one| one.spec.sandbox.is_none());
+    let projects = BTreeSet::from_iter(
+        standalone.filter_map(|one| one.spec.labels.get(PROJECT)?.parse::<Name>().ok()),
+    );
+    let project = projects.iter().find(|project| {
+        let history = fs::read_json::<History>(
+            &root.join(format!("compose/history/{project}.json")),
+            MAX_BYTES,
+        );
+        history.is_ok_and(|history| {
+            history
+                .revisions
+                .last()
+                .is_some_and(|last| last.text.contains("\n    x-orc-route:"))
+        })
+    })?;
+    let problem = format!("it is missing, but project {project} has routes");
+    Some(CheckFinding::new(
+        "file",
+        path.display().to_string(),
+        problem,
+        "run `orc up` for each project with routes",
+    ))
 }
 
 /// With `repair`, renames the damaged files that orc can do without. Blocks.

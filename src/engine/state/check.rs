@@ -6,6 +6,7 @@
 //! wrote is touched.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use orc_base::fs::Durability;
@@ -13,6 +14,8 @@ use orc_base::{Kind, Result};
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
 use orc_image::store::check::User;
 
+use crate::container::cell::Cell;
+use crate::container::lifecycle::Phase;
 use crate::core::{Core, blocking};
 
 /// Looks at everything.
@@ -32,7 +35,7 @@ pub(crate) async fn check(core: &Arc<Core>, options: CheckOptions) -> Result<Che
 /// The containers and their images.
 fn users(core: &Core) -> Vec<User> {
     let cells = core.containers.all();
-    let user = |cell: &Arc<crate::container::cell::Cell>| {
+    let user = |cell: &Arc<Cell>| {
         let record = cell.record();
         User {
             name: record.name.to_string(),
@@ -73,6 +76,7 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
             }
             add(finding);
         }
+        lost_networks(core, &cell).into_iter().for_each(&mut add);
         if !snapshots.contains(cell.id()) {
             add(CheckFinding::new(
                 "container",
@@ -93,6 +97,34 @@ fn containers(core: &Core, options: CheckOptions) -> Result<Vec<CheckFinding>> {
         }
     }
     Ok(findings)
+}
+
+/// The files whose loss has cut a running container off from its networks.
+fn lost_networks(core: &Core, cell: &Cell) -> Vec<CheckFinding> {
+    let (record, state) = (cell.record(), cell.state());
+    if !matches!(state.life.phase, Phase::Running { .. }) || record.places.is_empty() {
+        return Vec::new();
+    }
+    let finding = |path: PathBuf, problem, fix| {
+        CheckFinding::new("record", path.display().to_string(), problem, fix)
+    };
+    let networks = record.places.iter().filter(|place| place.overlay.is_none());
+    let missing = networks
+        .map(|place| core.store.network_file(&place.network))
+        .filter(|path| !path.exists());
+    let fix = "restore it and restart the daemon, or create the network and the container again";
+    let mut findings = Vec::from_iter(
+        missing.map(|path| finding(path, "the record of a network in use is missing", fix)),
+    );
+    if state.sandbox.is_none() {
+        let path = core.store.state_file(cell.id());
+        findings.push(finding(
+            path,
+            "it was lost, and with it the container's addresses",
+            "restart the container",
+        ));
+    }
+    findings
 }
 
 /// Directories of containers that the daemon does not have.

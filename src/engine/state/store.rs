@@ -343,7 +343,7 @@ impl Store {
         self.dirs.container(id).join("volumes.json")
     }
 
-    fn state_file(&self, id: &Id) -> PathBuf {
+    pub(crate) fn state_file(&self, id: &Id) -> PathBuf {
         self.dirs.container(id).join("state.json")
     }
 

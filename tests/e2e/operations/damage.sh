@@ -34,7 +34,7 @@ works() {
         prints precious curl -sk --max-time 5 https://shop.localhost/row && has shop.localhost orc route ls
 }
 # Blobs and layers are named by their digests, and a missing segment by its pattern.
-is_named() { orc system check --quick 2>&1 | grep -qF "$(sed -E 's/-[0-9-]{20,}$/-/; s/^images.*([0-9a-f]{64}).*/\1/' <<<"$1")"; }
+is_named() { orc system check 2>&1 | grep -qF "$(sed -E 's/-[0-9-]{20,}$/-/; s/^images.*([0-9a-f]{64}).*/\1/' <<<"$1")"; }
 is_handled() { is_named "$1" || works; }
 
 empty() { : >"$1"; }
@@ -54,7 +54,7 @@ for file in $files; do
         [[ $seen != *"<$kind>"* ]] || continue
         seen+="<$kind>"
         case $file in
-        */volume.json | */container.json | cluster/member.json) damages=(remove) ;;
+        */volume.json | */container.json | cluster/member.json | ingress/routes.json) damages=(remove) ;;
         *) damages=("${kinds[count % 3]}") ;;
         esac
     fi
