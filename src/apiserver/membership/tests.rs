@@ -126,6 +126,11 @@ async fn machines_join_and_are_removed() {
     assert_eq!(names, [("m1", Role::Manager), ("w1", Role::Worker)]);
     assert_eq!(nodes[1].1.member, None);
 
+    known
+        .revision()
+        .wait_for(|_| gate(&worker).is_ok())
+        .await
+        .unwrap();
     world.members.remove("w1").await.unwrap();
     let refused = until_refused(&gate, &worker).await;
     assert_eq!(refused, "node w1 was removed from the cluster");

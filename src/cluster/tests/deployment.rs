@@ -111,6 +111,7 @@ fn recreates_only_when_the_last_old_pod_has_ended() {
     let state = format!(
         "
         deploy default/web replicas=2 image=web:2 generation=2 spec:strategy.type=Recreate
+        node n1
         {OLD} replicas=2 status:replicas=2 status:availableReplicas=2
         pod default/a owner=rs/web-old phase=Running ready"
     )

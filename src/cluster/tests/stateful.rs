@@ -90,7 +90,7 @@ fn pods_come_and_go_in_order() {
             "",
         ),
     ] {
-        let mut state = format!("sts default/db {set}");
+        let mut state = format!("node n1\nsts default/db {set}");
         for (ordinal, letter) in pods.char_indices().filter(|(_, letter)| *letter != '-') {
             let status = match letter {
                 'r' => "phase=Running ready",
