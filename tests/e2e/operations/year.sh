@@ -17,6 +17,12 @@ new_disk() {
 }
 join() { quiet "$1" orc swarm join --token "$(orc swarm join-token -q worker)" "$PGHOST"; }
 all_ready() { expect 'Ready Ready Ready' eval "orc node ls --format '{{.Status}}' | xargs"; }
+# A step of weeks skips the days on which nodes would have renewed their certificates.
+is_renewed() { head -n 1 "$(disk "$1")/cluster/member.json" | jq -r .welcome.answer.chain | openssl x509 -checkend $(((day + off + 1) * 86400)); }
+await_renewal() {
+    for node in n1 n2 n3; do retry is_renewed $node; done
+    retry orc compose exec db true
+}
 sql() { timeout 10 psql -qAtc "$1"; }
 
 load() {
@@ -128,11 +134,13 @@ events=([30]=switch_off [60]=replace_node [90]=back_up [120]=restore)
 for number in $(seq "$deploys"); do
     day=$((number * 365 / deploys))
     set_clock
+    await_renewal
     for due in "${!events[@]}"; do
         [ "$due" -le $day ] || continue
         echo "day $day: ${events[due]}"
         "${events[due]}"
         unset "events[due]"
+        await_renewal
         check_rows
     done
     all_ready
@@ -147,7 +155,7 @@ expect kept orc compose exec archive cat /data/row
 for node in n1 n2 n3; do quiet $node orc system check --quick; done
 echo "$deploys deployments, $(wc -l <acknowledged) acknowledged transactions"
 
-# No daemon restarts after day 120. The raft log and its copy in memory grow and shrink by up to 32 MiB.
+# No daemon restarts after day 120. The raft log and its copy in memory grow until the next snapshot, so peaks are compared.
 awk '$1 > 182 {
     half = $1 > 274; if ($3 > disk[$2, half]) disk[$2, half] = $3; if ($4 > memory[$2, half]) memory[$2, half] = $4; nodes[$2]
 } END {
