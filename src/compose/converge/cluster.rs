@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
+use orc_host::container::State;
 use orc_host::stop::StopOptions;
 use orc_host::stream::STOP_TIMEOUT;
 use orc_host::swarm::volumes::ClusterVolumes;
@@ -244,8 +245,16 @@ impl Cluster {
                 suspect.filter(|task| is_due || !has_cause && !task.error.is_empty())
             {
                 let container = task_containers::of_task(&now, service, task);
-                let found =
-                    Diagnosis::of(host, &task_containers::inspect(host, container).await).await;
+                let reported_exit = container.state.exit().cloned();
+                let mut container = task_containers::inspect(host, container).await;
+                // The node may have restarted it since the exit that ends this wait.
+                if let Some(mut exit) =
+                    reported_exit.filter(|_| is_final && container.state.is_running())
+                {
+                    exit.started_at = Some(container.created);
+                    container.state = State::Restarting { exit };
+                }
+                let found = Diagnosis::of(host, &container).await;
                 diagnosis = (found.failed || !found.ok && !has_cause)
                     .then_some(found)
                     .or(diagnosis);
