@@ -15,6 +15,8 @@ probe() {
     [ ! -d /run/systemd/system ] || echo systemd=true
     if [ -x "$orc" ]; then
         echo "digest=$(digest "$orc")"
+        # The second line replaces the first, except in release 0.1.0, which does not know its commit.
+        "$orc" --version | sed 's/^orc /version=/'
         "$orc" version --format 'version={{.Client.Version}}{{with .Client.GitCommit}}+{{.}}{{end}}' 2>/dev/null || true
         echo
         "$orc" info --format 'state={{.Swarm.LocalNodeState}} id={{.Swarm.NodeID}} address={{.Swarm.NodeAddr}}' | tr ' ' '\n'
@@ -32,7 +34,8 @@ install() { # DIGEST
     chmod 755 "$new"
     version=$("$new" --version) || fail "the binary does not run on $(uname -sm): pass a static one for this host with --binary"
     case $version in orc\ *) ;; *) fail 'the binary is not orc' ;; esac
-    "$new" daemon run --validate >/dev/null
+    # Release 0.1.0 has no configuration file.
+    case $("$new" daemon run --help) in *--validate*) "$new" daemon run --validate >/dev/null ;; esac
     if old=$("$orc" --version 2>/dev/null); then
         [ "$(printf '%s\n' "$old" "$version" | sort -V | tail -n 1)" = "$version" ] || fail "$old is newer than $version"
         # After a failed upgrade, the last one that worked stays.
