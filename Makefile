@@ -123,7 +123,7 @@ SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find ben
 
 format:
 	$(call install,pyflakes3 shellcheck)
-	pyflakes3 tests/apps
+	pyflakes3 tests/apps tests/e2e/operations tests/e2e/routes/acme_front.py
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 
