@@ -66,7 +66,10 @@ fn other_daemon(place: &DaemonEndpoint) -> Option<&'static str> {
         .join("containers")
         .read_dir()
         .ok()?;
-    containers.next().is_some().then_some(
+    // The directory of a removed container is hidden until it is deleted.
+    let is_container =
+        |entry: std::fs::DirEntry| !entry.file_name().to_string_lossy().starts_with('.');
+    containers.any(|entry| entry.is_ok_and(is_container)).then_some(
         "orc: using the system's daemon; your rootless one has containers too: see `orc --rootless ps -a` (ORC_ROOTLESS=0 hides this note)",
     )
 }
