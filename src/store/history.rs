@@ -63,6 +63,10 @@ impl History {
         self.floor
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn push(&mut self, event: Event) {
         self.bytes += bytes_of(&event);
         self.events.push_back(Arc::new(event));

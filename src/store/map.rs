@@ -53,6 +53,12 @@ impl Map {
         }
     }
 
+    /// Roughly the size of a snapshot. Takes linear time.
+    pub(crate) fn bytes(&self) -> usize {
+        let values: usize = self.entries.values().map(|entry| entry.value.len()).sum();
+        values + self.history.bytes()
+    }
+
     /// The entries behind a key, in order.
     pub(crate) fn entries_after(&self, key: Option<&Key>) -> impl Iterator<Item = &Entry> {
         let from = key.map_or(Bound::Unbounded, Bound::Excluded);

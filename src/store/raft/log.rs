@@ -87,6 +87,16 @@ impl Kept {
         self.vote
     }
 
+    /// The index of the newest entry that is not within the last `bytes` of the log.
+    pub(crate) fn last_beyond(&self, bytes: usize) -> Option<u64> {
+        let mut sum = 0;
+        let entry = self.entries.iter().rfind(|entry| {
+            sum += bytes_of(entry);
+            sum > bytes
+        })?;
+        Some(entry.log_id.index)
+    }
+
     fn range(&self, start: u64, end: u64) -> impl Iterator<Item = &Entry> {
         let at = |index: u64| {
             let at = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);

@@ -1,6 +1,7 @@
 //! The store over openraft, which nothing outside of this directory knows.
 
 mod calls;
+mod compaction;
 mod format;
 #[cfg(test)]
 mod format_tests;

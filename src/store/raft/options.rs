@@ -65,6 +65,10 @@ pub struct Options {
     pub snapshot_after: u64,
     /// Entries that stay in the log behind a snapshot, for members that are a little late.
     pub keep_behind: u64,
+    /// The size at which the log is compacted, unless the state is larger.
+    pub max_log_bytes: usize,
+    /// How long changes stay available to watches, within `limits`.
+    pub history_age: Duration,
 }
 
 impl Options {
@@ -80,6 +84,8 @@ impl Options {
             timing: Timing::default(),
             snapshot_after: 10_000,
             keep_behind: 1_000,
+            max_log_bytes: 16 << 20,
+            history_age: Duration::from_secs(300),
         }
     }
 

@@ -24,6 +24,7 @@ use crate::keys::Keys;
 use crate::metrics;
 use crate::model::{Found, Hint, Key, Listing, Range, Read, Revision, Transaction, Verdict};
 use crate::raft::calls::{Calls, unexpected};
+use crate::raft::compaction::{bound_log, expire_history};
 use crate::raft::lead::{Proposed, Raft, propose, read_index, stopped};
 use crate::raft::log::{Kept, LogStore};
 use crate::raft::machine::Machine;
@@ -143,6 +144,19 @@ impl RaftStore {
         });
         let tasks = Tasks::default();
         tasks.spawn("store-reads", answers);
+        tasks.spawn(
+            "store-log",
+            bound_log(
+                raft.clone(),
+                log.clone(),
+                machine.clone(),
+                options.max_log_bytes,
+            ),
+        );
+        tasks.spawn(
+            "store-history",
+            expire_history(raft.clone(), machine.clone(), options.history_age),
+        );
         Ok(Self(Arc::new(Inner {
             raft,
             log,

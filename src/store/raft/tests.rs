@@ -429,3 +429,42 @@ async fn a_cluster_without_majority_begins_again_from_the_best_survivor() {
     let refused = RaftStore::open(old, new.network.of(7)).await.unwrap_err();
     assert_eq!(refused.kind(), Kind::Conflict);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_few_large_writes_leave_neither_log_nor_history() {
+    let cluster = Cluster::new();
+    let options = |node| Options {
+        max_log_bytes: 1 << 20,
+        history_age: Duration::from_millis(200),
+        ..cluster.options(node)
+    };
+    let first = cluster.start_with(options(1)).await;
+    first.found().await.unwrap();
+    let mut idle = first.watch("idle", crate::Revision(0)).await.unwrap();
+    let idle = tokio::spawn(async move { futures_util::StreamExt::next(&mut idle).await });
+    let large = "x".repeat(1 << 20);
+    for _ in 0..70 {
+        first.commit(put("k", &large)).await.unwrap();
+    }
+    // Only the current segment of the log remains.
+    let is_small = || {
+        let files = std::fs::read_dir(options(1).directory).unwrap();
+        let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+        sizes.sum::<u64>() < 40 << 20
+    };
+    let compacted = async {
+        while !is_small() || first.watch("k", crate::Revision(69)).await.is_ok() {
+            first.commit(put("idle", &large[..1 << 16])).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), compacted)
+        .await
+        .unwrap();
+    idle.await.unwrap().unwrap().unwrap();
+
+    let second = cluster.start_with(options(2)).await;
+    first.add(peer(2)).await.unwrap();
+    first.promote(2).await.unwrap();
+    assert_eq!(value(&second, "k", Read::Latest).await.unwrap(), large);
+}
