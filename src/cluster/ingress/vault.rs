@@ -7,7 +7,10 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::Result;
 use orc_ingress::Vault;
 use orc_kube::kinds::SECRET;
-use orc_kube::{Object, Objects, Patch, Reason, Target, WriteOptions};
+use orc_kube::{
+    DeleteOptions, LabelSelector, ListOptions, Object, Objects, Patch, Reason, Scope, Target,
+    WriteOptions,
+};
 use orc_swarm::keys::PART;
 
 use crate::ingress::class::MANAGER;
@@ -41,6 +44,33 @@ impl Vault for Secrets {
         };
         self.0
             .patch(&target, &Patch::Apply(secret.into_value()), &options)
+            .await?;
+        Ok(())
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<String>> {
+        let base = target("");
+        let options = ListOptions {
+            labels: LabelSelector::from_labels(&[(PART, "ingress")].into()),
+            ..ListOptions::default()
+        };
+        let secrets = self
+            .0
+            .list(&Scope::inside(&SECRET, &base.namespace), &options)
+            .await?
+            .items;
+        let names = secrets
+            .iter()
+            .filter_map(|secret| secret.name().strip_prefix(base.name.as_str()));
+        Ok(names
+            .filter(|name| name.starts_with(prefix))
+            .map(str::to_owned)
+            .collect())
+    }
+
+    async fn remove(&self, name: &str) -> Result<()> {
+        self.0
+            .delete(&target(name), &DeleteOptions::default())
             .await?;
         Ok(())
     }

@@ -255,6 +255,10 @@ impl Issuer {
                             issued_by: Some(self.config.acme_directory.clone()),
                             failure: None,
                         };
+                        // The CA's time, so that a wrong clock here removes nothing.
+                        if let Err(error) = self.remove_unused(held.validity.start).await {
+                            tracing::warn!(%error, "remove expired certificates");
+                        }
                     }
                     Err(error) => held.orders.record_failure(
                         &warn(host, error),
@@ -282,6 +286,24 @@ impl Issuer {
                 held.next_check = now.plus(interval.clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL));
             }
         }
+    }
+
+    /// Removes the certificates that have expired, and the order state of hosts without a route.
+    async fn remove_unused(&self, now: Time) -> Result<()> {
+        for name in self.vault.list("certificate-").await? {
+            if let Some(text) = self.vault.load(&name).await?
+                && Period::of(&KeyPair::from_bundle(&text)).is_ok_and(|period| period.end < now)
+            {
+                self.vault.remove(&name).await?;
+            }
+        }
+        let used = BTreeSet::from_iter(self.hosts.keys().map(|host| orders_name(host)));
+        for name in self.vault.list("orders-").await? {
+            if !used.contains(&name) {
+                self.vault.remove(&name).await?;
+            }
+        }
+        Ok(())
     }
 
     /// A full disk must not take a certificate out of use.

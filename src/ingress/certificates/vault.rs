@@ -12,6 +12,12 @@ pub trait Vault: Send + Sync {
 
     /// Durable when it returns.
     async fn save(&self, name: &str, text: &str) -> Result<()>;
+
+    /// The names that start with `prefix`.
+    async fn list(&self, prefix: &str) -> Result<Vec<String>>;
+
+    /// Removes an entry that was listed.
+    async fn remove(&self, name: &str) -> Result<()>;
 }
 
 /// 32 hexadecimal digits that identify a text.

@@ -120,6 +120,17 @@ impl Vault for Store {
         let (path, text) = (private(&self.data, name)?, text.to_owned());
         blocking(move || fs::write_atomic(&path, text.as_bytes(), Durability::Synced)).await
     }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<String>> {
+        let paths = fs::list(&self.data)?;
+        let names = paths.iter().filter_map(|path| path.file_name()?.to_str());
+        let names = names.filter(|name| name.starts_with(prefix) && !name.contains('.'));
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    async fn remove(&self, name: &str) -> Result<()> {
+        fs::remove_file(&self.data.join(name))
+    }
 }
 
 #[test]
