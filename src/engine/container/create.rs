@@ -185,7 +185,12 @@ async fn make(
         Durability::Process,
     )?;
     let (core, record) = (core.clone(), record.clone());
-    blocking(move || core.store.save_container(&record)).await
+    blocking(move || {
+        core.store.save_container(&record)?;
+        core.store.mark_created(&record.id);
+        Ok(())
+    })
+    .await
 }
 
 async fn create_volumes(core: &Arc<Core>, record: &ContainerRecord) -> Result<()> {

@@ -122,6 +122,7 @@ fn load(core: &Core) -> Result<Unloaded> {
 
 fn load_one(core: &Core, id: &Id) -> Result<Cell> {
     let record = core.store.load_container(id)?;
+    core.store.mark_created(id);
     let state = match core.store.load_state(id)? {
         Some(state) => state,
         None => unknown_state(core, id),

@@ -114,6 +114,21 @@ impl Store {
         self.dirs.container(id).join("started")
     }
 
+    /// Tells a container that has never run and has lost its record from an unfinished creation.
+    /// The container works without the marker, so an error is only logged.
+    pub(crate) fn mark_created(&self, id: &Id) {
+        let path = self.created_file(id);
+        if !path.exists()
+            && let Err(error) = std::fs::File::create(&path)
+        {
+            tracing::warn!(%error, "create {}", path.display());
+        }
+    }
+
+    fn created_file(&self, id: &Id) -> PathBuf {
+        self.dirs.container(id).join("created")
+    }
+
     /// What a container is.
     pub(crate) fn load_container(&self, id: &Id) -> Result<ContainerRecord> {
         let record: ContainerRecord = fs::read_json(&self.container_file(id), MAX_RECORD)?;
@@ -193,6 +208,7 @@ impl Store {
     pub(crate) fn is_whole(&self, id: &Id) -> bool {
         let has_run = |state: StateRecord| !matches!(state.life.phase, Phase::Created { .. });
         self.container_file(id).try_exists().unwrap_or(true)
+            || self.created_file(id).exists()
             || self.log(id).exists()
             || self.load_state(id).ok().flatten().is_some_and(has_run)
     }

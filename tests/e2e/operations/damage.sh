@@ -27,10 +27,14 @@ quiet orc swarm recover --from backup
 quiet orc service create -q --name db --init --mount src=db,dst=/named --mount dst=/anonymous "$I" sleep 1d
 containers=$(orc ps -q)
 for id in $containers; do orc exec "$id" sh -c 'echo precious | tee /row /named/row >/anonymous/row'; done
+# A data container has never run.
+unstarted=$(orc create -v /anonymous "$I")
+echo precious | put row
+quiet orc cp row "$unstarted:/anonymous"
 
 works() {
     prints "$containers" orc ps -q && prints 'db 1/1' orc service ls --format '{{.Name}} {{.Replicas}}' &&
-        [ "$(orc volume ls -q | wc -l)" = 4 ] && has shop_default orc network ls && has busybox orc images &&
+        [ "$(orc volume ls -q | wc -l)" = 5 ] && has shop_default orc network ls && has busybox orc images &&
         prints precious curl -sk --max-time 5 https://shop.localhost/row && has shop.localhost orc route ls
 }
 # Blobs and layers are named by their digests, and a missing segment by its pattern.
@@ -51,6 +55,7 @@ for file in $files; do
     damages=("${kinds[@]}")
     if [ "${DAMAGE-}" != all ]; then
         kind=$(sed -E 's/[0-9a-f]{32,}/ID/g; s|^volumes/[^/]*|volumes|' <<<"$file")
+        [ "$file" != "containers/$unstarted/container.json" ] || kind=unstarted
         [[ $seen != *"<$kind>"* ]] || continue
         seen+="<$kind>"
         case $file in
@@ -72,12 +77,22 @@ for file in $files; do
         orc volume prune -af >/dev/null 2>&1 || true
         quiet orc daemon stop
         rows=$(find "$data" -xdev -name row -exec cat {} + | grep -c precious)
-        [ "$rows" = 6 ] || fail "$damage $file: $rows of 6 files with data are left"
+        [ "$rows" = 7 ] || fail "$damage $file: $rows of 7 files with data are left"
         echo "$damage $file: $outcome"
         if [ $outcome = named ] || [ ! -s "$data/$file" ]; then cp saved "$data/$file"; fi
     done
 done
 [ "$count" -gt 25 ] || fail "only $count cases"
+
+# Stored markers decide about a directory without a record.
+markers=$SOURCE/tests/fixtures/optional-members/markers
+cp -r "$markers/." "$data"
+retry works
+retry test ! -e "$data/volumes/removed"
+retry is_named "containers/$(ls "$markers/containers")/container.json"
+rm -r "$data/containers/$(ls "$markers/containers")"
+quiet orc daemon restart
 retry works
 quiet orc swarm leave --force
+quiet orc rm -v "$unstarted"
 quiet orc down -v
