@@ -19,13 +19,14 @@ use crate::object::Facts;
 use crate::operation::{Action, Decision, Operation};
 use crate::reference::{Kind, Ref};
 use crate::sched::place::meets_affinity;
-use crate::volume::inventory::{ANNOTATION, Inventory};
+use crate::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
 use crate::volume::mounts::{self, Sharing, Use};
+use crate::volume::placement::awaited_node;
 use crate::volume::record::{
     self, CLAIM_NAMESPACE, KEPT, Move, NODE_UID, NodeStatus, PROJECT, Phase, REPORTED, RESTORED,
     Record, is_claimed,
 };
-use crate::volume::restore::successor;
+use crate::volume::restore::{CONFLICTS, Conflicts, newer_copy, successor};
 
 /// How long a node stays assigned to a volume that no task has created.
 const RESERVATION: Duration = Duration::from_secs(60);
@@ -191,7 +192,8 @@ impl View<'_> {
             .is_some_and(|node| node.annotations().contains_key(KEPT))
     }
 
-    /// Allows prunes on the node again once each of its volumes is used or kept.
+    /// Allows prunes and new pods on the node again once each of its volumes is used or kept, and it is known
+    /// which of them may be outdated.
     fn finish_restore(&self, decision: &mut Decision) {
         let Some((node, inventory)) = self.node.zip(self.inventory.as_ref()) else {
             return;
@@ -201,8 +203,30 @@ impl View<'_> {
             !self.users(volume).is_empty()
                 || record.is_some_and(|record| !record.annotation(KEPT).is_empty())
         };
-        if self.is_restoring() && inventory.volumes.keys().all(is_safe) {
-            let patch = json!({ "metadata": { "annotations": { KEPT: null } } });
+        let mut conflicts = Conflicts::new();
+        for record in Record::all(self.cache)
+            .filter(|record| record.node == node.name() && record.is_restored())
+        {
+            decision.look_again(self.now.plus(SEARCH_INTERVAL));
+            if self
+                .users(record.volume)
+                .iter()
+                .any(|(used, _)| used.sharing.has_one_copy())
+                && let Some(newer) = newer_copy(self.cache, record)
+            {
+                conflicts.insert(record.volume.to_owned(), newer.to_owned());
+            }
+        }
+        if self.is_restoring()
+            && (awaited_node(self.cache).is_some() || !inventory.volumes.keys().all(is_safe))
+        {
+            decision.look_again(self.now.plus(SEARCH_INTERVAL));
+            return;
+        }
+        let conflicts = (!conflicts.is_empty()).then(|| json!(conflicts).to_string());
+        if self.is_restoring() || node.annotations().get(CONFLICTS) != conflicts.as_ref() {
+            let patch =
+                json!({ "metadata": { "annotations": { KEPT: null, CONFLICTS: conflicts } } });
             let action = Action::patch(Ref::to::<Node>("", node.name()), node, patch);
             decision.push(action, "node has reported after the restore");
         }
@@ -295,9 +319,14 @@ impl View<'_> {
             annotations.extend([
                 (NODE_UID, node.uid()),
                 (REPORTED, "true"),
-                (RESTORED, ""),
                 (PROJECT, project),
             ]);
+            if record.is_restored()
+                && !self.cache.nodes.all().any(|node| is_unconfirmed(node))
+                && newer_copy(self.cache, record).is_none()
+            {
+                annotations.push((RESTORED, ""));
+            }
         }
         if !self.users(record.volume).is_empty() {
             annotations.push((KEPT, ""));

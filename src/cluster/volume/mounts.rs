@@ -45,6 +45,11 @@ pub(crate) enum Sharing {
 }
 
 impl Sharing {
+    /// Whether only one node has the current data.
+    pub(crate) fn has_one_copy(self) -> bool {
+        !matches!(self, Self::Nodes(_) | Self::PerNode)
+    }
+
     fn of(replicas: u64, per_node: Option<u64>) -> Self {
         match per_node.map(|most| replicas.div_ceil(most.max(1))) {
             Some(nodes @ 2..) => Self::Nodes(nodes),

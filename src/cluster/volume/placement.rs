@@ -16,6 +16,7 @@ use crate::volume::claims;
 use crate::volume::inventory::is_unconfirmed;
 use crate::volume::mounts::{self, Sharing, Use};
 use crate::volume::record::{self, NodeStatus, Phase, Record};
+use crate::volume::restore::{describe_conflict, newer_copy};
 use orc_swarm::keys::SLOT;
 
 /// What a pod asks of a node, its volumes included; or why it has to wait.
@@ -135,6 +136,11 @@ pub(crate) fn sources<'w>(
     use VolumeState::{Available, Bound, PerNode, Released};
 
     let copies = Record::named(cache, &used.volume);
+    for copy in copies.iter().filter(|_| used.sharing.has_one_copy()) {
+        if let Some(newer) = newer_copy(cache, *copy) {
+            return Err(describe_conflict(copy.volume, copy.node, newer));
+        }
+    }
     let in_state = |states: &[VolumeState]| -> Vec<Record<'w>> {
         copies
             .iter()

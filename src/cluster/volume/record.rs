@@ -38,7 +38,7 @@ pub(crate) const PROJECT: &str = "orc.dev/project";
 pub(crate) const NODE_UID: &str = "orc.dev/node-uid";
 /// Set once the node has listed the volume.
 pub(crate) const REPORTED: &str = "orc.dev/reported";
-/// Set from a restore until the node has listed the volume: the nodes that had a copy in the backup.
+/// Set from a restore until it is clear which copy is current: the nodes that had a copy in the backup.
 pub(crate) const RESTORED: &str = "orc.dev/restored";
 /// On a record: it existed at a restore and no task has used it since, so a service that the backup lacks may
 /// need it. On a Node: its records have yet to be marked.

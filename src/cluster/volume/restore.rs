@@ -1,7 +1,9 @@
 //! After a restore, the records say where the volumes were at the time of the backup.
 //!
 //! No node may create a bound volume until it has reported. If it no longer has one, the tasks wait, or
-//! follow the data when it is clear where that has gone.
+//! follow the data when it is clear where that has gone. They also wait if the volume is now on two nodes.
+
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
 use orc_base::Result;
@@ -18,6 +20,11 @@ use crate::swarm::commit::commit;
 use crate::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
 use crate::volume::record::{KEPT, RESTORED, Record};
 use crate::volume::remote::RECORDS;
+
+/// The annotation of a Node that holds its [`Conflicts`].
+pub(crate) const CONFLICTS: &str = "orc.dev/volume-conflicts";
+/// The volumes on which no pod may start, each with the result of [`newer_copy`].
+pub(crate) type Conflicts = BTreeMap<String, String>;
 
 /// Marks the bound volumes as unconfirmed. Must run before any node can read the restored objects.
 pub async fn mark_restored(objects: &dyn Objects) -> Result<()> {
@@ -58,11 +65,6 @@ pub async fn mark_restored(objects: &dyn Objects) -> Result<()> {
 
 /// The node whose copy takes the place of a lost one.
 pub(crate) fn successor<'w>(cache: &'w Cache, lost: Record<'_>) -> Option<&'w Node> {
-    let is_known = |node: &str| {
-        lost.annotation(RESTORED)
-            .split(',')
-            .any(|known| known == node)
-    };
     let mut nodes = Vec::new();
     for node in cache.nodes.all().filter(|node| node.name() != lost.node) {
         let state = Record::find(cache, lost.volume, node.name()).map(Record::state);
@@ -70,17 +72,47 @@ pub(crate) fn successor<'w>(cache: &'w Cache, lost: Record<'_>) -> Option<&'w No
         if lost.is_provisioned && state == Some(VolumeState::Bound) {
             return Some(&**node);
         }
-        // A copy that existed beside the bound one has other data.
-        if lost.is_restored()
-            && !is_known(node.name())
-            && Inventory::current(node)
-                .is_some_and(|inventory| inventory.volumes.contains_key(lost.volume))
-        {
+        if has_new_copy(node, lost) {
             nodes.push(&**node);
         }
     }
     let is_certain = nodes.len() == 1 && !cache.nodes.all().any(|node| is_unconfirmed(node));
     nodes.pop().filter(|_| is_certain)
+}
+
+/// Whether a node has got its copy since the backup. One that existed beside the bound copy has other data.
+fn has_new_copy(node: &Node, bound: Record<'_>) -> bool {
+    bound.is_restored()
+        && bound
+            .annotation(RESTORED)
+            .split(',')
+            .all(|known| known != node.name())
+        && Inventory::current(node)
+            .is_some_and(|inventory| inventory.volumes.contains_key(bound.volume))
+}
+
+/// A node that got a copy between the backup and the restore, while the bound one exists too. A move or an
+/// import may have left either behind, and only the user knows which.
+pub(crate) fn newer_copy<'w>(cache: &'w Cache, bound: Record<'_>) -> Option<&'w str> {
+    if !bound.is_restored() || bound.state() != VolumeState::Bound || bound.is_lost(cache) {
+        return None;
+    }
+    let node = cache.nodes.all().find(|node| {
+        let is_restoring = node.annotations().contains_key(KEPT);
+        let is_unused =
+            Record::find(cache, bound.volume, node.name()).map_or(is_restoring, |copy| {
+                copy.state() == VolumeState::Available
+                    && (is_restoring || !copy.annotation(KEPT).is_empty())
+            });
+        is_unused && has_new_copy(node, bound)
+    })?;
+    Some(node.name())
+}
+
+pub(crate) fn describe_conflict(volume: &str, node: &str, newer: &str) -> String {
+    format!(
+        "volume {volume} was on node {node} at the time of the backup, and is now also on node {newer}: remove the outdated copy with `orc volume rm` on its node"
+    )
 }
 
 #[cfg(test)]
@@ -94,6 +126,11 @@ mod tests {
     fn only_a_single_new_copy_is_followed_and_only_when_all_nodes_have_reported() {
         let stored = include_str!("../../../tests/fixtures/optional-members/restored-volume.json");
         let stored: serde_json::Value = stored.parse().unwrap();
+        let conflicts = stored["node"]["metadata"]["annotations"][CONFLICTS].as_str();
+        assert_eq!(
+            serde_json::from_str::<Conflicts>(conflicts.unwrap()).unwrap()["db"],
+            "n2"
+        );
         for (holders, is_one_silent, expected) in [
             (&["n2"][..], false, Some("n2")),
             (&["n2", "n4"], false, Some("n2")),

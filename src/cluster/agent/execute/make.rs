@@ -20,7 +20,7 @@ use crate::agent::execute::outcome::{Failure, Outcome};
 use crate::agent::execute::projection::furnish;
 use crate::agent::execute::run::Job;
 use crate::agent::execute::see::see;
-use crate::agent::execute::{anonymous, orphans};
+use crate::agent::execute::{anonymous, orphans, restored};
 use crate::agent::images::credentials::credentials;
 use crate::agent::images::mounted;
 use crate::agent::images::source::Source;
@@ -238,6 +238,14 @@ async fn make(
     let name = marks::container_name(&wish.pod, unit.name(), number);
     let made = async {
         check_volumes(job, &lowered.spec).await?;
+        // A container that only the restored status knows has no sandbox.
+        if job
+            .known
+            .last(unit.name())
+            .is_none_or(|last| last.sandbox.is_empty())
+        {
+            restored::check(job, &lowered.spec).await?;
+        }
         orphans::wait(job, &lowered.spec).await?;
         directories(job, &lowered).await?;
         // Again, because no container keeps a seed from being removed.

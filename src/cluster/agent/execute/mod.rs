@@ -8,6 +8,7 @@ mod orphans;
 pub(crate) mod outcome;
 pub(crate) mod projection;
 pub(crate) mod remove;
+mod restored;
 pub(crate) mod run;
 pub(crate) mod see;
 pub(crate) mod stop;

@@ -1,0 +1,59 @@
+//! Keeps a pod from a backup from starting on a copy of a volume that has been replaced since.
+//!
+//! The scheduler cannot prevent that, because the pod already has its node.
+
+use std::time::Duration;
+
+use orc_base::{Error, Result};
+use orc_host::container::ContainerSpec;
+use orc_host::swarm::volumes::local_volume;
+use orc_kube::Target;
+use orc_kube::kinds::NODE;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::agent::execute::run::Job;
+use crate::agent::marks;
+use crate::volume::record::KEPT;
+use crate::volume::restore::{CONFLICTS, Conflicts, describe_conflict};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(250);
+
+/// `Conflict` while another node may have newer data.
+pub(super) async fn check(job: &Job, spec: &ContainerSpec) -> Result<()> {
+    let parts = &job.shared.parts;
+    let own = marks::volume_name(&job.uid, "");
+    let volumes = spec.mounts.iter().filter_map(local_volume);
+    let volumes = Vec::from_iter(volumes.filter(|name| !name.starts_with(&own)));
+    let (target, deadline) = (
+        Target::new(&NODE, "", &parts.node),
+        Instant::now() + TIMEOUT,
+    );
+    // Containers must be able to start without a manager.
+    while !volumes.is_empty()
+        && let Ok(Ok(node)) = timeout(TIMEOUT, parts.objects.get(&target, "")).await
+    {
+        let conflicts: Conflicts =
+            serde_json::from_str(node.annotation(CONFLICTS).unwrap_or("{}"))?;
+        if let Some((volume, other)) = volumes
+            .iter()
+            .find_map(|name| conflicts.get_key_value(*name))
+        {
+            return Err(Error::conflict(describe_conflict(
+                volume,
+                &parts.node,
+                other,
+            )));
+        }
+        if node.annotation(KEPT).is_none() {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::conflict(
+                "waiting for all nodes to report their volumes after the restore",
+            ));
+        }
+        sleep(POLL).await;
+    }
+    Ok(())
+}
