@@ -104,7 +104,8 @@ pub fn mount(text: &str, directory: &Path) -> Result<Mount> {
         ("bind", _) => Err(fail("a bind mount requires `source=` with a path".into())),
         ("volume", source) => {
             let name = source.unwrap_or_default();
-            if !name.is_empty() {
+            // The daemon checks the name after it has expanded the template of a service.
+            if !name.is_empty() && !name.contains("{{") {
                 name.parse::<orc_base::Name>()?;
             }
             Ok(Mount::Volume {
