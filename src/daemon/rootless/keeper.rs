@@ -13,7 +13,9 @@ use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Result};
 use orc_node::lock;
 use orc_runtime::cgroup::{Cgroup, Layout};
-use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
+use rustix::mount::{
+    MountPropagationFlags, UnmountFlags, mount_bind_recursive, mount_change, unmount,
+};
 use rustix::process::{Pid, Signal, WaitOptions};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
@@ -63,6 +65,9 @@ pub(super) fn stop(dirs: &Dirs) -> Result<()> {
         for pid in [keeper].into_iter().chain(pasta) {
             let _ = rustix::process::kill_process(pid, Signal::KILL);
         }
+        // pasta's AppArmor profile refuses signals from orc's, but pasta also exits when this file is deleted.
+        let network = dirs.rootless().join("netns");
+        let _ = unmount(&network, UnmountFlags::DETACH).and_then(|()| rustix::fs::unlink(&network));
     }
     Ok(())
 }
@@ -112,12 +117,13 @@ fn keep(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// pasta's AppArmor profile allows its files only below `/run/user` and `/tmp`, so it sees any other `directory`,
-/// which is the current one, as `/tmp`.
-fn start_pasta(mut directory: &Path, options: &[&str]) -> Result<()> {
+/// pasta's AppArmor profile allows its files only below `/run/user` and `/tmp`, so it sees the parent of any other
+/// `directory`, which is the current one, as `/tmp`.
+fn start_pasta(directory: &Path, options: &[&str]) -> Result<()> {
+    let mut directory = directory.to_owned();
     let mut pasta = Command::new("pasta");
     if !directory.starts_with("/run/user") && !directory.starts_with("/tmp") {
-        directory = Path::new("/tmp");
+        directory = Path::new("/tmp").join(directory.file_name().unwrap_or_default());
         // SAFETY: the child makes only system calls with constant strings, and does not unshare its descriptors.
         unsafe {
             pasta.pre_exec(|| {
@@ -126,7 +132,7 @@ fn start_pasta(mut directory: &Path, options: &[&str]) -> Result<()> {
                     c"/",
                     MountPropagationFlags::PRIVATE | MountPropagationFlags::REC,
                 )?;
-                Ok(mount_bind_recursive(c".", c"/tmp")?)
+                Ok(mount_bind_recursive(c"..", c"/tmp")?)
             });
         }
     }
