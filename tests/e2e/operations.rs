@@ -43,6 +43,7 @@ transcripts! {
     claims: cluster;
     disk_pressure: host;
     image_collection: host;
+    worker_collection: cluster;
     memory_pressure: cluster;
     pull_credentials: host;
     prune_cluster: cluster;

@@ -1,5 +1,9 @@
-"""Listens on the given address, and appends each POST to the file that its path names. Fails while `broken` exists."""
+"""Listens on the given address, and appends each POST to the file that its path names. Fails while `broken` exists.
 
+With a second argument, a PEM file with a key and a certificate, it speaks HTTPS.
+"""
+
+import ssl
 import sys
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
@@ -17,4 +21,9 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
 
 
-TCPServer((sys.argv[1], 9099), Handler).serve_forever()
+server = TCPServer((sys.argv[1], 9099), Handler)
+if len(sys.argv) > 2:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(sys.argv[2])
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+server.serve_forever()
