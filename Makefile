@@ -217,13 +217,16 @@ fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd isolation drivers wireguard package app power
-VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils
+VM_STAGES ?= runtime engine systemd isolation drivers wireguard package provision app power
+VM_SUITES ?= bookworm trixie
+VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils zstd
 
-vm: deps-test images dist ## Tests the packages on Debian 12 in QEMU, with systemd, cgroup v2, ufw and dockerd
+vm: deps-test images dist ## Tests the packages on Debian 12 and 13 in QEMU, with systemd, cgroup v2, ufw and dockerd
 	$(call install,$(VM_PACKAGES))
-	tests/vm/disk.sh target/vm/base
-	$(LINTED) ORC=$(ORC) tests/vm/run.sh $(VM_STAGES)
+	for suite in $(VM_SUITES); do \
+		tests/vm/disk.sh $$suite target/vm/$$suite/base && \
+		$(LINTED) ORC=$(ORC) VM_SUITE=$$suite tests/vm/run.sh $(VM_STAGES) || exit; \
+	done
 
 # In runlevel 1, no package starts its service.
 deps-bench: deps-test

@@ -1,14 +1,16 @@
 #!/bin/bash
-# Builds what vm.sh boots, unless it is up to date: a Debian 12 disk, its kernel, an initramfs and an ssh key.
+# Builds what vm.sh boots, unless it is up to date: a Debian disk, its kernel, an initramfs and an ssh key.
 #
-#   tests/vm/disk.sh DIRECTORY
+#   tests/vm/disk.sh bookworm|trixie DIRECTORY
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-mkdir -p "$1"
-cd "$1"
+suite=$1
+mkdir -p "$2"
+cd "$2"
 
 system=systemd-sysv,dbus,libpam-systemd,kmod,sudo,openssh-server,procps,iproute2,apparmor,ufw,docker.io,dbus-user-session,passt,uidmap
 tools=binutils,busybox-static,curl,docker-registry,e2fsprogs,nftables,openssl,strace
+[ "$suite" = bookworm ] || system+=,docker-cli,needrestart
 
 # QEMU is unpacked rather than installed: Debian 12's package conflicts with the backported qemu-utils.
 unpack_qemu() {
@@ -24,17 +26,22 @@ bootstrap() {
     mmdebstrap --quiet --variant=apt --include="$system,$tools" --dpkgopt=force-unsafe-io \
         --customize-hook='cd "$1" && export APT_CONFIG=$MMDEBSTRAP_APT_CONFIG &&
             apt-cache depends linux-image-amd64 | sed -n "s/.*Depends: //p" |
-            xargs apt-get download -qq -o APT::Sandbox::User=root' bookworm "$root"
+            xargs apt-get download -qq -o APT::Sandbox::User=root libc6' "$suite" "$root"
+    mv "$root"/libc6_*.deb "$root/opt/libc6.deb"
     # Installing the kernel package would pull in udev and initramfs-tools.
     dpkg-deb --fsys-tarfile "$root"/linux-image-*.deb |
         tar --extract --keep-directory-symlink --directory "$root" --exclude={sound,gpu,media,wireless,ethernet}
     rm "$root"/linux-image-*.deb
     release=$(ls "$root/lib/modules")
+    # Decompressing the modules and the kernel here saves the guest from doing it at every boot.
+    find "$root/lib/modules" -name '*.ko.xz' -exec xz --decompress {} +
     chroot "$root" depmod "$release"
-    # Decompressing the kernel here saves the guest from doing it at every boot.
-    local kernel=$root/boot/vmlinuz-$release offset
-    offset=$(LC_ALL=C grep -obaP '\xfd7zXZ' "$kernel" | LC_ALL=C sed -n '1s/:.*//p')
-    xz --decompress --single-stream < <(tail -c "+$((offset + 1))" "$kernel") >vmlinux
+    # The boot protocol's header locates the payload, whose last four bytes are its size. zstd also reads xz.
+    local kernel=$root/boot/vmlinuz-$release sectors offset length
+    sectors=$(od -An -tu1 -j 0x1f1 -N 1 "$kernel")
+    read -r offset length < <(od -An -tu4 -j 0x248 -N 8 "$kernel")
+    dd "if=$kernel" iflag=skip_bytes,count_bytes "skip=$(((sectors + 1) * 512 + offset))" "count=$((length - 4))" status=none |
+        zstd --decompress >vmlinux
 }
 
 configure() {
@@ -53,10 +60,17 @@ systemd-machine-id-setup 2>/dev/null
 
 # Emulation is slow, so nothing starts that the tests do not need.
 systemctl --quiet disable docker-registry
-systemctl --quiet mask user@.service getty.target timers.target apparmor.service e2scrub_reap.service \
+systemctl --quiet mask user@.service getty.target timers.target tmp.mount e2scrub_reap.service \
     modprobe@.service systemd-{binfmt,pstore,random-seed}.service sys-kernel-{debug,tracing}.mount dev-hugepages.mount
 find /lib/systemd/system-generators -type f ! -name systemd-debug-generator -delete
 rm -f /etc/update-motd.d/*
+if grep -q bookworm /etc/os-release; then
+    systemctl --quiet mask apparmor.service
+else
+    find /etc/apparmor.d -maxdepth 1 -type f ! -name '*pasta' ! -name '*passt' -delete
+    # As on Ubuntu Server, services restart without a question.
+    echo '$nrconf{restart} = "a"; $nrconf{kernelhints} = 0; $nrconf{ucodehints} = 0; 1;' >/etc/needrestart/conf.d/vm.conf
+fi
 END
     # ufw probes iptables even while it is disabled, hence the network namespace.
     unshare --net --mount-proc="$root/proc" chroot "$root" ufw allow 22/tcp >/dev/null
@@ -82,7 +96,7 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 chmod 755 "$work"
 command -v qemu-system-x86_64 >/dev/null || [ -d qemu ] || unpack_qemu
 
-version=$(cat "$here/disk.sh" "$here/init" | sha256sum)
+version=$suite-$(cat "$here/disk.sh" "$here/init" | sha256sum)
 [ "$(cat version 2>/dev/null)" != "$version" ] || exit 0
 echo "building the VM's disk in $PWD"
 rm -f version disk.img

@@ -36,9 +36,16 @@ expect $'67108864\n50000 100000\n20' vm user 'orc exec p-web-1 sh -c "cd /sys/fs
 expect 137 vm user "orc run --rm -m 16m $busybox tail /dev/zero; echo \$?"
 expect_failure 'cpuset.*delegat' vm user "orc run --rm --cpuset-cpus 0 $busybox true"
 eventually vm user 'curl -fs localhost:8080/passwd'
-vm neighbour python3 -m http.server --directory tests/vm 9000 &>/dev/null &
+vm neighbour python3 -m http.server --bind :: --directory tests/vm 9000 &>/dev/null &
 eventually vm user 'orc exec p-web-1 wget -qO- 10.77.0.2:9000/README.md'
+if [ "$VM_SUITE" != bookworm ]; then
+    vm user "orc network create --ipv6 six && orc run --rm --network six $busybox wget -qO- 'http://[2001:db8:77::2]:9000/README.md'" >/dev/null
+fi
 expect 'MemTotal: 32768' vm user "orc run --rm --proc-limits -m 32m $busybox awk '/MemTotal/ {print \$1, \$2}' /proc/meminfo"
+
+step "pasta also works for a user without a login session"
+vm root "useradd --create-home batch && cd / && env -i PATH=\$PATH runuser -u batch -- sh -ec '
+    orc import /var/tmp/busybox.tar $busybox; orc run --rm $busybox wget -qO- 10.77.0.2:9000/README.md; orc daemon stop'" >/dev/null
 
 step "the user unit takes over, and brings the containers back after a reboot"
 pid=$(vm user 'orc inspect -f {{.State.Pid}} p-web-1')

@@ -7,6 +7,7 @@ trap 'echo "FAILED: ${BASH_SOURCE[-1]}:$LINENO: $BASH_COMMAND" >&2' ERR
 # The binary under test, and the directory of its packages.
 ORC=${ORC:-target/dist/orc}
 DIST=${DIST:-target/dist}
+export VM_SUITE=${VM_SUITE:-bookworm}
 
 vm() { tests/vm/vm.sh "$@"; }
 

@@ -29,6 +29,32 @@ expect active vm root 'systemctl is-active orc'
 [ "$(daemon_pid)" != "$daemon" ] || fail "the daemon was not restarted"
 expect "$container" container_pid
 
+if [ "$VM_SUITE" != bookworm ]; then
+    step "after an upgrade of libc, needrestart restarts sshd and no container"
+    sshd=$(vm root 'cat /run/sshd.pid')
+    output=$(vm root 'apt-get install -q -y --reinstall /opt/libc6.deb' 2>&1)
+    [[ $output == *'being deferred'*orc-containers.service* ]] || fail "needrestart did not defer the containers: $output"
+    [ "$(vm root 'cat /run/sshd.pid')" != "$sshd" ] || fail "sshd was not restarted"
+    expect "$container" container_pid
+fi
+
+step "a container whose AppArmor profile accepts signals only from unconfined processes stops"
+vm root 'apparmor_parser --replace' <<'END'
+include <tunables/global>
+profile site flags=(attach_disconnected) {
+  include <abstractions/base>
+  file, network, capability, signal peer=site,
+}
+END
+vm root 'orc run -d --name confined --init --security-opt apparmor=site example/busybox:1 sleep 9999 && orc stop confined' >/dev/null
+expect 143 vm root 'orc inspect --format {{.State.ExitCode}} confined'
+vm root 'orc start confined && orc rm -f confined' >/dev/null
+
+step "a rootless daemon under the package's AppArmor profile starts and stops pasta"
+vm root 'modprobe tun && chmod 666 /dev/net/tun'
+vm user 'orc ps && pgrep ^pasta && orc daemon stop' >/dev/null
+eventually vm root '! pgrep ^pasta'
+
 step "a purge removes the units and firewall rules, also those of a cluster node"
 vm root 'orc swarm init --advertise-addr 10.77.0.1' >/dev/null
 eventually vm root 'nft list table ip orc_wireguard'

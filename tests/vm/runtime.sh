@@ -1,5 +1,5 @@
 #!/bin/bash
-# Stage: the runtime's container tests on Linux 6.1 with cgroup v2.
+# Stage: the runtime's container tests on the guest's kernel with cgroup v2.
 # shellcheck source=tests/vm/lib.sh
 . "$(dirname "$0")/lib.sh"
 

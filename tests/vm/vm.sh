@@ -1,5 +1,5 @@
 #!/bin/bash
-# Controls a Debian 12 guest in software-emulated QEMU, with systemd, cgroup v2, ufw and dockerd.
+# Controls a Debian guest in software-emulated QEMU, with systemd, cgroup v2, ufw and dockerd.
 #
 #   vm.sh start                   boot from a new overlay of the base disk, and wait until the boot has finished
 #   vm.sh root [COMMAND]          run a shell command over ssh as root
@@ -11,14 +11,16 @@
 #   vm.sh power-cut               kill QEMU and boot again
 #   vm.sh stop                    kill the guest and the neighbour's processes, and delete all but console.log
 #
-#   VM               state directory, one for each guest (default: target/vm/guest)
-#   VM_BASE          output of disk.sh (default: target/vm/base)
+#   VM_SUITE         bookworm (Debian 12, the default) or trixie (Debian 13)
+#   VM               state directory, one for each guest (default: target/vm/SUITE/guest)
+#   VM_BASE          output of disk.sh (default: target/vm/SUITE/base)
 #   VM_KERNEL_ARGS   extra kernel arguments, such as systemd.mask=docker.service
 #   VM_SECONDS       time limit for one boot, shutdown or command (default: 3600)
 set -euo pipefail
 project=$(cd "$(dirname "$0")/../.." && pwd)
-state=$(realpath -m "${VM:-$project/target/vm/guest}")
-base=$(realpath -m "${VM_BASE:-$project/target/vm/base}")
+suite=${VM_SUITE:-bookworm}
+state=$(realpath -m "${VM:-$project/target/vm/$suite/guest}")
+base=$(realpath -m "${VM_BASE:-$project/target/vm/$suite/base}")
 limit=${VM_SECONDS:-3600}
 name=orc-vm-$(cksum <<<"$state" | cut -d' ' -f1)
 neighbour=(nsenter "--net=/run/netns/$name")
@@ -78,7 +80,7 @@ boot() {
 }
 
 start() {
-    [ -e "$base/version" ] || die "there is no base disk; run tests/vm/disk.sh $base"
+    [ -e "$base/version" ] || die "there is no base disk; run tests/vm/disk.sh $suite $base"
     if running; then die "a guest is already running in $state; stop it or set VM to another directory"; fi
     stop
     mkdir -p "$state/share"
@@ -89,6 +91,7 @@ start() {
 link set lo up
 tuntap add lan mode tap
 address add 10.77.0.2/24 dev lan
+address add 2001:db8:77::2/64 dev lan nodad
 link set lan up
 END
     boot

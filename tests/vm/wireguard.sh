@@ -3,20 +3,8 @@
 # The neighbour runs on this machine's kernel, and so in user space unless that has WireGuard too.
 # shellcheck source=tests/vm/lib.sh
 . "$(dirname "$0")/lib.sh"
-root=$(mktemp -d)
-echo '{}' >"$root/daemon.json"
-
-neighbour() {
-    vm neighbour env "ORC_CONFIG_FILE=$root/daemon.json" "ORC_DATA_ROOT=$root/data" "ORC_RUN_ROOT=$root/run" \
-        "ORC_CGROUP_PARENT=/orc-vm-${root##*.}" "$(realpath "$ORC")" "$@"
-}
-
-clean_up() {
-    neighbour swarm leave --force || true
-    neighbour daemon stop || true
-    rm -rf --one-file-system "$root"
-}
-trap 'clean_up &>/dev/null' EXIT
+# shellcheck source=tests/vm/node.sh
+. tests/vm/node.sh
 
 # The neighbour reaches the echo server of the guest's task from its own end of the overlay.
 echoes() { # BYTES
@@ -26,7 +14,6 @@ peer, sent = socket.create_connection((sys.argv[1], 7), timeout=30), b"MARKER" *
 peer.sendall(sent)
 sys.exit(peer.makefile("rb").read(len(sent)) != sent)' "$task" "$1"
 }
-get() { neighbour kube config >"$root/kubeconfig" && vm neighbour kubectl --kubeconfig "$root/kubeconfig" get "$@"; }
 key() { get node "$1" -o 'jsonpath={.metadata.annotations.orc\.dev/wireguard-key}'; }
 is_rotated() { [ "$(key vm)" != "$guest_key" ] && [ "$(key neighbour)" != "$neighbour_key" ]; }
 
