@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use orc_base::failpoint::failpoint;
 use orc_base::{Error, Result};
 use orc_compose::stack::volumes::{Known, assign, of_cluster, of_host};
 use orc_compose::state::replicas::{Replicas, merge};
@@ -188,6 +189,7 @@ pub(super) async fn fetch(to: &Work<'_>, lenient: bool) -> Result<()> {
         for volume in remote(to).await? {
             if volume.obstacle.is_none() || !lenient {
                 move_volume(&*membership, &volume.copy.name, &own).await?;
+                failpoint("handover", "fetched");
             }
         }
     }

@@ -196,7 +196,14 @@ pub(crate) async fn prepare(
             seen.inherited.contains_key(&spec.name) && deployed.service(&spec.name).is_none()
         };
         if stack.services.iter().any(is_arriving) && !wanted.allow_empty_volumes {
-            volumes::relocate(&*work.session.membership().await?, &stack.services).await?;
+            let own = crate::location::own_node(work.session).await?.name;
+            volumes::relocate(
+                &*work.session.membership().await?,
+                &stack.services,
+                &seen.inherited,
+                &own,
+            )
+            .await?;
         }
         deployment::provision(work, &request, &mut stack, &deployed.services).await?;
     }

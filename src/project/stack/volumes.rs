@@ -1,13 +1,16 @@
 //! The volumes of services that are deployed on the cluster, or removed from it.
 
 use futures_util::future::join_all;
+use std::collections::BTreeSet;
+
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::Down;
 use orc_compose::stack::pins::has_local_volume;
 use orc_compose::stack::volumes::goes_down;
+use orc_compose::state::replicas::Replicas;
 use orc_host::swarm::slot_volumes::SlotVolumes;
-use orc_host::swarm::volumes::Prepare;
+use orc_host::swarm::volumes::{ClusterVolume, Prepare, VolumeState, local_volume};
 use orc_host::swarm::{Membership, ServiceSpec};
 use orc_ui::out;
 
@@ -52,8 +55,87 @@ pub async fn prepare(
     }
 }
 
+/// Moves the volumes of services that a handover brings, so that each replica can start.
+pub(crate) async fn relocate(
+    membership: &dyn Membership,
+    services: &[ServiceSpec],
+    inherited: &Replicas,
+    own: &str,
+) -> Result<()> {
+    let moved = move_misplaced(membership, services).await;
+    // A handover that was killed between two moves has left the volumes of a task on two nodes.
+    let mut copies = membership.volumes().await?.cluster_volumes().await?;
+    copies.retain(|copy| copy.state == VolumeState::Bound);
+    let moves = Vec::from_iter(
+        colocated(services, inherited)
+            .iter()
+            .flat_map(|names| gather(names, &copies, own)),
+    );
+    let can_help = moved
+        .as_ref()
+        .err()
+        .is_none_or(|error| error.kind() == Kind::Conflict);
+    if moves.is_empty() || !can_help {
+        return moved;
+    }
+    for (volume, node) in moves {
+        move_volume(membership, volume, node).await?;
+    }
+    move_misplaced(membership, services).await
+}
+
+/// The sets of volumes that replicas mount together, directly or through other replicas.
+fn colocated<'s>(services: &'s [ServiceSpec], inherited: &'s Replicas) -> Vec<BTreeSet<&'s str>> {
+    let mut sets: Vec<BTreeSet<&str>> = Vec::new();
+    for spec in services {
+        let named = spec
+            .mounts()
+            .filter(|mount| SlotVolumes::of(mount).is_none());
+        let named = BTreeSet::from_iter(named.filter_map(local_volume));
+        let replicas = inherited.get(&spec.name).into_iter().flatten();
+        let anonymous =
+            replicas.map(|replica| replica.volumes.values().map(String::as_str).collect());
+        for anonymous in anonymous.chain([BTreeSet::new()]) {
+            let own = &named | &anonymous;
+            let others =
+                BTreeSet::from_iter(sets.extract_if(.., |set| !set.is_disjoint(&own)).flatten());
+            sets.push(&own | &others);
+        }
+    }
+    sets
+}
+
+/// The moves that bring a set to one of its nodes, preferably `own`. None if a deployed service uses one
+/// of the volumes, or if one is bound on several nodes.
+fn gather<'c>(
+    names: &BTreeSet<&str>,
+    bound: &'c [ClusterVolume],
+    own: &str,
+) -> Vec<(&'c str, &'c str)> {
+    let copies = Vec::from_iter(
+        bound
+            .iter()
+            .filter(|copy| names.contains(copy.name.as_str())),
+    );
+    let mut seen = BTreeSet::new();
+    let can_move = copies
+        .iter()
+        .all(|copy| copy.services.is_empty() && seen.insert(&copy.name));
+    let Some(target) = copies
+        .iter()
+        .min_by_key(|copy| copy.node != own)
+        .filter(|_| can_move)
+    else {
+        return Vec::new();
+    };
+    let elsewhere = copies.iter().filter(|copy| copy.node != target.node);
+    elsewhere
+        .map(|copy| (copy.name.as_str(), target.node.as_str()))
+        .collect()
+}
+
 /// Moves the volumes that are on a node where their services cannot run.
-pub(crate) async fn relocate(membership: &dyn Membership, services: &[ServiceSpec]) -> Result<()> {
+async fn move_misplaced(membership: &dyn Membership, services: &[ServiceSpec]) -> Result<()> {
     let request = Prepare {
         services: services.to_vec(),
         allow_empty: false,
