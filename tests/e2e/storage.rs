@@ -440,24 +440,38 @@ fn a_disk_that_fails_and_can_only_be_read() {
     lab.import("busybox", "example/busybox:1");
     lab.orc_line("run -d --name runs example/busybox:1 sleep 100000")
         .ok();
+    std::fs::write(disk.root.join("probe"), "readable").unwrap();
     // What a disk that fails leads to: the journal is given up and all writes are refused.
     run(Command::new("mount")
         .args(["-o", "remount,abort"])
         .arg(&disk.root));
+    // Some kernels, such as Linux 6.12, refuse reads too.
+    let is_readable = std::fs::read(disk.root.join("probe")).is_ok();
+    let cause = if is_readable {
+        "ead-only file system"
+    } else {
+        "nput/output error"
+    };
     let text = lab.orc_line("create example/busybox:1 true").refused();
-    assert!(text.contains("ead-only file system"), "{text}");
-    assert!(
-        text.contains("container") || text.contains("create directory"),
-        "{text}"
-    );
-    lab.orc_line("exec runs true").ok();
+    assert!(text.contains(cause), "{text}");
+    if is_readable {
+        assert!(
+            text.contains("container") || text.contains("create directory"),
+            "{text}"
+        );
+        lab.orc_line("exec runs true").ok();
+        assert!(lab.orc_line("images").ok().contains("example/busybox"));
+    }
     assert!(lab.orc_line("ps").ok().contains("runs"));
-    assert!(lab.orc_line("images").ok().contains("example/busybox"));
     let text = lab.orc_line("rmi -f example/busybox:1").refused();
-    assert!(text.contains("ead-only file system"), "{text}");
+    assert!(text.contains(cause), "{text}");
     lab.orc_line("kill runs").ok();
     lab.orc_line("daemon stop").ok();
     disk.unmount();
+    // Another test's mount namespace may keep the failed file system alive, and mount(8) would reuse its loop device.
+    let copy = disk.image.with_extension("copy");
+    std::fs::copy(&disk.image, &copy).unwrap();
+    std::fs::rename(copy, &disk.image).unwrap();
     run(Command::new("e2fsck").args(["-f", "-y"]).arg(&disk.image));
     disk.mount();
     assert!(lab.orc_line("images").ok().contains("example/busybox"));
