@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("linux", &["base"]),
+    ("tls", &["base"]),
     ("host", &["base"]),
     ("spec", &["base", "host"]),
-    ("image", &["base", "linux", "host", "spec"]),
+    ("image", &["base", "tls", "linux", "host", "spec"]),
     ("build", &["base", "linux", "host", "spec", "image"]),
-    ("runtime", &["base", "linux", "host"]),
+    ("runtime", &["base", "tls", "linux", "host"]),
     ("net", &["base", "linux", "host"]),
     (
         "engine",
@@ -24,8 +25,8 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("telemetry", &["base", "host", "net", "engine"]),
-    ("proxy", &["base", "host"]),
-    ("ingress", &["base", "host", "proxy"]),
+    ("proxy", &["base", "tls", "host"]),
+    ("ingress", &["base", "tls", "host", "proxy"]),
     ("docker", &["base", "host", "spec"]),
     (
         "buildkit",
@@ -34,11 +35,11 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("compose", &["base", "host", "spec"]),
     ("store", &["base"]),
     ("kube", &["base", "store"]),
-    ("apiserver", &["base", "store", "kube"]),
+    ("apiserver", &["base", "tls", "store", "kube"]),
     ("swarm", &["base", "host", "kube"]),
     (
         "cluster",
-        &["base", "host", "spec", "kube", "swarm", "ingress"],
+        &["base", "tls", "host", "spec", "kube", "swarm", "ingress"],
     ),
     (
         "node",
@@ -58,13 +59,14 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "attention",
-        &["base", "compose", "docker", "host", "kube", "swarm"],
+        &["base", "tls", "compose", "docker", "host", "kube", "swarm"],
     ),
     ("ui", &["base", "compose", "host", "spec"]),
     (
         "client",
         &[
-            "base", "build", "compose", "docker", "engine", "host", "image", "linux", "spec", "ui",
+            "base", "tls", "build", "compose", "docker", "engine", "host", "image", "linux",
+            "spec", "ui",
         ],
     ),
     (

@@ -12,12 +12,9 @@ use base64::prelude::BASE64_STANDARD;
 use orc_base::{Error, Result, bridge_net};
 use orc_kube::json::text;
 use orc_kube::kinds::SERVICE;
-use orc_kube::pki::foreign;
 use orc_kube::{Objects, Target};
 use reqwest::{Client, ClientBuilder, Method, RequestBuilder};
 use rustls::client::ResolvesClientCert;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tower::util::MapFutureLayer;
@@ -36,6 +33,20 @@ pub(crate) enum Trust {
     Bundle(Vec<u8>),
     /// Any.
     Anyone,
+}
+
+impl Trust {
+    pub(crate) fn config(&self) -> Result<rustls::ClientConfig> {
+        let trust = match self {
+            Self::System => orc_tls::Trust::Roots(orc_tls::system_roots()),
+            Self::Bundle(pem) => match orc_tls::certificates(pem) {
+                Ok(roots) if !roots.is_empty() => orc_tls::Trust::Roots(roots),
+                _ => return Err(Error::invalid("the CA bundle has no valid certificate")),
+            },
+            Self::Anyone => orc_tls::Trust::Any,
+        };
+        Ok(orc_tls::client(trust, None))
+    }
 }
 
 /// Where requests go.
@@ -145,11 +156,7 @@ impl Outbound {
     }
 
     fn client(&self, endpoint: &Endpoint) -> Result<Client> {
-        let mut tls = foreign::client(match &endpoint.trust {
-            Trust::System => Some(rustls_native_certs::load_native_certs().certs),
-            Trust::Bundle(pem) => Some(CertificateDer::pem_slice_iter(pem).flatten().collect()),
-            Trust::Anyone => None,
-        })?;
+        let mut tls = endpoint.trust.config()?;
         if let Some(certificate) = &self.certificate {
             tls.client_auth_cert_resolver = certificate.clone();
         }

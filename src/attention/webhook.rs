@@ -106,15 +106,9 @@ impl Webhook {
     }
 
     fn client(&self) -> Result<Client> {
-        // Plain HTTP must work on a host without CA certificates.
-        let uses_tls = self
-            .proxy
-            .iter()
-            .chain([&self.url])
-            .any(|url| url.scheme() == "https");
-        let roots = uses_tls.then(|| rustls_native_certs::load_native_certs().certs);
+        let trust = orc_tls::Trust::Roots(orc_tls::system_roots());
         let mut builder = Client::builder()
-            .tls_backend_preconfigured(orc_kube::pki::foreign::client(roots)?)
+            .tls_backend_preconfigured(orc_tls::client(trust, None))
             .http1_only()
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orc_base::{Context, Error, Kind, Result, fs};
+use orc_base::{Context, Error, Kind, Result};
 use orc_docker::client::Dial;
 use orc_host::sandbox::Connection;
+use orc_tls::{Identity, Trust};
 use orc_ui::out;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -63,48 +62,21 @@ impl Tls {
                 "skipping TLS verification is not supported: the server's certificate is verified",
             );
         }
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.ca {
-            Some(file) => pem::<CertificateDer<'static>>(file)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        let invalid = |error: rustls::Error| Error::invalid(format!("set up TLS: {error}"));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(invalid)?
-            .with_root_certificates(roots);
-        let config = match (&self.cert, &self.key) {
-            (Some(cert), Some(key)) => {
-                let key = pem::<PrivateKeyDer<'static>>(key)?.swap_remove(0);
-                builder
-                    .with_client_auth_cert(pem(cert)?, key)
-                    .map_err(invalid)?
-            }
-            (None, None) => builder.with_no_client_auth(),
+        let roots = match &self.ca {
+            Some(file) => orc_tls::read_certificates(file)?,
+            None => orc_tls::system_roots(),
+        };
+        let identity = match (&self.cert, &self.key) {
+            (Some(cert), Some(key)) => Some(Identity::read(cert, key)?),
+            (None, None) => None,
             _ => {
                 return Err(Error::invalid(
                     "a TLS client certificate and its key must be given together",
                 ));
             }
         };
-        Ok(Arc::new(config).into())
+        Ok(Arc::new(orc_tls::client(Trust::Roots(roots), identity)).into())
     }
-}
-
-/// The objects of one type in a PEM file: at least one.
-fn pem<T: PemObject>(file: &Path) -> Result<Vec<T>> {
-    let bytes = fs::read_limited(file, MAX_PEM_BYTES)?;
-    let objects = T::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
-    objects
-        .ok()
-        .filter(|objects| !objects.is_empty())
-        .ok_or_else(|| {
-            Error::invalid(format!(
-                "{} is not the expected certificate or unencrypted key in PEM format",
-                file.display()
-            ))
-        })
 }
 
 pub(crate) struct Tcp {

@@ -10,7 +10,6 @@
 //! (`auth`).
 
 pub mod authority;
-pub mod foreign;
 pub mod identity;
 pub mod join;
 pub mod live;

@@ -4,13 +4,12 @@ use std::sync::{Arc, LazyLock};
 
 use orc_base::{Context as _, Result};
 use orc_host::sandbox::Connection;
-use orc_kube::pki::foreign;
+use orc_tls::Trust;
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
-static CONNECTOR: LazyLock<TlsConnector> = LazyLock::new(|| {
-    Arc::new(foreign::client(None).expect("there are no roots that could be invalid")).into()
-});
+static CONNECTOR: LazyLock<TlsConnector> =
+    LazyLock::new(|| Arc::new(orc_tls::client(Trust::Any, None)).into());
 
 /// Speaks TLS over a connection.
 pub(crate) async fn over(connection: Box<dyn Connection>) -> Result<Box<dyn Connection>> {

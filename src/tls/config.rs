@@ -1,0 +1,30 @@
+//! Builds the configuration.
+
+use std::sync::Arc;
+
+use rustls::ClientConfig;
+use rustls::crypto::ring::default_provider;
+use rustls::sign::SingleCertAndKey;
+
+use crate::pem::{Certificates, Identity};
+use crate::verifier::{Trust, Verifier};
+
+/// The host's CA certificates, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`. Each call reads the files.
+pub fn system_roots() -> Certificates {
+    rustls_native_certs::load_native_certs().certs
+}
+
+/// A client of TLS 1.2 and 1.3, without ALPN.
+pub fn client(trust: Trust, identity: Option<Identity>) -> ClientConfig {
+    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Verifier::new(trust)));
+    match identity {
+        Some(Identity(key)) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key)))
+        }
+        None => builder.with_no_client_auth(),
+    }
+}

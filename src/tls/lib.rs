@@ -1,0 +1,19 @@
+//! The TLS client configuration for every server outside the cluster's own PKI: registries, log
+//! collectors, webhooks, identity providers, ACME servers and the backends of routes.
+//!
+//! ```no_run
+//! use orc_tls::{Identity, Trust};
+//!
+//! let roots = [orc_tls::system_roots(), orc_tls::read_certificates("ca.pem".as_ref())?].concat();
+//! let identity = Identity::read("cert.pem".as_ref(), "key.pem".as_ref())?;
+//! let config = orc_tls::client(Trust::Roots(roots), Some(identity));
+//! # Ok::<(), orc_base::Error>(())
+//! ```
+
+mod config;
+mod pem;
+mod verifier;
+
+pub use config::{client, system_roots};
+pub use pem::{Certificates, Identity, certificates, read_certificates};
+pub use verifier::Trust;

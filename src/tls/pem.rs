@@ -1,0 +1,60 @@
+//! Reads certificates and keys in PEM format.
+
+use std::path::Path;
+
+use orc_base::{Context as _, Error, Result, fs};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+
+const MAX_PEM_BYTES: u64 = 4 << 20;
+
+/// A chain, or a bundle of roots.
+pub type Certificates = Vec<CertificateDer<'static>>;
+
+/// Parses a bundle, which may be empty. As in Go, a malformed block beside a valid one is skipped.
+pub fn certificates(pem: &[u8]) -> Result<Certificates> {
+    let blocks: Vec<_> = CertificateDer::pem_slice_iter(without_bom(pem)).collect();
+    if !blocks.is_empty() && blocks.iter().all(Result::is_err) {
+        return Err(Error::invalid("malformed PEM certificate"));
+    }
+    Ok(blocks.into_iter().flatten().collect())
+}
+
+/// Reads a file with at least one certificate.
+pub fn read_certificates(file: &Path) -> Result<Certificates> {
+    match certificates(&fs::read_limited(file, MAX_PEM_BYTES)?) {
+        Ok(all) if all.is_empty() => Err(Error::invalid("no certificate in PEM format")),
+        other => other,
+    }
+    .context(|| format!("read {}", file.display()))
+}
+
+fn without_bom(pem: &[u8]) -> &[u8] {
+    pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem)
+}
+
+/// A client certificate with its private key.
+#[derive(Debug, Clone)]
+pub struct Identity(pub(crate) CertifiedKey);
+
+impl Identity {
+    /// Fails if the key is not that of the first certificate.
+    pub fn new(chain: Certificates, key_pem: &[u8]) -> Result<Self> {
+        let key = PrivateKeyDer::from_pem_slice(without_bom(key_pem))
+            .map_err(|_| Error::invalid("not an unencrypted PEM private key"))?;
+        CertifiedKey::from_der(chain, key, &default_provider())
+            .map(Self)
+            .map_err(|error| {
+                Error::invalid(format!("cannot use the key with its certificate: {error}"))
+            })
+    }
+
+    /// Reads both from files.
+    pub fn read(certificate: &Path, key: &Path) -> Result<Self> {
+        let chain = read_certificates(certificate)?;
+        Self::new(chain, &fs::read_limited(key, MAX_PEM_BYTES)?)
+            .context(|| format!("read {}", key.display()))
+    }
+}
