@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use orc_base::{Context as _, Error, Result};
+use reqwest::{Proxy, Url};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -95,6 +96,13 @@ impl Config {
             webhook: webhook.transpose()?.map(WebhookAuthorizer::new),
             oidc,
         })
+    }
+
+    /// Reaches the OIDC provider through the HTTP proxy that `select` returns for a URL.
+    pub fn use_proxy(&self, select: impl Fn(&Url) -> Option<Url> + Send + Sync + 'static) {
+        if let Some(oidc) = &self.oidc {
+            oidc.keys.proxy.get_or_init(|| Proxy::custom(select));
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! HTTP requests that the API server makes: to webhooks, extension servers, identity providers and pods.
+//! HTTP requests that the API server makes: to webhooks, extension servers and pods.
 //!
 //! They use no proxy and follow no redirect, and each answer that is read whole is bounded in time and size.
 
@@ -141,17 +141,14 @@ impl Outbound {
         Ok(clients[&key].request(method, &endpoint.url))
     }
 
-    /// Posts a JSON body, or without one gets the URL, and reads a JSON answer.
+    /// Posts a JSON body and reads a JSON answer.
     pub(crate) async fn json(
         &self,
         endpoint: &Endpoint,
-        body: Option<&Value>,
+        body: &Value,
         timeout: Duration,
     ) -> Result<Value> {
-        let request = match body {
-            Some(body) => self.request(Method::POST, endpoint)?.json(body),
-            None => self.request(Method::GET, endpoint)?,
-        };
+        let request = self.request(Method::POST, endpoint)?.json(body);
         read_json(request, &endpoint.url, timeout).await
     }
 

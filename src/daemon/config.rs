@@ -150,6 +150,11 @@ impl Config {
         if let Some(webhook) = &mut config.alerts {
             webhook.proxy = proxy::select(&config.engine.registries.proxies, &webhook.url)?;
         }
+        let proxies = config.engine.registries.proxies.clone();
+        config
+            .manager
+            .api
+            .use_proxy(move |url| proxy::select(&proxies, url).ok()?);
         if keys.get("debug") == Some(&Value::Bool(true)) {
             config.log_level = "debug";
         }

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::{DecodingKey, EncodingKey};
 use orc_base::id::{hex, random_bytes};
 use orc_base::{Error, Result, Time};
 use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair,
-    UnparsedPublicKey,
-};
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
+
+use crate::auth::jws;
 
 /// Who says so.
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
@@ -100,19 +100,14 @@ impl Claims {
     }
 }
 
-#[derive(Serialize, Deserialize)]
-struct Header {
-    alg: String,
-    kid: String,
-}
-
 /// The keys that sign and verify. Clones are the same: what one learns, all know.
 #[derive(Clone, Default)]
 pub struct Keys(Arc<OnceLock<Arc<Vec<Key>>>>);
 
 struct Key {
     id: String,
-    pair: EcdsaKeyPair,
+    private: EncodingKey,
+    public: DecodingKey,
 }
 
 impl Keys {
@@ -127,15 +122,17 @@ impl Keys {
     /// From what [`Keys::generate`] made; the first one signs. `Invalid` when one is no key, or there is
     /// none.
     pub fn load<'k>(keys: impl IntoIterator<Item = &'k [u8]>) -> Result<Self> {
-        let random = SystemRandom::new();
         let keys = keys
             .into_iter()
             .map(|bytes| {
-                let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
-                let pair = EcdsaKeyPair::from_pkcs8(algorithm, bytes, &random)
+                let pair = jws::key_pair(bytes)
                     .map_err(|_| Error::invalid("invalid token signing key"))?;
                 let id = URL_SAFE_NO_PAD.encode(digest(&SHA256, pair.public_key().as_ref()));
-                Ok(Key { id, pair })
+                Ok(Key {
+                    id,
+                    private: EncodingKey::from_ec_der(bytes),
+                    public: DecodingKey::from_ec_der(pair.public_key().as_ref()),
+                })
             })
             .collect::<Result<Vec<_>>>()?;
         if keys.is_empty() {
@@ -156,7 +153,8 @@ impl Keys {
     /// The public keys, as a JSON Web Key Set.
     pub fn public(&self) -> Result<serde_json::Value> {
         let key = |key: &Key| {
-            let (x, y) = key.pair.public_key().as_ref()[1..].split_at(32);
+            let point = key.public.try_get_as_bytes().expect("an EC key");
+            let (x, y) = point[1..].split_at(32);
             let [x, y] = [x, y].map(|half| URL_SAFE_NO_PAD.encode(half));
             serde_json::json!({ "use": "sig", "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": key.id, "x": x, "y": y })
         };
@@ -171,26 +169,25 @@ impl Keys {
     /// A token.
     pub fn sign(&self, claims: &Claims) -> Result<String> {
         let key = &self.known()?[0];
-        let header = Header {
-            alg: "ES256".to_owned(),
-            kid: key.id.clone(),
-        };
-        let part = |json: Vec<u8>| URL_SAFE_NO_PAD.encode(json);
-        let (header, body) = (serde_json::to_vec(&header)?, serde_json::to_vec(claims)?);
-        let signed = format!("{}.{}", part(header), part(body));
-        let signature = key
-            .pair
-            .sign(&SystemRandom::new(), signed.as_bytes())
-            .map_err(|_| Error::internal("failed to sign the token"))?;
-        let signature = URL_SAFE_NO_PAD.encode(signature);
-        Ok(format!("{signed}.{signature}"))
+        jws::sign(claims, &key.id, &key.private)
+            .map_err(|error| Error::internal(format!("sign the token: {error}")))
     }
 
     /// What a token says, when it is one of ours, good now, and for one of `audiences`. `Denied`
     /// otherwise; the text has nothing of the token in it.
     pub fn verify(&self, token: &str, audiences: &[String], now: Time) -> Result<Claims> {
-        let claims = Self::claims(self.known()?, token)
-            .ok_or_else(|| Error::denied("the token was not issued by this cluster"))?;
+        if token.len() > MAX_TOKEN {
+            return Err(Error::denied("the token is too long"));
+        }
+        let keys = self.known()?.iter().map(|key| &key.public);
+        let own = [ISSUER.to_owned()];
+        let audiences = if audiences.is_empty() {
+            &own
+        } else {
+            audiences
+        };
+        let claims: Claims = jws::verify(token, keys, ISSUER, audiences)
+            .ok_or_else(|| Error::denied("the token was not issued by this cluster"))??;
         let now = now.secs();
         if now >= claims.exp {
             return Err(Error::denied("the token has expired"));
@@ -198,33 +195,7 @@ impl Keys {
         if now + LEEWAY_S < claims.nbf {
             return Err(Error::denied("the token is not valid yet"));
         }
-        let is_ours = |audience: &String| match audiences {
-            [] => audience == ISSUER,
-            wanted => wanted.contains(audience),
-        };
-        if claims.iss != ISSUER || !claims.aud.iter().any(is_ours) {
-            return Err(Error::denied("invalid token issuer or audience"));
-        }
         Ok(claims)
-    }
-
-    fn claims(keys: &[Key], token: &str) -> Option<Claims> {
-        if token.len() > MAX_TOKEN {
-            return None;
-        }
-        let (signed, signature) = token.rsplit_once('.')?;
-        let (header, body) = signed.split_once('.')?;
-        let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).ok();
-        let header: Header = serde_json::from_slice(&decode(header)?).ok()?;
-        // The algorithm is ours to choose, never the token's.
-        if header.alg != "ES256" {
-            return None;
-        }
-        let key = keys.iter().find(|key| key.id == header.kid)?;
-        UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.pair.public_key().as_ref())
-            .verify(signed.as_bytes(), &decode(signature)?)
-            .ok()?;
-        serde_json::from_slice(&decode(body)?).ok()
     }
 }
 

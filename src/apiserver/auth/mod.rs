@@ -3,8 +3,6 @@
 //! `user` is what everything else speaks of; `authenticator` finds it from a certificate or a bearer token
 //! (`jwt`: those of service accounts), and asks again while a request lasts; `rules` is the table of
 //! who may do what (`decision`: its questions and answers), and `node` what a machine may do beyond it, which depends on the objects themselves.
-//!
-//! Kubernetes' RBAC objects are not here: the table is fixed until those kinds come.
 
 pub mod authenticator;
 pub mod decision;
@@ -19,3 +17,6 @@ pub(crate) mod rbac;
 pub(crate) mod rules;
 pub(crate) mod static_tokens;
 pub(crate) mod webhook;
+
+mod jws;
+mod oidc_keys;

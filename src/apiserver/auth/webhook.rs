@@ -53,11 +53,7 @@ impl WebhookAuthorizer {
             return allowed;
         }
         let review = json!({ "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec });
-        match self
-            .outbound
-            .json(&self.endpoint, Some(&review), TIMEOUT)
-            .await
-        {
+        match self.outbound.json(&self.endpoint, &review, TIMEOUT).await {
             Ok(answer) => {
                 let allowed =
                     answer["status"]["allowed"] == true && answer["status"]["denied"] != true;

@@ -29,7 +29,7 @@ pub(crate) async fn convert(
         let called = async {
             let endpoint = Endpoint::of(cluster, &webhook["clientConfig"]).await?;
             let answer = outbound
-                .json(&endpoint, Some(&review(webhook, &others, &wanted)), TIMEOUT)
+                .json(&endpoint, &review(webhook, &others, &wanted), TIMEOUT)
                 .await?;
             accept(&answer["response"], &mut others, &wanted)
         };

@@ -162,7 +162,7 @@ async fn exchange(
     let answer = request
         .cluster
         .outbound
-        .json(&endpoint, Some(&body), timeout)
+        .json(&endpoint, &body, timeout)
         .await?;
     match &answer["response"] {
         response if !response.is_object() => Err(Error::invalid("webhook response was absent")),

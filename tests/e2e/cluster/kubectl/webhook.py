@@ -54,7 +54,16 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         if self.path == "/.well-known/openid-configuration":
             issuer = f"https://{self.headers['Host']}"
-            return self.answer({"issuer": issuer, "jwks_uri": f"{issuer}/keys"})
+            return self.answer({"issuer": issuer, "jwks_uri": f"{issuer}/moved"})
+        if self.path == "/moved":
+            self.send_response(302)
+            self.send_header("Location", "/keys")
+            self.send_header("Content-Length", "0")
+            return self.end_headers()
+        if self.path == "/keys" and pathlib.Path("stall").exists():
+            pathlib.Path("stalling").touch()
+            self.rfile.read(1)
+            return pathlib.Path("timed-out").touch()
         if self.path == "/keys":
             return self.answer(json.loads(pathlib.Path("keys.json").read_text()))
         if self.path.split("?")[0].endswith("/v1"):
