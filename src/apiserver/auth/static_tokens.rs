@@ -15,6 +15,16 @@ fn hash(token: &str) -> Vec<u8> {
     digest(&SHA256, token.as_bytes()).as_ref().to_vec()
 }
 
+/// Each line is read alone, so that a missing quote cannot turn the next token into a group's name.
+fn record(line: &str) -> csv::StringRecord {
+    let mut reader = csv::Reader::from_reader(line.as_bytes());
+    reader.headers().cloned().unwrap_or_default()
+}
+
+fn unquoted(field: &str) -> String {
+    field.trim().trim_matches('"').to_owned()
+}
+
 impl StaticTokens {
     pub(crate) fn user(&self, token: &str) -> Option<User> {
         self.0.get(&hash(token)).cloned()
@@ -31,9 +41,15 @@ impl FromStr for StaticTokens {
             .enumerate()
             .filter(|(_, line)| !line.trim().is_empty())
         {
-            let mut fields = line
-                .split(',')
-                .map(|field| field.trim().trim_matches('"').to_owned());
+            let record = record(line);
+            // Quotes after a space are not CSV, but existing files have them.
+            let mut fields = record.iter().map(|field| {
+                if field.starts_with([' ', '\t']) {
+                    unquoted(field)
+                } else {
+                    field.trim().to_owned()
+                }
+            });
             let required =
                 [fields.next(), fields.next()].map(|field| field.filter(|field| !field.is_empty()));
             let ([Some(token), Some(name)], Some(uid)) = (required, fields.next()) else {
@@ -42,7 +58,13 @@ impl FromStr for StaticTokens {
                     index + 1
                 )));
             };
-            let groups: Vec<String> = fields.filter(|group| !group.is_empty()).collect();
+            let groups: Vec<String> = record
+                .iter()
+                .skip(3)
+                .flat_map(|groups| groups.split(','))
+                .map(unquoted)
+                .filter(|group| !group.is_empty())
+                .collect();
             users.insert(
                 hash(&token),
                 User {
@@ -52,5 +74,23 @@ impl FromStr for StaticTokens {
             );
         }
         Ok(Self(users))
+    }
+}
+
+#[test]
+fn fields_are_quoted_as_in_rfc_4180() {
+    for (line, name, groups) in [
+        (r#"t,"Lee, Ann",1,"dev""#, "Lee, Ann", "dev"),
+        (r#""t","Ann ""A""",1,"dev,qa""#, r#"Ann "A""#, "dev qa"),
+        (r#"t, "ann", 1, "dev, qa""#, "ann", "dev qa"),
+        ("t,ann,1,dev,qa", "ann", "dev qa"),
+        ("t,ann,1,\"dev\r\nu,bo,2", "ann", "dev"),
+    ] {
+        let user = line.parse::<StaticTokens>().unwrap().user("t").unwrap();
+        assert_eq!((&*user.name, &*user.uid), (name, "1"), "{line}");
+        assert_eq!(
+            user.groups.join(" "),
+            format!("{groups} system:authenticated")
+        );
     }
 }
