@@ -1,7 +1,7 @@
 //! What every cluster begins with: its first namespaces, roles and storage class, and the service by which pods find the API.
 //!
-//! Safe to run at every start and on every member: what is there is left as it is. The endpoints of the
-//! service are written by whoever knows where the API listens; what new namespaces get is a controller's.
+//! Safe to run at every start and on every member: what exists is kept, and default roles regain what they lack.
+//! The endpoints of the service are written by whoever knows where the API listens; what new namespaces get is a controller's.
 
 use orc_base::Time;
 use serde_json::json;
@@ -29,8 +29,11 @@ pub async fn begin(objects: &dyn Objects, settings: &Settings, port: u16) -> Res
     for name in NAMESPACE.lasting {
         make(objects, Object::new("v1", "Namespace", "", name)).await?;
     }
-    for object in default_roles::others() {
-        make(objects, object).await?;
+    for object in default_roles::others()
+        .into_iter()
+        .chain([default_roles::cluster_admin()])
+    {
+        reconcile(objects, object).await?;
     }
     for (name, value) in SYSTEM_PRIORITIES {
         let mut class = Object::new(&PRIORITY_CLASS.api_version(), PRIORITY_CLASS.kind, "", name);
@@ -77,6 +80,30 @@ async fn first_start(objects: &dyn Objects) -> Result<()> {
     class.set(&["volumeBindingMode"], "WaitForFirstConsumer");
     make(objects, class).await?;
     make(objects, default_roles::cluster_admin()).await
+}
+
+/// Creates a default role or binding, or adds what the stored one lacks.
+async fn reconcile(objects: &dyn Objects, default: Object) -> Result<()> {
+    let kind = kinds::by_kind(default.api_version(), default.kind()).expect("a built-in kind");
+    let target = Target::of(kind, &default);
+    let stored = match objects.get(&target, "").await {
+        Err(status) if status.reason() == Reason::NotFound => return make(objects, default).await,
+        found => found?,
+    };
+    let merged = default_roles::merge(stored.clone(), &default);
+    // An admission webhook that refuses this must not keep the controllers from starting.
+    if merged != stored
+        && let Err(status) = objects
+            .update(&target, merged, &WriteOptions::by("orc"))
+            .await
+    {
+        tracing::warn!(
+            name = default.name(),
+            error = status.message(),
+            "cannot restore a default role"
+        );
+    }
+    Ok(())
 }
 
 async fn exists(objects: &dyn Objects, target: &Target) -> Result<bool> {
@@ -153,6 +180,44 @@ mod tests {
         let target = Target::new(&SERVICE, "default", "kubernetes");
         let service = objects.get(&target, "").await.unwrap();
         assert_eq!(service.text(&["spec", "clusterIP"]), "10.96.0.1");
+    }
+
+    #[tokio::test]
+    async fn default_roles_regain_their_rules_unless_they_opt_out() {
+        let settings = Settings::default();
+        let (store, clock) = (MemoryStore::default(), FakeClock::default());
+        let objects = LocalObjects::new(Arc::new(store), Arc::new(clock), settings.clone());
+        begin(&objects, &settings, 6443).await.unwrap();
+        let rule = json!({ "verbs": ["get"], "apiGroups": [""], "resources": ["nodes"] });
+        let subject =
+            json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "ann" });
+        for (kind, name, field, own) in [
+            (&CLUSTER_ROLE, "system:aggregate-to-view", "rules", rule),
+            (&CLUSTER_ROLE_BINDING, "cluster-admin", "subjects", subject),
+        ] {
+            let target = Target::new(kind, "", name);
+            let read = async || {
+                objects
+                    .get(&target, "")
+                    .await
+                    .unwrap()
+                    .list(&[field])
+                    .to_vec()
+            };
+            for (autoupdate, restored) in [("true", read().await), ("false", vec![])] {
+                let annotations =
+                    json!({ "rbac.authorization.kubernetes.io/autoupdate": autoupdate });
+                let edit = Patch::Merge(
+                    json!({ "metadata": { "annotations": annotations }, field: [own] }),
+                );
+                objects
+                    .patch(&target, &edit, &WriteOptions::by("test"))
+                    .await
+                    .unwrap();
+                begin(&objects, &settings, 6443).await.unwrap();
+                assert_eq!(read().await, [vec![own.clone()], restored].concat());
+            }
+        }
     }
 
     #[tokio::test]

@@ -12,6 +12,7 @@ pub(crate) const CLUSTER_ADMIN: &str = "cluster-admin";
 /// With this annotation, a ClusterRoleBinding applies to service accounts only in their own namespaces.
 pub(crate) const OWN_NAMESPACE: &str = "orc.dev/own-namespace";
 const LEGACY: &str = "orc:service-accounts-read-own-namespace";
+const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 const AGGREGATE_TO: &str = "rbac.authorization.k8s.io/aggregate-to-";
 
 const READ: &str = "get list watch";
@@ -146,7 +147,10 @@ fn binding(role: &str, group: &str) -> Object {
     let kind = &CLUSTER_ROLE_BINDING;
     let mut binding = Object::new(&kind.api_version(), kind.kind, "", role);
     binding.set(&["roleRef"], json!({ "kind": "ClusterRole", "name": role }));
-    binding.set(&["subjects"], json!([{ "kind": "Group", "name": group }]));
+    binding.set(
+        &["subjects"],
+        json!([{ "apiGroup": kind.group, "kind": "Group", "name": group }]),
+    );
     binding
 }
 
@@ -215,4 +219,28 @@ pub(crate) fn others() -> Vec<Object> {
         all.extend([part, role]);
     }
     all
+}
+
+/// Adds the labels, rules, selectors and subjects of `default` that `stored` lacks. Nothing is removed.
+pub(crate) fn merge(mut stored: Object, default: &Object) -> Object {
+    let role = ["roleRef", "name"];
+    if stored.annotation(AUTOUPDATE) == Some("false") || stored.text(&role) != default.text(&role) {
+        return stored;
+    }
+    for (key, value) in default.labels() {
+        stored.set_default(&["metadata", "labels", key], value);
+    }
+    for path in [
+        &["rules"][..],
+        &["subjects"],
+        &["aggregationRule", "clusterRoleSelectors"],
+    ] {
+        for item in default.list(path) {
+            if !stored.list(path).contains(item) {
+                let all = [stored.list(path), std::slice::from_ref(item)].concat();
+                stored.set(path, all);
+            }
+        }
+    }
+    stored
 }
