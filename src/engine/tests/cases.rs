@@ -439,7 +439,7 @@ async fn a_crash_in_between_is_put_right(bed: Arc<Bed>) {
     tokio::time::sleep(Duration::from_millis(100)).await;
     // As if its record had never been acknowledged: a program runs that nobody owns.
     let directory = bed.path("data/containers").join(&half.id);
-    for file in ["container.json", "state.json", "logs/log"] {
+    for file in ["container.json", "created", "state.json", "logs/log"] {
         std::fs::remove_file(directory.join(file)).expect(file);
     }
     std::fs::create_dir_all(bed.path("run/containers").join("0".repeat(64))).expect("a stray");
