@@ -13,6 +13,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("linux", &["base"]),
     ("tls", &["base"]),
     ("host", &["base"]),
+    ("identity", &["base"]),
     ("spec", &["base", "host"]),
     ("image", &["base", "tls", "linux", "host", "spec"]),
     ("build", &["base", "linux", "host", "spec", "image"]),
@@ -21,30 +22,33 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "engine",
         &[
-            "base", "linux", "host", "spec", "image", "build", "runtime", "net",
+            "base", "identity", "linux", "host", "spec", "image", "build", "runtime", "net",
         ],
     ),
     ("telemetry", &["base", "host", "net", "engine"]),
     ("proxy", &["base", "tls", "host"]),
-    ("ingress", &["base", "tls", "host", "proxy"]),
+    ("ingress", &["base", "identity", "tls", "host", "proxy"]),
     ("docker", &["base", "host", "spec"]),
     (
         "buildkit",
         &["base", "linux", "host", "spec", "image", "docker"],
     ),
-    ("compose", &["base", "host", "spec"]),
+    ("compose", &["base", "identity", "host", "spec"]),
     ("store", &["base"]),
-    ("kube", &["base", "store"]),
-    ("apiserver", &["base", "tls", "store", "kube"]),
-    ("swarm", &["base", "host", "kube"]),
+    ("kube", &["base", "identity", "store"]),
+    ("apiserver", &["base", "identity", "tls", "store", "kube"]),
+    ("swarm", &["base", "identity", "host", "kube"]),
     (
         "cluster",
-        &["base", "tls", "host", "spec", "kube", "swarm", "ingress"],
+        &[
+            "base", "identity", "tls", "host", "spec", "kube", "swarm", "ingress",
+        ],
     ),
     (
         "node",
         &[
             "base",
+            "identity",
             "host",
             "net",
             "engine",

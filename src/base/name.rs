@@ -87,6 +87,24 @@ impl fmt::Debug for Name {
     }
 }
 
+/// The nearest RFC 1123 label: lower-case letters, digits and inner hyphens. It may be empty.
+pub fn dns_label(text: &str) -> String {
+    const MAX_LABEL: usize = 63;
+    let plain = text.to_ascii_lowercase();
+    let plain = plain.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let cut: String = plain.trim_matches('-').chars().take(MAX_LABEL).collect();
+    cut.trim_end_matches('-').to_owned()
+}
+
+/// The nearest RFC 1035 label, which starts with a letter and is a valid name for every kind.
+pub fn rfc1035_label(text: &str) -> String {
+    let plain = dns_label(text);
+    if plain.starts_with(|c: char| c.is_ascii_digit()) {
+        return dns_label(&format!("n{plain}"));
+    }
+    plain
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

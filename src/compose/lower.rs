@@ -310,6 +310,11 @@ fn container_labels(
         })
         .collect();
     let mut all = service.labels.clone();
+    all.extend(
+        service
+            .identity_label()
+            .map(|value| (orc_identity::LABEL.into(), value)),
+    );
     if project.findings.iter().any(|finding| {
         finding.severity == Severity::MissingAtStart
             && matches!(&finding.subject, Subject::Service(name) if *name == service.name)

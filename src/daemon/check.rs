@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 256 << 20;
 const DAMAGED: &str = "damaged";
 
 /// A path whose components may start with `*`, and what follows if such a file is set aside. The first match counts.
-const FILES: [(&str, Option<&str>); 14] = [
+const FILES: [(&str, Option<&str>); 15] = [
     ("compose/handover/*.json", None),
     (
         "compose/history/*.json",
@@ -41,6 +41,10 @@ const FILES: [(&str, Option<&str>); 14] = [
     (
         "ingress/local-ca",
         Some("restart the daemon, and trust its new CA"),
+    ),
+    (
+        "identity-ca.pem",
+        Some("restart the containers that have an identity"),
     ),
     ("ingress/*", Some(RECREATED)),
     (
@@ -140,7 +144,12 @@ fn files(root: &Path, repair: bool) -> Vec<CheckFinding> {
 
 fn verify(path: &Path) -> Result<()> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    if name == "local-ca" || name.starts_with("certificate-") {
+    if name == "identity-ca.pem" {
+        orc_identity::Authority::parse(&String::from_utf8_lossy(&fs::read_limited(
+            path, MAX_BYTES,
+        )?))
+        .map(drop)
+    } else if name == "local-ca" || name.starts_with("certificate-") {
         let text = fs::read_limited(path, MAX_BYTES)?;
         orc_proxy::check_certificate(&KeyPair::from_bundle(&String::from_utf8_lossy(&text)))
     } else {

@@ -1,6 +1,7 @@
 //! Automatic certificates: from a local CA for `*.localhost`, and from ACME for other hosts.
 
 mod acme;
+mod identity;
 mod issuer;
 mod local_ca;
 mod renewal;

@@ -14,9 +14,11 @@ use orc_docker::client::Dial;
 use orc_host::Host;
 use orc_host::sandbox::Connection;
 use orc_host::stream::{Bytes, Stream};
+use orc_identity::Svid;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
+use orc_kube::pki::workload::SigningRequest;
 use orc_kube::remote::{Member, RemoteObjects};
 use orc_kube::streams::Log;
 use orc_kube::{Object, Objects, Target};
@@ -83,6 +85,10 @@ pub(crate) struct Others {
 impl Peers for Others {
     async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>> {
         Ok(self.calls.image(node, name).await?.boxed())
+    }
+
+    async fn identity(&self, request: &SigningRequest) -> Result<Svid> {
+        self.api.identity(request).await
     }
 
     async fn token(&self, namespace: &str, account: &str, request: Object) -> Result<Object> {

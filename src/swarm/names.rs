@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+pub use orc_base::name::{dns_label, rfc1035_label as label};
 use orc_base::{Error, Result};
 use orc_host::swarm::STACK;
 use orc_kube::Object;
@@ -16,8 +17,6 @@ const PROJECT: &str = "com.docker.compose.project";
 const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 /// Where things are that belong to no stack.
 pub const DEFAULT: &str = "default";
-/// The longest label of Kubernetes.
-const LONGEST: usize = 63;
 
 /// A namespace and a name in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -61,23 +60,6 @@ impl NamespacedName {
             false => Ok(place),
         }
     }
-}
-
-/// The nearest RFC 1123 label: lower-case letters, digits and inner hyphens. It may be empty.
-pub fn dns_label(text: &str) -> String {
-    let plain = text.to_ascii_lowercase();
-    let plain = plain.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-    let cut: String = plain.trim_matches('-').chars().take(LONGEST).collect();
-    cut.trim_end_matches('-').to_owned()
-}
-
-/// The nearest RFC 1035 label, which starts with a letter and is a valid name for every kind.
-pub fn label(text: &str) -> String {
-    let plain = dns_label(text);
-    if plain.starts_with(|c: char| c.is_ascii_digit()) {
-        return dns_label(&format!("n{plain}"));
-    }
-    plain
 }
 
 /// What Docker's users call a workload, whoever made it.

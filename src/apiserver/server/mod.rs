@@ -23,6 +23,7 @@ mod body;
 mod discovery;
 mod duplicates;
 mod handshake;
+mod identity;
 mod options;
 mod paths;
 mod proxy;

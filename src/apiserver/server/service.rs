@@ -79,6 +79,9 @@ impl Service {
         let credential = credential(&head.headers, peer)?;
         refuse_browsers(&head.headers, &credential)?;
         let sender = self.state.user(&credential).await?;
+        if head.method == Method::POST && head.uri.path() == orc_kube::pki::workload::PATH {
+            return crate::server::identity::answer(&self.state, &sender, body).await;
+        }
         let impersonation = Impersonation::read(&head.headers)?;
         let (user, audited) = match &impersonation {
             Some(asked) => {

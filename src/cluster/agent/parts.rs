@@ -10,6 +10,8 @@ use orc_base::{Clock, Error, Result};
 use orc_host::Host;
 use orc_host::cluster::POD_NETWORK;
 use orc_host::stream::{Bytes, Stream};
+use orc_identity::Svid;
+use orc_kube::pki::workload::SigningRequest;
 use orc_kube::{Object, Objects};
 use tokio::sync::watch;
 
@@ -88,6 +90,11 @@ impl Default for Settings {
 pub trait Peers: Send + Sync {
     /// An image that a node has, as an archive for [`orc_host::Images::load_images`].
     async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>>;
+
+    /// The certificate of a pod's identity volume.
+    async fn identity(&self, _request: &SigningRequest) -> Result<Svid> {
+        Err(Error::unsupported("this node cannot reach a manager"))
+    }
 
     /// A token of a service account: what `POST …/serviceaccounts/ACCOUNT/token` answers to a
     /// `TokenRequest`.

@@ -18,6 +18,8 @@ pub(crate) struct Projected {
     pub(crate) next: Option<Time>,
     /// What each volume has, in short.
     pub(crate) digests: BTreeMap<String, u64>,
+    /// When the certificate of each identity volume has to be renewed.
+    pub(crate) identities: BTreeMap<String, Time>,
     /// The tokens, and when each has to be renewed.
     pub(crate) tokens: BTreeMap<TokenRequest, (Vec<u8>, Time)>,
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::Result;
+use orc_identity::Authority;
 use orc_ingress::Vault;
 use orc_kube::kinds::SECRET;
 use orc_kube::{
@@ -66,6 +67,10 @@ impl Vault for Secrets {
             .filter(|name| name.starts_with(prefix))
             .map(str::to_owned)
             .collect())
+    }
+
+    async fn identity_authority(&self) -> Result<Authority> {
+        orc_kube::pki::workload::authority(&*self.0).await
     }
 
     async fn remove(&self, name: &str) -> Result<()> {

@@ -16,10 +16,11 @@ use crate::yaml::node::{Entry, Map, Node, Span, Trail};
 
 const PREFIX: &str = "x-orc-";
 const AUTOSCALE: &str = "x-orc-autoscale";
+const IDENTITY: &str = "x-orc-identity";
 const LINT: &str = "x-orc-lint";
 const ROUTE: &str = "x-orc-route";
 const SCHEDULE: &str = "x-orc-schedule";
-const KEYS: [&str; 4] = [AUTOSCALE, LINT, ROUTE, SCHEDULE];
+const KEYS: [&str; 5] = [AUTOSCALE, IDENTITY, LINT, ROUTE, SCHEDULE];
 
 /// The warning for a key that looks like one of orc's, but has no effect in the mapping at `parent`.
 pub(crate) fn unknown(key: &str, entry: &Entry, parent: &Trail<'_>) -> Option<String> {
@@ -93,6 +94,11 @@ impl Checker<'_> {
                 }
                 None => self.route(node, &trail)?,
             }
+        }
+        if let Some(node) = value(service, &[IDENTITY])
+            && let Err(error) = orc_identity::Settings::from_json(&json(node))
+        {
+            self.error(node, &trail.key(IDENTITY), error)?;
         }
         if let Some(node) = value(service, &[AUTOSCALE]) {
             self.autoscale(node, &trail.key(AUTOSCALE))?;

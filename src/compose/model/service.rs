@@ -23,6 +23,9 @@ pub struct Service {
     /// The settings of its autoscaler on a cluster.
     #[serde(rename = "x-orc-autoscale")]
     pub autoscale: Option<serde_json::Value>,
+    /// Its request for a SPIFFE certificate.
+    #[serde(rename = "x-orc-identity")]
+    pub identity: Option<serde_json::Value>,
     /// Its HTTP routes.
     #[serde(rename = "x-orc-route")]
     pub route: Option<serde_json::Value>,
@@ -229,6 +232,17 @@ pub struct Service {
 }
 
 impl Service {
+    /// The value of [`orc_identity::LABEL`] on its containers. The loader has checked the settings.
+    pub fn identity_label(&self) -> Option<String> {
+        let settings = self
+            .identity
+            .as_ref()
+            .and_then(|value| orc_identity::Settings::from_json(value).ok()?);
+        settings
+            .map(|settings| settings.label())
+            .or_else(|| self.labels.get(orc_identity::LABEL).cloned())
+    }
+
     /// How many replicas the file asks for: `global` is one a machine, and what a program stands for has
     /// none.
     pub fn replicas(&self) -> u64 {

@@ -35,6 +35,9 @@ pub(crate) fn divergence(
     {
         return Some("schedule changed");
     }
+    if service.identity_label().as_ref() != container.spec.labels.get(orc_identity::LABEL) {
+        return Some("identity changed");
+    }
     let wanted = given::inputs(project, service);
     // Whoever made it without the label knew of no inputs.
     let inputs = label(container, labels::INPUTS).unwrap_or(&wanted);

@@ -294,6 +294,11 @@ fn restart(project: &Project, service: &Service) -> Result<RestartPolicy> {
 /// Not those of a project: a node that runs some of its tasks must not take them for its own project.
 fn container_labels(project: &Project, service: &Service) -> Result<BTreeMap<String, String>> {
     let mut all = service.labels.clone();
+    all.extend(
+        service
+            .identity_label()
+            .map(|value| (orc_identity::LABEL.into(), value)),
+    );
     all.insert(STACK.to_owned(), project.name.clone());
     let depends_on = sidecars::awaited_by_tasks(project, service)?.into_iter();
     let depends_on = depends_on.map(|(name, dependency)| {

@@ -28,7 +28,7 @@ The *Merge* column shows how a value in a later file is combined with the value 
 tagged `!reset` or `!override`.
 
 Every mapping accepts extension keys that start with `x-`. orc preserves them but does not act on them, except for
-`x-orc-lint` (see [Lint rules](#lint-rules)), [`x-orc-route`](routes.md), [`x-orc-schedule`](compose-guide.md#scheduled-services) and [`x-orc-autoscale`](kubernetes.md#cronjobs-and-autoscaling). Another `x-orc-*` key gets a warning. Variables are interpolated in all values, but not in keys.
+`x-orc-lint` (see [Lint rules](#lint-rules)), [`x-orc-route`](routes.md), [`x-orc-identity`](identity.md), [`x-orc-schedule`](compose-guide.md#scheduled-services) and [`x-orc-autoscale`](kubernetes.md#cronjobs-and-autoscaling). Another `x-orc-*` key gets a warning. Variables are interpolated in all values, but not in keys.
 ";
 
 /// The sections of the page: the key at the top of a file, and a title.

@@ -39,6 +39,7 @@ pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
             "invalid value {action:?} of the label orc.dev/health-on-failure: use `restart` or `none`"
         )));
     }
+    orc_identity::Settings::from_labels(&spec.labels)?;
     if let Some(text) = spec.labels.get(SCHEDULE_LABEL) {
         text.parse::<Schedule>()
             .map_err(|error| error.within(format!("label {SCHEDULE_LABEL}")))?;

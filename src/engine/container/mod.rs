@@ -7,6 +7,7 @@ pub(crate) mod commit;
 pub(crate) mod create;
 pub(crate) mod dependencies;
 pub(crate) mod health;
+mod identity;
 pub(crate) mod inspect;
 pub(crate) mod lifecycle;
 pub(crate) mod names;

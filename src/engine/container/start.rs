@@ -27,7 +27,7 @@ use crate::container::actions::{perform, tear_down};
 use crate::container::cell::{Cell, Run};
 use crate::container::lifecycle::Event;
 use crate::container::supervise::supervise;
-use crate::container::{inspect, restart_marker, schedule};
+use crate::container::{identity, inspect, restart_marker, schedule};
 use crate::core::{Core, ExitAction, blocking};
 use crate::isolation::users;
 use crate::network::{endpoints, links, overlays, sysctls};
@@ -278,10 +278,11 @@ fn prepare(core: &Core, record: &ContainerRecord) -> Result<Prepared> {
         .images
         .snapshot(&record.id, &image)
         .context(|| format!("image {}", record.spec.image))?;
-    let mounts = mounts::found(core, record, &record.id)?;
+    let mut mounts = mounts::found(core, record, &record.id)?;
     let state_dir = core.store.dirs().run_container(&record.id);
     fs::remove_dir_all(&state_dir)?;
     fs::create_dir_all(&state_dir, 0o700)?;
+    mounts.extend(identity::prepare(core, record)?);
     fs::create_dir_all(&core.store.log_dir(&record.id), 0o700)?;
     Ok(Prepared {
         rootfs: Rootfs {

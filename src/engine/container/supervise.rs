@@ -9,7 +9,7 @@ use orc_runtime::spec::Exit;
 use crate::container::actions::perform;
 use crate::container::cell::{Cell, Run};
 use crate::container::lifecycle::{Action, Event};
-use crate::container::{probe, readings, restart_marker};
+use crate::container::{identity, probe, readings, restart_marker};
 use crate::core::Core;
 
 pub(crate) const SHIM_LOST: &str = "the shim exited unexpectedly, so the container was killed";
@@ -22,6 +22,7 @@ pub(crate) fn supervise(core: &Arc<Core>, cell: &Arc<Cell>, run: Arc<Run>) {
         let exit = tokio::select! {
             exit = run.monitor.wait() => exit,
             never = probes => match never {},
+            never = identity::renew(&core_, &cell_) => match never {},
         };
         let error = run.monitor.was_lost().then(|| SHIM_LOST.into());
         drop(run);

@@ -159,7 +159,9 @@ pub(super) fn apply(
             .mounts
             .iter()
             .any(|given| matches!(given, Given::Bind { .. }) && is_here(given.target()));
-        let is_ours = source.starts_with(dirs.data()) || source.starts_with(dirs.sandboxes());
+        let is_ours = source.starts_with(dirs.data())
+            || source.starts_with(dirs.sandboxes())
+            || source.starts_with(dirs.run_container(&record.id));
         if let Some(is_private) = is_private.or((is_ours && !is_users).then_some(false)) {
             relabel(source, if is_private { &labels.file } else { &shared })
                 .context(|| format!("relabel {}", source.display()))?;

@@ -228,7 +228,11 @@ pub(crate) fn of(core: &Core, record: &ContainerRecord) -> Result<Option<UserNam
             // Only the host's root may create such mounts.
             _ if userns::is_nested() => Vec::new(),
             // The caller's files are theirs already.
-            Mode::KeepId(_) => vec![dirs.data().into(), dirs.sandboxes()],
+            Mode::KeepId(_) => vec![
+                dirs.data().into(),
+                dirs.sandboxes(),
+                dirs.run_container(&record.id),
+            ],
             _ => vec!["/".into()],
         },
         path,

@@ -15,8 +15,9 @@ use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::certificates::acme;
+use crate::certificates::identity::ProxyIdentity;
 use crate::certificates::local_ca;
-use crate::certificates::renewal::{FIRST_RETRY, Orders, Period};
+use crate::certificates::renewal::{FIRST_RETRY, Orders, Period, is_within};
 use crate::certificates::vault::{Vault, digest};
 use crate::config::Config;
 
@@ -37,6 +38,7 @@ pub struct Issuer {
     /// For a cluster: the vault of the leader's host.
     host_vault: Option<Arc<dyn Vault>>,
     config: Config,
+    identity: ProxyIdentity,
     authority: Option<KeyPair>,
     hosts: BTreeMap<String, Certificate>,
     job: Option<(String, AbortOnDropHandle<Outcome>)>,
@@ -89,6 +91,7 @@ impl Issuer {
             vault,
             host_vault: None,
             config: Config::default(),
+            identity: ProxyIdentity::default(),
             authority: None,
             hosts: BTreeMap::new(),
             job: None,
@@ -380,6 +383,18 @@ impl Issuer {
         Ok(self.authority.insert(extended.unwrap_or(pair)))
     }
 
+    /// Keeps the proxy's own certificate valid while a route needs it.
+    pub async fn refresh_identity(&mut self, is_needed: bool, now: Time) {
+        if is_needed {
+            self.identity.refresh(&*self.vault, now).await;
+        }
+    }
+
+    /// The trust bundle of service identities and the proxy's client certificate, or why there are none.
+    pub fn identity(&self) -> Result<(&str, &KeyPair), &str> {
+        self.identity.get()
+    }
+
     /// Says which challenges all proxies serve.
     pub fn set_served(&self, challenges: &Challenges) {
         self.served.send_replace(challenges.clone());
@@ -435,11 +450,6 @@ fn certificate_name(host: &str, directory: &str) -> String {
 
 fn orders_name(host: &str) -> String {
     format!("orders-{}", digest(host))
-}
-
-/// Unlike a deadline, such a wait also ends when the clock is set back.
-fn is_within(start: Time, length: Duration, time: Time) -> bool {
-    (start..start.plus(length)).contains(&time)
 }
 
 fn warn(host: &str, error: Error) -> Error {

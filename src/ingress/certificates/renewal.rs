@@ -18,6 +18,11 @@ const LAST_RETRY: Duration = Duration::from_secs(86_400);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 86_400);
 const SHORT_LIFE: Duration = Duration::from_secs(10 * 86_400);
 
+/// Unlike a deadline, such a wait also ends when the clock is set back.
+pub(super) fn is_within(start: Time, length: Duration, time: Time) -> bool {
+    (start..start.plus(length)).contains(&time)
+}
+
 /// Parses the first certificate of a chain for `read`.
 pub(super) fn with_leaf<T>(
     pair: &KeyPair,

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use orc_base::Result;
+use orc_identity::Authority;
 use sha2::{Digest as _, Sha256};
 
 /// A directory of the host, or Secrets of the cluster. Names are DNS labels.
@@ -18,6 +19,9 @@ pub trait Vault: Send + Sync {
 
     /// Removes an entry that was listed.
     async fn remove(&self, name: &str) -> Result<()>;
+
+    /// The CA of service identities, which is created on first use.
+    async fn identity_authority(&self) -> Result<Authority>;
 }
 
 /// 32 hexadecimal digits that identify a text.

@@ -11,6 +11,7 @@ use orc_base::fs::{self, Durability};
 use orc_base::task::blocking;
 use orc_base::{Kind, Result, Time};
 use orc_host::ingress::{ClusterRoutes, ServiceRoutes};
+use orc_identity::Authority;
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::Vault;
@@ -42,6 +43,7 @@ pub(super) struct Record {
 
 #[derive(Clone)]
 pub(super) struct Store {
+    dirs: Dirs,
     data: PathBuf,
     run: PathBuf,
 }
@@ -49,6 +51,7 @@ pub(super) struct Store {
 impl Store {
     pub(super) fn new(dirs: &Dirs) -> Self {
         Self {
+            dirs: dirs.clone(),
             data: dirs.data().join(DIRECTORY),
             run: dirs.run().join(DIRECTORY),
         }
@@ -126,6 +129,11 @@ impl Vault for Store {
         let names = paths.iter().filter_map(|path| path.file_name()?.to_str());
         let names = names.filter(|name| name.starts_with(prefix) && !name.contains('.'));
         Ok(names.map(str::to_owned).collect())
+    }
+
+    async fn identity_authority(&self) -> Result<Authority> {
+        let dirs = self.dirs.clone();
+        blocking(move || Authority::of_host(&dirs)).await
     }
 
     async fn remove(&self, name: &str) -> Result<()> {

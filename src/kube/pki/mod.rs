@@ -20,3 +20,4 @@ pub mod serial;
 pub mod tls;
 pub mod token;
 pub mod trust;
+pub mod workload;

@@ -27,6 +27,7 @@ use crate::objects::{
     DeleteOptions, Deleted, List, ListOptions, Objects, Patch, Refused, Scope, Target, Watch,
     WatchOptions, Write, WriteOptions, Written,
 };
+use crate::pki::workload;
 use crate::remote::connection::Connections;
 use crate::remote::request::Call;
 use crate::status::{Reason, Result, Status};
@@ -64,6 +65,20 @@ impl RemoteObjects {
         let account = Target::new(&SERVICE_ACCOUNT, namespace, account);
         let call = Call::to(Method::POST, &account).below("token");
         self.0.call(&call.sending(request)).await?.object().await
+    }
+
+    /// Requests the certificate of a pod's identity volume.
+    pub async fn identity(
+        &self,
+        request: &workload::SigningRequest,
+    ) -> orc_base::Result<orc_identity::Svid> {
+        let call = Call {
+            method: Method::POST,
+            ..Call::raw(workload::PATH, "application/json")
+        };
+        let call = call.sending(&Object::from_value(serde_json::to_value(request)?)?);
+        let svid = self.0.call(&call).await?.object().await?;
+        Ok(serde_json::from_value(svid.into_value())?)
     }
 
     /// The body of a `GET` of `target`, an encoded path and query, as it arrives.

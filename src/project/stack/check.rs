@@ -23,6 +23,15 @@ pub(crate) fn node_versions(project: &Project, stack: &mut Stack, nodes: &[Node]
     // Releases 0.1.0 and 0.2.0 both report this.
     let old = nodes.iter().filter(|node| node.engine_version == "0.1.0");
     let old = Vec::from_iter(old.map(|node| node.name.as_str())).join(", ");
+    if !old.is_empty()
+        && let Some(service) = project
+            .services
+            .values()
+            .find(|service| service.identity_label().is_some())
+    {
+        let text = format!("requires orc 0.3.0 on every node: upgrade {old}");
+        return Err(refusal(project, &service.name, "x-orc-identity", &text));
+    }
     let services = stack
         .services
         .iter()

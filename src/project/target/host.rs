@@ -45,6 +45,18 @@ impl Target for HostTarget {
         let (Goal::Up(wanted) | Goal::Provide(wanted)) = goal else {
             return plan::plan(work.project, seen, goal);
         };
+        // Both earlier releases report this version, and ignore the label.
+        if work
+            .project
+            .services
+            .values()
+            .any(|service| service.identity_label().is_some())
+            && work.host.info().await?.version == "0.1.0"
+        {
+            return Err(orc_base::Error::unsupported(
+                "x-orc-identity needs a daemon of orc 0.3.0 or later",
+            ));
+        }
         let (project, warnings) = files::on_host(work, wanted).await?;
         let mut plan = plan::plan(&project, seen, goal)?;
         plan.warnings.extend(warnings);

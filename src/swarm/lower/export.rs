@@ -191,6 +191,12 @@ fn portable(spec: &ServiceSpec, warn: &mut Warn) -> ServiceSpec {
 fn prepare(container: &mut ContainerSpec, warn: &mut Warn) {
     container.networks.clear();
     container.labels.remove(STACK);
+    if container.labels.contains_key(orc_identity::LABEL) {
+        warn(
+            "x-orc-identity",
+            "only an orc cluster has the driver of its volume",
+        );
+    }
     container.hostname = container.hostname.as_deref().map(dns_label);
     // The task's reservation has it too, and becomes the memory request.
     container.resources.memory_reservation_bytes = None;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
-    ConfigMapVolumeSource, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
+    CSIVolumeSource, ConfigMapVolumeSource, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
     SecretVolumeSource, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -66,6 +66,29 @@ impl Mounts {
             }
         }
         Ok(all)
+    }
+
+    /// Adds the identity volume of `service`, if its label asks for one.
+    pub(super) fn identity(&mut self, service: &str, task: &TaskSpec) -> Result<()> {
+        if let Some(mut settings) = orc_identity::Settings::from_labels(&task.container.labels)? {
+            settings
+                .service
+                .get_or_insert_with(|| crate::names::label(service));
+            let csi = Some(CSIVolumeSource {
+                driver: orc_identity::DRIVER.into(),
+                volume_attributes: Some(settings.pairs().collect()),
+                ..Default::default()
+            });
+            self.add(
+                "identity",
+                Volume {
+                    csi,
+                    ..Default::default()
+                },
+                place(orc_identity::DIRECTORY, true),
+            );
+        }
+        Ok(())
     }
 
     fn add(&mut self, stem: &str, mut volume: Volume, mut mount: VolumeMount) {

@@ -180,7 +180,8 @@ impl PodContainer {
         volumes: &mut Vec<Volume>,
         is_compose: bool,
     ) -> Result<Self> {
-        let mounts = Mounts::of(task, &mut left, known, std::mem::take(volumes), is_compose)?;
+        let mut mounts = Mounts::of(task, &mut left, known, std::mem::take(volumes), is_compose)?;
+        mounts.identity(name, task)?;
         *volumes = mounts.volumes;
         let mut fields = container::container(name, &mut left);
         if is_compose {

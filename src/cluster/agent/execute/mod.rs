@@ -3,6 +3,7 @@
 pub(crate) mod anonymous;
 mod given;
 mod hooks;
+mod identity;
 pub(crate) mod make;
 mod orphans;
 pub(crate) mod outcome;

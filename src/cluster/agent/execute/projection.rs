@@ -11,10 +11,12 @@ use k8s_openapi::api::core::v1::Volume;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::volume::{VolumeContent, VolumeFile, VolumeSpec};
 use orc_kube::Object;
+use orc_kube::pki::workload;
 use serde_json::json;
 
 use crate::agent::claims;
 use crate::agent::execute::given::given;
+use crate::agent::execute::identity;
 use crate::agent::execute::run::Job;
 use crate::agent::lower::content;
 use crate::agent::lower::volumes::{self, Backing};
@@ -27,7 +29,25 @@ pub(crate) async fn furnish(job: &Job, wish: &DesiredPod) -> Result<Projected> {
     let before = job.known.memory.furnished.as_deref();
     let mut done = before.cloned().unwrap_or_default();
     let now = job.shared.now();
-    let all: Vec<&Volume> = volumes::used(wish).collect();
+    let mut all = Vec::new();
+    // Identities come first, so that a missing ConfigMap cannot let them expire.
+    for volume in volumes::used(wish) {
+        let name = &volume.name;
+        let (Some(settings), Ok(Backing::Files(options))) =
+            (workload::settings(volume), volumes::backing(wish, volume))
+        else {
+            all.push(volume);
+            continue;
+        };
+        if done.identities.get(name).is_none_or(|due| *due <= now) {
+            let settings = settings.context(|| format!("volume {name:?}"))?;
+            let files = identity::files(&*job.shared.parts.peers, wish, name, &settings).await?;
+            write(job, &volumes::spec(wish, name, options), files, &mut done).await?;
+            done.identities
+                .insert(name.clone(), now.plus(settings.renewal()));
+            done.volumes.insert(name.clone());
+        }
+    }
     let sources = all.iter().flat_map(|volume| content::sources(volume));
     let given = given(job, wish, sources.collect());
     let (tokens, given) = try_join(renew(job, wish, &all, &done, now), given).await?;
@@ -79,6 +99,7 @@ pub(crate) async fn furnish(job: &Job, wish: &DesiredPod) -> Result<Projected> {
     let refresh = now.plus(job.shared.parts.settings.refresh);
     let changes = all.iter().any(|volume| content::changes(volume));
     let renewals = done.tokens.values().map(|(_, renew)| *renew);
+    let renewals = renewals.chain(done.identities.values().copied());
     done.next = renewals.chain(changes.then_some(refresh)).min();
     Ok(done)
 }

@@ -67,6 +67,7 @@ pub(crate) fn backing(wish: &DesiredPod, volume: &Volume) -> Result<Backing> {
         volume.secret.is_some(),
         volume.downward_api.is_some(),
         volume.projected.is_some(),
+        orc_kube::pki::workload::settings(volume).is_some(),
     ];
     if files.contains(&true) {
         return Ok(Backing::Files(memory(None, 0o755, 0)));

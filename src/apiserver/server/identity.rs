@@ -1,0 +1,87 @@
+//! Signs the certificate of a pod's identity volume, only for the node that runs the pod.
+
+use orc_identity::{Settings, Subject};
+use orc_kube::kinds::POD;
+use orc_kube::pki::workload::{self, SigningRequest};
+use orc_kube::pod_rules::MIRROR;
+use orc_kube::user::User;
+use orc_kube::{Object, Objects as _, Reason, Result, Status, Target};
+
+use crate::server::audit::Line;
+use crate::server::body;
+use crate::server::response::{self, Reply};
+use crate::server::state::State;
+
+/// `POST /orc/v1/identity`. `sender` is the user before any impersonation.
+pub(super) async fn answer<B>(state: &State, sender: &User, body: B) -> Result<Reply>
+where
+    B: hyper::body::Body + Send,
+    B::Data: Send,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    let node = sender.node().ok_or_else(forbidden)?;
+    let request: SigningRequest = serde_json::from_slice(&body::read(body).await?)
+        .map_err(|error| Status::bad_request(error.to_string()))?;
+    let reply = sign(state, node, &request).await;
+    state.audit(&Line {
+        user: sender.name.clone(),
+        verb: "create".into(),
+        resource: "identity".into(),
+        namespace: request.namespace.escape_debug().to_string(),
+        name: request.pod.escape_debug().to_string(),
+        code: reply
+            .as_ref()
+            .map_or_else(Status::code, |reply| reply.status().as_u16()),
+    });
+    reply
+}
+
+async fn sign(state: &State, node: &str, request: &SigningRequest) -> Result<Reply> {
+    let target = Target::new(&POD, &request.namespace, &request.pod);
+    let pod = match state.objects().get(&target, "").await {
+        Err(status) if status.reason() == Reason::NotFound => return Err(forbidden()),
+        pod => pod?,
+    };
+    let settings = requested(&pod, node, request).ok_or_else(forbidden)??;
+    let subject = match (&settings.service, pod.text(&["spec", "serviceAccountName"])) {
+        (Some(service), _) => Subject::service(pod.namespace(), service),
+        (None, "") => Subject::account(pod.namespace(), "default"),
+        (None, account) => Subject::account(pod.namespace(), account),
+    };
+    let authority = workload::authority(state.objects()).await?;
+    let svid = authority.sign(
+        &subject,
+        &request.public_key,
+        settings.lifetime,
+        state.now(),
+    )?;
+    Ok(response::json(201, &serde_json::json!(svid)))
+}
+
+/// The settings of the volume, if the node may have its certificate.
+fn requested(
+    pod: &Object,
+    node: &str,
+    request: &SigningRequest,
+) -> Option<orc_base::Result<Settings>> {
+    // A node creates its mirror pods itself, in any namespace.
+    if pod.text(&["spec", "nodeName"]) != node
+        || pod.uid() != request.uid
+        || pod.annotation(MIRROR).is_some()
+        || matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed")
+    {
+        return None;
+    }
+    let volume = pod
+        .list(&["spec", "volumes"])
+        .iter()
+        .find(|volume| volume["name"] == request.volume)?;
+    workload::settings(&serde_json::from_value(volume.clone()).ok()?)
+}
+
+fn forbidden() -> Status {
+    Status::new(
+        Reason::Forbidden,
+        "only the node that runs a pod may request the certificate of its identity volume",
+    )
+}

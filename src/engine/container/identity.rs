@@ -1,0 +1,111 @@
+//! The identity files of a container with the label `orc.dev/identity`, in the run root.
+//!
+//! The containers of pods never get a certificate of the host's CA, because any namespace can choose their labels.
+
+use std::convert::Infallible;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Context as _, Result, fs};
+use orc_host::container::Content;
+use orc_host::volume::{Access, VolumeContent, VolumeFile};
+use orc_identity::{Authority, DIRECTORY, Key, Settings, Subject};
+use orc_runtime::spec::Mount;
+
+use crate::config::translate;
+use crate::container::cell::Cell;
+use crate::container::lifecycle::Phase;
+use crate::core::{Core, blocking};
+use crate::state::records::ContainerRecord;
+use crate::volume::projection;
+
+/// Timers stop while the host is suspended, so the clock is read this often. Also the delay after a failure.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The label was validated when the container was created.
+fn settings(record: &ContainerRecord) -> Option<Settings> {
+    Settings::from_labels(&record.spec.labels)
+        .ok()?
+        .filter(|_| record.sandbox.is_none())
+}
+
+fn directory(core: &Core, record: &ContainerRecord) -> PathBuf {
+    core.store.dirs().run_container(&record.id).join("identity")
+}
+
+/// Writes the first files of a run. Blocks.
+pub(super) fn prepare(core: &Core, record: &ContainerRecord) -> Result<Option<Mount>> {
+    let Some(settings) = settings(record) else {
+        return Ok(None);
+    };
+    let directory = directory(core, record);
+    fs::create_dir_all(&directory, 0o755)?;
+    // Regardless of the umask.
+    std::fs::set_permissions(&directory, std::fs::Permissions::from_mode(0o755))?;
+    issue(core, record, &settings).context(|| "issue an identity certificate")?;
+    Ok(Some(translate::generated(directory, DIRECTORY, true)))
+}
+
+fn issue(core: &Core, record: &ContainerRecord, settings: &Settings) -> Result<()> {
+    let label = |key: &str| record.spec.labels.get(key).map(String::as_str);
+    let service = settings
+        .service
+        .as_deref()
+        .or(label("com.docker.compose.service"));
+    let subject = Subject::service(
+        label("com.docker.compose.project").unwrap_or("default"),
+        service.unwrap_or(record.name.as_str()),
+    );
+    let key = Key::generate()?;
+    let svid = Authority::of_host(core.store.dirs())?.sign(
+        &subject,
+        &key.public,
+        settings.lifetime,
+        core.now(),
+    )?;
+    let files = svid.files(&key, settings).map(|file| VolumeFile {
+        path: file.name.into(),
+        content: Content(file.text.into_bytes()),
+        access: Access {
+            uid: file.uid,
+            gid: 0,
+            mode: file.mode,
+        },
+    });
+    let content = VolumeContent {
+        files: Some(files.into()),
+        ..VolumeContent::default()
+    };
+    projection::furnish(&directory(core, record), &content)
+}
+
+/// Renews the files while the container runs. Its start is the only time of issue that a new daemon knows.
+pub(super) async fn renew(core: &Arc<Core>, cell: &Cell) -> Infallible {
+    let (
+        Some(settings),
+        Phase::Running {
+            started_at: mut issued,
+            ..
+        },
+    ) = (settings(&cell.record()), cell.phase())
+    else {
+        return std::future::pending().await;
+    };
+    loop {
+        let (now, due) = (core.now(), issued.plus(settings.renewal()));
+        if (issued..due).contains(&now) {
+            tokio::time::sleep(due.since(now).min(CHECK_INTERVAL)).await;
+            continue;
+        }
+        let (core, record, settings) = (core.clone(), cell.record(), settings.clone());
+        match blocking(move || issue(&core, &record, &settings)).await {
+            Ok(()) => issued = now,
+            Err(error) => {
+                tracing::error!(%error, container = %cell.record().name, "cannot renew the identity certificate");
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+        }
+    }
+}

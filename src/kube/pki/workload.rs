@@ -1,0 +1,77 @@
+//! Service identities in a cluster: their CA, and the request with which a node gets a pod's certificate.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use k8s_openapi::api::core::v1::Volume;
+use orc_base::{Context as _, Result};
+use orc_identity::{Authority, DRIVER, Settings};
+use serde::{Deserialize, Serialize};
+
+use crate::kinds::SECRET;
+use crate::object::Object;
+use crate::objects::{Objects, Scope, Target, WriteOptions};
+use crate::status::Reason;
+
+/// Takes a [`SigningRequest`], and returns an [`orc_identity::Svid`].
+pub const PATH: &str = "/orc/v1/identity";
+
+const NAMESPACE: &str = "kube-system";
+const NAME: &str = "orc-identity-ca";
+const KEY: &str = "ca.pem";
+
+/// It names no identity: the manager takes that from the stored pod.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SigningRequest {
+    /// The pod's.
+    pub namespace: String,
+    /// Its name.
+    pub pod: String,
+    /// Its UID.
+    pub uid: String,
+    /// The name of its identity volume.
+    pub volume: String,
+    /// In PEM.
+    pub public_key: String,
+}
+
+/// The settings of a pod's volume, if it is an identity volume.
+pub fn settings(volume: &Volume) -> Option<Result<Settings>> {
+    let source = volume
+        .csi
+        .as_ref()
+        .filter(|source| source.driver == DRIVER)?;
+    Some(Settings::from_pairs(
+        source.volume_attributes.iter().flatten(),
+    ))
+}
+
+/// Loads the cluster's identity CA. The first manager that needs it creates it.
+pub async fn authority(objects: &dyn Objects) -> Result<Authority> {
+    let target = Target::new(&SECRET, NAMESPACE, NAME);
+    let secret = match objects.get(&target, "").await {
+        Err(status) if status.reason() == Reason::NotFound => {
+            let mut secret = Object::new("v1", SECRET.kind, NAMESPACE, NAME);
+            // Keeps it out of the Swarm API.
+            secret.set(&["metadata", "labels", "orc.dev/part-of"], "identity");
+            secret.set(
+                &["data", KEY],
+                BASE64_STANDARD.encode(Authority::generate()?),
+            );
+            let (scope, options) = (
+                Scope::inside(&SECRET, NAMESPACE),
+                WriteOptions::by("identity-signer"),
+            );
+            match objects.create(&scope, secret, &options).await {
+                Err(status) if status.reason() != Reason::AlreadyExists => {
+                    return Err(status.into());
+                }
+                _ => objects.get(&target, "").await?,
+            }
+        }
+        secret => secret?,
+    };
+    let text = BASE64_STANDARD
+        .decode(secret.text(&["data", KEY]))
+        .unwrap_or_default();
+    Authority::parse(&String::from_utf8_lossy(&text))
+        .context(|| format!("read {KEY} of Secret {NAMESPACE}/{NAME}"))
+}
