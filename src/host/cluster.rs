@@ -36,6 +36,11 @@ pub const STACK: &str = "com.docker.stack.namespace";
 /// What the network of a machine's pods is called on that machine.
 pub const POD_NETWORK: &str = "orc-pods";
 
+/// A label or annotation of a service. With the value `keep`, its node ports have [`Clients::Preserved`].
+pub const CLIENT_ADDRESS: &str = "orc.dev/client-address";
+/// The UDP port of the tunnel for such clients, inside the overlay.
+pub const CLIENT_TUNNEL_PORT: u16 = 4788;
+
 /// The driver name of a cluster's networks.
 pub const OVERLAY: &str = "overlay";
 
@@ -195,6 +200,28 @@ pub struct ServicePort {
     pub endpoints: Vec<SocketAddrV4>,
     /// Whether a client meets the same endpoint again.
     pub remembers_clients: bool,
+    /// Whom the node port serves, and how.
+    #[serde(default, skip_serializing_if = "Clients::is_any")]
+    pub clients: Clients,
+}
+
+/// The clients of a node port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Clients {
+    /// All. Those from outside are masqueraded if the endpoint is on another node.
+    #[default]
+    Any,
+    /// All, and those from outside keep their address.
+    Preserved,
+    /// Only pods. For them, it overrides another entry with the same node port.
+    Pods,
+}
+
+impl Clients {
+    fn is_any(&self) -> bool {
+        *self == Self::Any
+    }
 }
 
 /// The name of a service and what it stands for.

@@ -1,6 +1,7 @@
 //! HTTP routes: their settings, the table that the proxy serves, and what it reports.
 
 mod api;
+pub mod policies;
 pub mod replacement;
 pub mod settings;
 pub mod table;

@@ -1,8 +1,9 @@
 //! Network policies, as a node enforces them for its own pods.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use orc_base::subnet::{Address, Subnet};
 use serde::{Deserialize, Serialize};
 
 /// The policies of a node's pods.
@@ -51,6 +52,26 @@ pub struct Allowed {
     pub ipv6: Option<Block<Ipv6Addr>>,
 }
 
+impl Allowed {
+    /// Whether it covers this port of an IP protocol.
+    pub fn has_port(&self, protocol: u8, port: u16) -> bool {
+        self.ports.is_none_or(|ports| {
+            ports.protocol == protocol && (ports.first..=ports.last).contains(&port)
+        })
+    }
+
+    /// Whether it covers this peer. Pods are listed by their IPv4 address, which is `pod`.
+    pub fn has_peer(&self, address: IpAddr, pod: Option<Ipv4Addr>) -> bool {
+        match (&self.peers, &self.ipv6, address) {
+            (_, Some(block), IpAddr::V6(address)) => block.contains(address),
+            (Peers::Block(block), _, IpAddr::V4(address)) => block.contains(address),
+            (Peers::Block(_), ..) => false,
+            (Peers::Pods(pods), ..) => pod.is_some_and(|pod| pods.contains(&pod)),
+            (Peers::Any, ..) => true,
+        }
+    }
+}
+
 /// The other ends of connections.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -72,11 +93,11 @@ pub struct Block<A = Ipv4Addr> {
     pub except: Vec<(A, u8)>,
 }
 
-impl Block {
+impl<A: Address> Block<A> {
     /// Whether an address is in it.
-    pub fn contains(&self, address: Ipv4Addr) -> bool {
-        let has = |(network, prefix): &(Ipv4Addr, u8)| {
-            (network.to_bits() ^ address.to_bits()).leading_zeros() >= u32::from(*prefix)
+    pub fn contains(&self, address: A) -> bool {
+        let has = |&(network, prefix): &(A, u8)| {
+            Subnet::of(network, prefix).is_ok_and(|subnet| subnet.contains(address))
         };
         has(&self.subnet) && !self.except.iter().any(has)
     }

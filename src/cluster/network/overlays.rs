@@ -238,5 +238,6 @@ pub(super) fn virtual_port(service: &Service, slices: &[&EndpointSlice]) -> Opti
             .map(|task| SocketAddrV4::new(task, 0))
             .collect(),
         remembers_clients: false,
+        clients: Default::default(),
     })
 }

@@ -225,6 +225,7 @@ fn open(port: &Port, affinity: Option<&str>) -> Option<ServicePort> {
         loopback: false,
         endpoints: Vec::new(),
         remembers_clients: affinity == Some("ClientIP"),
+        clients: Default::default(),
     })
 }
 

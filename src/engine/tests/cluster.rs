@@ -69,6 +69,7 @@ fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
                 .map(|address| SocketAddrV4::new(*address, 8080))
                 .collect(),
             remembers_clients: false,
+            clients: Default::default(),
         }],
         domain: "cluster.local".into(),
         names: vec![ServiceName {

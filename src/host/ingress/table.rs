@@ -23,6 +23,9 @@ pub struct RouteTable {
     pub challenges: BTreeMap<String, String>,
     /// The service that each container or pod belongs to, for internal routes.
     pub callers: BTreeMap<IpAddr, String>,
+    /// Which clients the NetworkPolicies of a cluster let reach which endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub policies: Option<super::policies::RoutePolicies>,
     /// The URL to which spans are posted as OTLP/HTTP.
     pub otlp_endpoint: Option<String>,
 }

@@ -514,6 +514,7 @@ fn merge(own: &mut RouteTable, cluster: RouteTable) {
         certificates,
         challenges,
         callers: _,
+        policies,
         otlp_endpoint,
     } = cluster;
     own.routes.extend(routes);
@@ -521,6 +522,7 @@ fn merge(own: &mut RouteTable, cluster: RouteTable) {
     own.upstreams.extend(upstreams);
     own.certificates.extend(certificates);
     own.challenges.extend(challenges);
+    own.policies = policies;
     own.otlp_endpoint = otlp_endpoint;
 }
 

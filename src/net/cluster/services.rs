@@ -356,6 +356,7 @@ mod tests {
             loopback: false,
             endpoints: endpoints.iter().map(|e| e.parse().unwrap()).collect(),
             remembers_clients: false,
+            clients: Default::default(),
         }
     }
 

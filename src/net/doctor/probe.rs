@@ -62,6 +62,7 @@ pub fn probe() -> Result<Vec<Trial>> {
             loopback: false,
             endpoints: vec![SocketAddrV4::new(address, 80)],
             remembers_clients: false,
+            clients: Default::default(),
         };
         let cut = Cut {
             network: Id::random(),

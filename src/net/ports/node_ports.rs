@@ -113,6 +113,7 @@ mod tests {
                 loopback: false,
                 endpoints: vec![],
                 remembers_clients: false,
+                clients: Default::default(),
             };
             let mut ports = NodePorts::default();
             let mut services = [service(busy), service(free)];

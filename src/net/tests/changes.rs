@@ -91,6 +91,7 @@ fn service(number: u8, port: u16, endpoints: &[u8]) -> ServicePort {
                 .map(|last| SocketAddrV4::new([10, 1, 0, *last].into(), port)),
         ),
         remembers_clients: port == 443,
+        clients: Default::default(),
     }
 }
 

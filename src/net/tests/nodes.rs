@@ -32,6 +32,7 @@ fn service(protocol: Protocol, endpoints: &[&Sandbox]) -> ServicePort {
         loopback: false,
         endpoints: endpoints.iter().map(|sandbox| endpoint(sandbox)).collect(),
         remembers_clients: false,
+        clients: Default::default(),
     }
 }
 

@@ -6,7 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use orc_host::cluster::POD_NETWORK;
-use orc_host::policy::{Allowed, Peers};
+use orc_host::policy::Allowed;
 use orc_host::trace::{Attempt, Listener, Outcome, Rules, Step, Trace, TraceRequest};
 
 enum Finding {
@@ -181,16 +181,10 @@ impl Case<'_> {
         };
         let protocol = self.request.protocol.number();
         let allows = |rule: &Allowed, peers: &[Ipv4Addr]| {
-            let has_peer = peers.iter().any(|peer| match &rule.peers {
-                Peers::Any => true,
-                Peers::Pods(pods) => pods.contains(peer),
-                Peers::Block(block) => block.contains(*peer),
-            });
-            has_peer
-                && rule.ports.is_none_or(|ports| {
-                    ports.protocol == protocol
-                        && (ports.first..=ports.last).contains(&endpoint.port())
-                })
+            rule.has_port(protocol, endpoint.port())
+                && peers
+                    .iter()
+                    .any(|&peer| rule.has_peer(peer.into(), Some(peer)))
         };
         let denial = |rules: &Rules, peers: &[Ipv4Addr], what: String| {
             let is_allowed = rules

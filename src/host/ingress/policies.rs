@@ -1,0 +1,99 @@
+//! NetworkPolicies as the proxy enforces them: between a request's client and its endpoint, as if they were
+//! connected directly.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use orc_base::subnet::Subnet;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::Ipv6Prefix;
+use crate::network::Protocol;
+use crate::policy::Allowed;
+
+/// The group of the proxy's process, by which the packet filter recognizes its connections. Neither Debian nor
+/// systemd allocates it.
+pub const PROXY_GID: u32 = 65530;
+
+/// The policies that concern the routes of a cluster. Pods are identified by their IPv4 address.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RoutePolicies {
+    /// The pod subnets of the nodes, sorted.
+    pub subnets: Vec<Subnet>,
+    /// The prefix of a dual-stack cluster.
+    pub ipv6: Option<Ipv6Prefix>,
+    /// What one policy allows in one direction. The maps have indexes into this list.
+    pub rules: Vec<Vec<Allowed>>,
+    /// The endpoints that are isolated for ingress.
+    pub ingress: BTreeMap<Ipv4Addr, Vec<usize>>,
+    /// The pods that are isolated for egress.
+    pub egress: BTreeMap<Ipv4Addr, Vec<usize>>,
+    /// The isolated endpoints that admit the proxy, and so every client that is not a pod.
+    pub public: BTreeSet<SocketAddr>,
+}
+
+impl RoutePolicies {
+    /// The IPv4 address of the pod with this address. The first two addresses of a subnet are the node's.
+    pub fn pod(&self, address: IpAddr) -> Option<Ipv4Addr> {
+        let address = match address {
+            IpAddr::V4(address) => address,
+            IpAddr::V6(address) => self.ipv6?.extract(address)?,
+        };
+        let subnet = self
+            .subnets
+            .get(self.subnets.partition_point(|one| one.last() < address))?;
+        (address > subnet.first_host()).then_some(address)
+    }
+
+    /// Whether a client may reach an endpoint. Without a client, the request is the proxy's own.
+    pub fn allows(&self, client: Option<IpAddr>, endpoint: SocketAddr) -> bool {
+        let target = self.pod(endpoint.ip());
+        let ingress = target.and_then(|pod| self.ingress.get(&pod));
+        let Some(client) = client.map(|address| address.to_canonical()) else {
+            return ingress.is_none() || self.public.contains(&endpoint);
+        };
+        let passes = |policies: Option<&Vec<usize>>, peer, pod| {
+            policies.is_none_or(|all| {
+                self.rules_for(all, endpoint.port())
+                    .any(|rule| rule.has_peer(peer, pod))
+            })
+        };
+        let Some(caller) = self.pod(client) else {
+            return self.public.contains(&endpoint) || passes(ingress, client, None);
+        };
+        // An `ipBlock` applies to the family that the client dialled.
+        let destination = match (client, target, self.ipv6) {
+            (IpAddr::V4(_), Some(pod), _) => pod.into(),
+            (IpAddr::V6(_), Some(pod), Some(prefix)) => prefix.embed(pod).into(),
+            _ => endpoint.ip(),
+        };
+        target == Some(caller)
+            || passes(ingress, client, Some(caller))
+                && passes(self.egress.get(&caller), destination, target)
+    }
+
+    /// The rules of some policies for a TCP port.
+    pub fn rules_for(&self, policies: &[usize], port: u16) -> impl Iterator<Item = &Allowed> {
+        let rules = policies
+            .iter()
+            .filter_map(|index| self.rules.get(*index))
+            .flatten();
+        rules.filter(move |rule| rule.has_port(Protocol::Tcp.number(), port))
+    }
+}
+
+/// The traffic that a node's packet filter leaves to its proxy, which has the policies for it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Delegation {
+    /// The address of the public listeners, unless they have all.
+    pub address: Option<IpAddr>,
+    /// Their ports.
+    pub ports: Vec<u16>,
+    /// The port for intercepted calls.
+    pub internal_port: Option<u16>,
+    /// The keys of [`RoutePolicies::egress`].
+    pub callers: BTreeSet<Ipv4Addr>,
+    /// The keys of [`RoutePolicies::ingress`].
+    pub endpoints: BTreeSet<Ipv4Addr>,
+}
