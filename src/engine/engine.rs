@@ -345,6 +345,14 @@ impl Engine {
         self.core.net.blocked_listeners(address, ports).await
     }
 
+    /// Leaves the network policies for this traffic to the proxy.
+    pub async fn set_delegation(
+        &self,
+        delegation: orc_host::ingress::policies::Delegation,
+    ) -> Result<()> {
+        self.core.net.set_delegation(delegation).await
+    }
+
     /// Ends what ends with the daemon: builds. Containers go on.
     pub async fn end(&self) {
         cluster::save_endpoints(&self.core).await;

@@ -16,8 +16,8 @@ use orc_base::{Result, bridge_net};
 use crate::addressing::address::Mac;
 use crate::cluster::vip;
 use crate::firewall::ruleset::{
-    By, Chain, Elements, Family, Field, Frame, HookKind, HookPoint, MapTo, Ruleset, Set, Statement,
-    Table, Type, Value, Verdict,
+    By, Chain, Family, Field, Frame, HookKind, HookPoint, Ruleset, Set, Statement, Table, Type,
+    Value, Verdict,
 };
 use crate::kernel::nft::Nft;
 use crate::model::Protocol;
@@ -145,13 +145,7 @@ fn render(name: &str, networks: &[Calls<'_>], port: u16) -> Ruleset {
             to,
             Statement::Spread(Family::Ip, By::Turn(1), map.clone()),
         ]);
-        let proxy = vec![Value::Address((*gateway).into()), Value::Port(port)];
-        let proxy = Set {
-            name: map.into(),
-            key: vec![Type::Number],
-            to: Some(MapTo::Data(vec![Type::Address, Type::Port])),
-            elements: Elements::Data(vec![(vec![Value::Number(0)], proxy)]),
-        };
+        let proxy = Set::target(map, (*gateway, port).into());
         routed.sets.extend([keys, proxy]);
     }
     if !drops.is_empty() {

@@ -25,7 +25,7 @@ use crate::cluster::partition::Cut;
 use crate::cluster::segments::{self, Segment};
 use crate::cluster::wireguard::userspace::Userspace;
 use crate::cluster::wireguard::{self, guard};
-use crate::cluster::{policies, services};
+use crate::cluster::{client_tunnel, delegation, policies, services};
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
@@ -42,6 +42,7 @@ use crate::model::{
 use crate::registry::Registry;
 use crate::runner::{Runner, Settings};
 use crate::worker::Worker;
+use orc_host::ingress::policies::Delegation;
 use orc_host::policy::PodPolicy;
 
 /// After rules were restored, so long nothing is: two programs that undo each other's work must not
@@ -497,6 +498,13 @@ impl Net {
             .await
     }
 
+    /// Leaves the network policies for this traffic to the proxy.
+    pub async fn set_delegation(&self, delegation: Delegation) -> Result<()> {
+        self.worker
+            .run(move |runner| runner.set_delegation(delegation))
+            .await
+    }
+
     /// Makes this who hears whom in the cluster, for the pods of this node. It counts while there is an overlay,
     /// which says whose they are.
     pub async fn set_segments(&self, segments: Vec<Segment>) -> Result<()> {
@@ -587,6 +595,8 @@ async fn keep_rules(
         services::table(&table),
         segments::table(&table),
         policies::table(&table),
+        delegation::table(&table),
+        client_tunnel::table(&table),
         guard::table(&table),
         table,
         forwarding::IPV4.guard.into(),
@@ -620,6 +630,7 @@ async fn keep_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: W
     let ours = |name: &str| {
         let registry = registry.read().unwrap_or_else(PoisonError::into_inner);
         registry.wants_link(name)
+            || name == overlay::CLIENT_INTERFACE
             || name.starts_with(overlay::INTERFACE)
             || name.starts_with(overlay::WIREGUARD_INTERFACE)
     };

@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use orc_base::error::excerpt;
 use orc_base::subnet::{Address, Subnet, Subnet6};
 use orc_base::{Error, Id, Name, Result};
-use orc_host::cluster::{Ipv6Prefix, POD_NETWORK};
+use orc_host::cluster::Ipv6Prefix;
 
 use crate::addressing::address::Mac;
 use crate::addressing::ipam::{self, Taken, TakenBy, Used};
@@ -47,6 +47,9 @@ pub(crate) struct Elsewhere {
 /// All networks and sandboxes of a daemon.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Registry {
+    /// Pods get their addresses round-robin. A new one with the address of one that has just ended would have its
+    /// rights until every node has learned of the change.
+    pub(crate) last_pod: Option<Ipv4Addr>,
     pub(crate) networks: BTreeMap<Id, Network>,
     pub(crate) sandboxes: BTreeMap<Id, Sandbox>,
 }
@@ -85,6 +88,7 @@ impl Registry {
         networks.retain(|_, network| is_bridge(network));
         let sandboxes = self.sandboxes.iter();
         Cow::Owned(Self {
+            last_pod: self.last_pod,
             networks,
             sandboxes: sandboxes
                 .map(|(id, sandbox)| (id.clone(), sandbox.bridged()))
@@ -301,7 +305,19 @@ impl Registry {
         let links: Vec<_> = links.flat_map(|link| [&link.alias, &link.peer]).collect();
         check_names(&links)?;
         let used = self.used(network, |endpoint| Some(endpoint.address));
-        let address = ipam::choose_avoiding(&network.ipv4(), used, spec.address, &spec.avoided)?;
+        let mut avoided = spec.avoided.clone();
+        if let Some(last) = self.last_pod.filter(|last| {
+            network.has_pods() && network.subnet.contains(*last) && spec.address.is_none()
+        }) {
+            avoided.extend(
+                network
+                    .subnet
+                    .hosts()
+                    .take_while(|one| *one <= last)
+                    .map(std::net::IpAddr::V4),
+            );
+        }
+        let address = ipam::choose_avoiding(&network.ipv4(), used, spec.address, &avoided)?;
         let ipv6 = self.plan_ipv6_place(network, spec, address)?;
         check_link_local(spec, network)?;
         let underlay = network.underlay.as_ref().map(|underlay| underlay.mode);
@@ -345,7 +361,8 @@ impl Registry {
         };
         let used = self.used(network, |endpoint| Some(endpoint.ipv6?.address));
         // The cluster's rules rely on a pod's IPv6 address ending in its IPv4 address.
-        let derived = (network.name.as_str() == POD_NETWORK)
+        let derived = network
+            .has_pods()
             .then(|| Ipv6Prefix(plan.subnet.address()).embed(ipv4));
         let address = ipam::choose_avoiding(&plan, used, derived.or(spec.ipv6), &spec.avoided)?;
         Ok(Some(Ipv6Endpoint {

@@ -13,12 +13,13 @@ pub(crate) mod cluster;
 mod endpoints;
 mod publish;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use orc_base::{Context, Error, Id, Kind, Name, Result, bridge_net};
+use orc_host::ingress::policies::Delegation;
 use orc_host::policy::PodPolicy;
 use tokio::sync::oneshot;
 
@@ -83,6 +84,12 @@ pub(crate) struct Runner {
     segments: Option<Arc<[Segment]>>,
     /// As `services`.
     policies: Option<BTreeMap<Ipv4Addr, PodPolicy>>,
+    /// As `services`.
+    delegation: Option<Delegation>,
+    /// The node addresses that are not local in the namespace of the bridges.
+    nodes: BTreeSet<Ipv4Addr>,
+    /// What the rules of segments were last rendered with.
+    published: segments::Published,
     cluster: Option<Arc<Cluster>>,
 }
 
@@ -123,6 +130,9 @@ impl Runner {
             node_ports: NodePorts::default(),
             segments: None,
             policies: None,
+            delegation: None,
+            nodes: BTreeSet::new(),
+            published: BTreeSet::new(),
             cluster: None,
         })
     }
@@ -408,6 +418,9 @@ impl Runner {
 
     fn create_interface(&mut self, sandbox: &Sandbox, endpoint: &Endpoint) -> Result<()> {
         let network = self.registry().network(&endpoint.network)?.clone();
+        if network.has_pods() {
+            self.registry().last_pod = Some(endpoint.address);
+        }
         let namespace = netns::open(&sandbox.namespace)?;
         let place = EndpointTarget {
             container: &sandbox.container,
@@ -629,7 +642,11 @@ impl Runner {
 
     /// Makes the interfaces of this host again that somebody else deleted.
     pub(crate) fn restore_links(&mut self) -> Result<()> {
-        let outcomes = [self.restore_recorded(), self.restore_overlay()];
+        let outcomes = [
+            self.restore_recorded(),
+            self.restore_overlay(),
+            self.set_client_tunnel(),
+        ];
         Error::all(outcomes.into_iter().filter_map(Result::err))
     }
 

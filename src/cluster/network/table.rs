@@ -7,8 +7,8 @@ use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::{Subnet, split_cidr};
 use orc_host::cluster::{
-    ClusterNetwork, DualStack, HostName, Ipv6Prefix, Member, NameTarget, PortName, ServiceName,
-    ServicePort,
+    CLIENT_ADDRESS, Clients, ClusterNetwork, DualStack, HostName, Ipv6Prefix, Member, NameTarget,
+    PortName, ServiceName, ServicePort,
 };
 use orc_host::network::Protocol;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
@@ -162,6 +162,9 @@ fn ports(
         own_addresses(service, family),
         outer_addresses(service, family),
     );
+    let keeps_address = [service.labels(), service.annotations()]
+        .iter()
+        .any(|all| all.get(CLIENT_ADDRESS).is_some_and(|value| value == "keep"));
     let mut all = Vec::new();
     for port in spec.ports.iter().flatten() {
         let Some(made) = open(port, spec.session_affinity.as_deref()) else {
@@ -191,8 +194,14 @@ fn ports(
                 is_local(&spec.external_traffic_policy),
                 node,
             ),
+            clients: if keeps_address {
+                Clients::Preserved
+            } else {
+                Clients::Any
+            },
             ..made
         };
+        let first = all.len();
         if balanced(service, true).any(|ip| ip == address.to_string())
             && from_outside.node_port != Some(from_outside.port)
         {
@@ -209,6 +218,21 @@ fn ports(
             });
         } else {
             all.extend([within, from_outside]);
+        }
+        // As with kube-proxy, the external traffic policy does not apply to pods.
+        if is_local(&spec.external_traffic_policy) {
+            let for_pods = |open: &ServicePort| ServicePort {
+                addresses: Vec::new(),
+                endpoints: endpoints(service, port, slices, family, false, node),
+                clients: Clients::Pods,
+                ..open.clone()
+            };
+            let more: Vec<_> = all[first..]
+                .iter()
+                .filter(|one| !one.loopback)
+                .map(for_pods)
+                .collect();
+            all.extend(more);
         }
     }
     all.retain(|port| !port.addresses.is_empty() || port.node_port.is_some());

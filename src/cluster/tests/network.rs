@@ -1,7 +1,7 @@
 //! What a node's network is, from the objects of the cluster.
 
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use orc_host::cluster::{ClusterNetwork, Ipv6Prefix, NameTarget, ServicePort};
+use orc_host::cluster::{Clients, ClusterNetwork, Ipv6Prefix, NameTarget, ServicePort};
 use orc_kube::node_keys::ADDRESS;
 use serde_json::json;
 
@@ -77,7 +77,12 @@ fn lines(network: &ClusterNetwork) -> Vec<String> {
             .addresses
             .iter()
             .map(|ip| format!("{ip}:{}", port.port));
-        let node = port.node_port.map(|port| format!("*:{port}"));
+        let clients = if port.clients == Clients::Pods {
+            "pods"
+        } else {
+            "*"
+        };
+        let node = port.node_port.map(|port| format!("{clients}:{port}"));
         let from = joined(own.chain(node).collect());
         let to = port.endpoints.iter().map(ToString::to_string);
         let line = format!("{from} -> {}", joined(to.collect()));
@@ -157,6 +162,7 @@ fn local_traffic_stays_on_the_node() {
         &format!("{service} spec:externalTrafficPolicy=Local {PODS}"),
         "10.96.0.7:80 -> 10.244.1.2:80 10.244.2.2:80
          *:30080 -> 10.244.1.2:80
+         pods:30080 -> 10.244.1.2:80 10.244.2.2:80
          web is 10.96.0.7",
     );
     check(
@@ -169,6 +175,7 @@ fn local_traffic_stays_on_the_node() {
     check(
         &format!("{service} {both} {PODS}"),
         "10.96.0.7:80 *:30080 -> 10.244.1.2:80
+         pods:30080 -> 10.244.1.2:80 10.244.2.2:80
          web is 10.96.0.7",
     );
 }

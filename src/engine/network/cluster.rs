@@ -294,6 +294,7 @@ async fn leave(core: &Arc<Core>) -> Result<()> {
         core.net.set_services(Vec::new()).await.map(drop),
         core.net.set_segments(Vec::new()).await,
         core.net.set_policies(BTreeMap::new()).await,
+        core.net.set_delegation(Default::default()).await,
         core.net.set_cluster_names(None).await,
         core.net.set_overlay(None).await,
         remove(core).await,
@@ -380,6 +381,7 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
                 .filter(|pod| !is_own(pod))
                 .collect(),
             internal: segment.internal,
+            ..Segment::default()
         };
         (&segment.name, others)
     });
@@ -398,6 +400,11 @@ fn segments(core: &Core, network: &ClusterNetwork) -> Vec<Segment> {
         });
         segment.internal |= internal;
         segment.pods.insert(pod);
+        let lists_it =
+            |one: &cluster::Segment| one.name == *name && one.pods.binary_search(&pod).is_ok();
+        if own.contains_key(&pod) && !network.segments.iter().any(lists_it) {
+            segment.unannounced.insert(pod);
+        }
     }
     all.into_values().collect()
 }

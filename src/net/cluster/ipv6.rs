@@ -95,6 +95,11 @@ fn translate_statement(statement: &mut Statement, prefix: Ipv6Prefix) {
             field(one);
             value(wanted, prefix);
         }
+        Statement::SourceNat(address) => {
+            if let IpAddr::V4(ipv4) = *address {
+                *address = prefix.embed(ipv4).into();
+            }
+        }
         Statement::Carries(frame @ Frame::Ip) => *frame = Frame::Ip6,
         Statement::Spread(family, ..) | Statement::Reject(family) => *family = Family::Ip6,
         _ => {}

@@ -1,5 +1,7 @@
 //! The networks of a cluster: the overlay, isolation between networks, and service addresses.
 
+pub(crate) mod client_tunnel;
+pub(crate) mod delegation;
 pub(crate) mod ipv6;
 pub mod overlay;
 pub mod partition;
@@ -7,6 +9,5 @@ pub mod policies;
 mod private_key;
 pub mod segments;
 pub mod services;
-pub(crate) mod sources;
 pub mod vip;
 pub mod wireguard;

@@ -42,6 +42,8 @@ pub const PORT: u16 = 4789;
 /// What the names of its interfaces begin with.
 pub(crate) const INTERFACE: &str = "orc-vx";
 pub(crate) const WIREGUARD_INTERFACE: &str = "orc-wg";
+/// The interface of the tunnel for outside clients.
+pub(crate) const CLIENT_INTERFACE: &str = "orc-clients";
 
 /// The overlay as one node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,6 +106,12 @@ impl Overlay {
             Transport::WireGuard(_) => WIREGUARD_INTERFACE,
         };
         format!("{prefix}{:x}", self.vni)
+    }
+
+    /// The addresses at which pods reach the other nodes.
+    pub(crate) fn peer_addresses(&self) -> BTreeSet<Ipv4Addr> {
+        let all = |peer: &Peer| [peer.address, peer.pods.address(), peer.pods.first_host()];
+        self.peers.iter().flat_map(all).collect()
     }
 
     /// Refuses what the tables cannot say: a subnet that is not in the cluster's, or of two nodes.
@@ -197,7 +205,7 @@ impl Overlay {
 }
 
 /// A node's end in the overlay: its address and hardware address.
-fn end(pods: Subnet) -> (Ipv4Addr, Mac) {
+pub(super) fn end(pods: Subnet) -> (Ipv4Addr, Mac) {
     (pods.address(), Mac::from_address(pods.address()))
 }
 

@@ -1,9 +1,8 @@
 //! The rules of Kubernetes network policies, for the pods of this node.
 //!
 //! They are in the forward hook, where a Service's address is already that of its endpoint and the source is still
-//! the client's. Not every kernel tracks connections on a bridge, so packets between an isolated pod and its
-//! neighbours are handed to the host, which routes them back. A pod's node can always reach it, and the pod the
-//! node's DNS server.
+//! the client's. Pods send everything through their gateway, and the bridge drops the frames of an isolated pod that
+//! bypass it. A pod can always reach itself and its node's DNS server, and its node can always reach it.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,15 +10,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::IpNet;
 use orc_host::policy::{Allowed, Block, Peers, PodPolicy, Ports};
 
-use crate::addressing::address::Mac;
-use crate::cluster::segments::{Own, addresses, resolver, resolvers};
+use crate::cluster::delegation::{KNOWN_CALLER, OTHER_CALLER, proxy_address};
+use crate::cluster::overlay::Peer;
+use crate::cluster::segments::{Own, addresses, resolver, resolvers, unrouted};
 use crate::firewall::ruleset::{
     Chain, Elements, Family, Field, Frame, HookKind, HookPoint, MapTo, Rule, Ruleset, Set,
     Statement, Table, Type, Value, Verdict,
 };
-
-/// Before br_netfilter looks at a frame.
-const FIRST: i32 = -300;
+use crate::model::Protocol;
 
 /// What the table is called beside the one of networks.
 pub(crate) fn table(networks: &str) -> String {
@@ -31,22 +29,28 @@ pub(crate) fn render(
     name: &str,
     pods: &BTreeMap<Ipv4Addr, PodPolicy>,
     own: Own,
+    nodes: &[Peer],
     ipv6: bool,
 ) -> Ruleset {
     if pods.is_empty() {
         return Ruleset::default();
     }
+    let confined = pods.iter().filter(|(_, policy)| policy.egress.is_some());
     let mut table = Table {
         family: Family::Ip,
         name: name.to_owned(),
-        sets: vec![resolvers(own.gateway)],
-        chains: Vec::new(),
+        sets: vec![
+            resolvers(own.gateway),
+            addresses(
+                "proxies",
+                nodes.iter().map(|node| proxy_address(node.pods)).collect(),
+            ),
+            addresses("confined", confined.map(|(pod, _)| *pod).collect()),
+        ],
+        chains: base_chains(),
     };
     let mut peer_sets = BTreeMap::new();
-    for (direction, pod_field, peer_field) in [
-        ("ingress", Field::Destination, Field::Source),
-        ("egress", Field::Source, Field::Destination),
-    ] {
+    for (direction, peer_field) in [("ingress", Field::Source), ("egress", Field::Destination)] {
         let mut verdicts = Vec::new();
         for (address, policy) in pods {
             let Some(allowed) = (if direction == "ingress" {
@@ -60,9 +64,15 @@ pub(crate) fn render(
             let rules = allowed
                 .iter()
                 .filter_map(|allowed| rule(allowed, ipv6, peer_field, &mut peer_sets));
+            let itself = vec![
+                Statement::Equals(peer_field, Value::Address((*address).into())),
+                Statement::Do(Verdict::Accept),
+            ];
             table.chains.push(Chain::plain(
                 &chain,
-                rules.chain([vec![Statement::Do(Verdict::Drop)]]).collect(),
+                rules
+                    .chain([itself, vec![Statement::Do(Verdict::Drop)]])
+                    .collect(),
             ));
             verdicts.push((
                 vec![Value::Address((*address).into())],
@@ -75,26 +85,6 @@ pub(crate) fn render(
             to: Some(MapTo::Verdict),
             elements: Elements::Verdicts(verdicts),
         });
-        let (answers, choose) = (
-            vec![Statement::Established, Statement::Do(Verdict::Accept)],
-            vec![Statement::Choose(vec![pod_field], direction)],
-        );
-        if direction == "egress" {
-            table.chains.push(Chain::base(
-                "to_node",
-                HookKind::Filter,
-                HookPoint::Input,
-                0,
-                vec![answers.clone(), resolver(), choose.clone()],
-            ));
-        }
-        table.chains.push(Chain::base(
-            direction,
-            HookKind::Filter,
-            HookPoint::Forward,
-            0,
-            vec![answers, choose],
-        ));
     }
     table.sets.extend(
         peer_sets
@@ -104,7 +94,7 @@ pub(crate) fn render(
     Ruleset {
         tables: [table]
             .into_iter()
-            .chain(own.bridge_filter.then(|| detour(name, pods, own, ipv6)))
+            .chain(own.bridge_filter.then(|| bridge_table(name, pods, own)))
             .collect(),
     }
 }
@@ -155,57 +145,69 @@ fn within<A: Copy + Into<IpAddr>>(peer: Field, block: &Block<A>) -> Rule {
         .collect()
 }
 
-fn detour(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own, ipv6: bool) -> Table {
-    let isolated = |field| Statement::In(vec![field], "isolated".into());
-    let to_host = |field| {
-        let neighbours = [Field::Source, Field::Destination]
-            .map(|field| Statement::Within(field, own.pods.into()));
-        [[Statement::Carries(Frame::Ip), isolated(field)], neighbours]
-            .into_iter()
-            .flatten()
-            .chain([Statement::ToHost(Mac::from_address(own.gateway))])
-            .collect()
+fn base_chains() -> Vec<Chain> {
+    use Field::{Destination, Mark, Source};
+    use Statement::{Choose, Do, Equals, Established, In, Redirected, Within};
+    let chain = |name, point, mut rules: Vec<Rule>| {
+        rules.insert(0, vec![Established, Do(Verdict::Accept)]);
+        Chain::base(name, HookKind::Filter, point, 0, rules)
     };
-    // What is still bridged is a broadcast, or has a forged destination.
-    let bridged = |field| {
+    let (ingress, egress) = (
+        Choose(vec![Destination], "ingress"),
+        Choose(vec![Source], "egress"),
+    );
+    let from_proxy = vec![
+        In(vec![Source], "proxies".into()),
+        Equals(Field::Protocol, Value::Protocol(Protocol::Tcp)),
+        Do(Verdict::Accept),
+    ];
+    let to_node = vec![
+        resolver(),
+        vec![
+            Equals(Mark, Value::Number(KNOWN_CALLER)),
+            Do(Verdict::Accept),
+        ],
+        // The proxy would let a pod whose rules it lacks reach any endpoint.
+        vec![
+            Equals(Mark, Value::Number(OTHER_CALLER)),
+            In(vec![Source], "confined".into()),
+            Do(Verdict::Drop),
+        ],
+        vec![egress.clone()],
+    ];
+    let mut chains = vec![
+        chain(
+            "ingress",
+            HookPoint::Forward,
+            vec![from_proxy, vec![ingress.clone()]],
+        ),
+        chain("egress", HookPoint::Forward, vec![vec![egress]]),
+        chain("to_node", HookPoint::Input, to_node),
+    ];
+    if orc_base::bridge_net::is_separate() {
+        // A rootless daemon relays the clients of node ports, who must not pass for the node.
+        let relayed = vec![
+            Redirected,
+            Within(Source, IpAddr::V4(Ipv4Addr::LOCALHOST).into()),
+            ingress,
+        ];
+        chains.push(chain("relayed", HookPoint::Output, vec![relayed]));
+    }
+    chains
+}
+
+fn bridge_table(name: &str, pods: &BTreeMap<Ipv4Addr, PodPolicy>, own: Own) -> Table {
+    let rules = [Field::Source, Field::Destination].map(|field| {
         vec![
             Statement::Carries(Frame::Ip),
-            isolated(field),
+            Statement::In(vec![field], "isolated".into()),
             Statement::Do(Verdict::Drop),
         ]
-    };
-    // Recent kernels let no rule rewrite a frame in a user namespace. The host answers ARP for all pods instead.
-    let arp = vec![
-        Statement::Carries(Frame::Arp),
-        Statement::Within(Field::ArpSource, own.pods.into()),
-        Statement::Do(Verdict::Drop),
-    ];
-    let (rewrites, drops) = match orc_base::bridge_net::is_separate() {
-        true => (
-            Vec::new(),
-            [bridged(Field::Source), bridged(Field::Destination)]
-                .into_iter()
-                .chain((!ipv6).then_some(arp))
-                .collect(),
-        ),
-        false => (
-            vec![to_host(Field::Source), to_host(Field::Destination)],
-            vec![bridged(Field::Source)],
-        ),
-    };
+    });
     Table {
         family: Family::Bridge,
         name: name.to_owned(),
         sets: vec![addresses("isolated", pods.keys().copied().collect())],
-        chains: vec![
-            Chain::base(
-                "prerouting",
-                HookKind::Filter,
-                HookPoint::Prerouting,
-                FIRST,
-                rewrites,
-            ),
-            Chain::base("forward", HookKind::Filter, HookPoint::Forward, 0, drops),
-        ],
+        chains: vec![unrouted(own.gateway, rules.into())],
     }
 }

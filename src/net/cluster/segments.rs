@@ -3,10 +3,10 @@
 //! Pure: same segments, same rules. All pods of a node are on one bridge and one overlay leads to those of other
 //! nodes, so a network is no link but rules about who speaks to whom. What holds:
 //!
-//! - They stand on the node of whoever speaks: it knows its own pods first, so a new one is not taken for a
-//!   stranger by nodes that have not heard of it yet.
-//! - Published ports are for everybody: only what is sent to the address of a pod is looked at, before services
-//!   lead packets elsewhere, and answers are never lost.
+//! - Both nodes judge a connection, since each knows its own pods first. The client's node looks at the address that
+//!   was dialled, and the server's node at the endpoint that a Service chose.
+//! - A pod that other nodes cannot know yet accepts only the members of its networks from them.
+//! - Published ports are open to everybody, and replies always pass.
 //! - A pod on no network speaks to all of them, as Kubernetes' pods do.
 //! - One that is on internal networks only speaks to them and to the DNS server of its node alone.
 
@@ -16,6 +16,7 @@ use std::net::Ipv4Addr;
 
 use orc_base::subnet::Subnet;
 
+use crate::addressing::address::Mac;
 use crate::firewall::rules::DNS_PORT;
 use crate::firewall::ruleset::{
     Chain, Elements, Family, Field, Frame, HookKind, HookPoint, MapTo, Rule, Ruleset, Set,
@@ -25,6 +26,11 @@ use crate::model::Protocol;
 
 /// Before services lead packets elsewhere.
 const BEFORE_SERVICES: i32 = -110;
+/// Before br_netfilter looks at a frame.
+const BEFORE_BR_NETFILTER: i32 = -300;
+
+/// The ports of this node's pods to which a published port leads.
+pub(crate) type Published = BTreeSet<(Ipv4Addr, Protocol, u16)>;
 
 /// The pods of one network, on all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -35,6 +41,8 @@ pub struct Segment {
     pub pods: BTreeSet<Ipv4Addr>,
     /// Whether it leads nowhere outside.
     pub internal: bool,
+    /// Those of this node's pods that no EndpointSlice lists yet.
+    pub unannounced: BTreeSet<Ipv4Addr>,
 }
 
 /// What the table of segments is called beside the one of networks.
@@ -49,17 +57,23 @@ pub(crate) struct Own {
     pub(crate) pods: Subnet,
     /// Where their DNS server is.
     pub(crate) gateway: Ipv4Addr,
-    /// Whether this kernel can filter on bridges: without, pods of the same node hear each other.
+    /// Whether this kernel can filter on bridges: without, a pod can bypass the gateway to reach a neighbour.
     pub(crate) bridge_filter: bool,
 }
 
 /// The rules for what the pods of a node say; no table at all when none of them is on a network.
-pub(crate) fn render(table: &str, segments: &[Segment], own: Own) -> Ruleset {
+pub(crate) fn render(
+    table: &str,
+    segments: &[Segment],
+    own: Own,
+    published: &Published,
+) -> Ruleset {
     let speakers = Speakers::of(segments, own.pods);
     if speakers.0.is_empty() {
         return Ruleset::default();
     }
     let mut tables = vec![speakers.table(table, segments, Family::Ip, own.gateway)];
+    speakers.add_ingress(&mut tables[0], segments, own, published);
     if own.bridge_filter {
         tables.push(speakers.table(table, segments, Family::Bridge, own.gateway));
     }
@@ -87,7 +101,10 @@ impl Speakers {
     fn table(&self, name: &str, segments: &[Segment], family: Family, gateway: Ipv4Addr) -> Table {
         let joined: BTreeSet<usize> = self.0.keys().flatten().copied().collect();
         let all = segments.iter().flat_map(|segment| &segment.pods);
-        let mut sets = vec![self.chosen(), addresses("pods", all.copied().collect())];
+        let mut sets = vec![
+            self.chosen("speakers", chain),
+            addresses("pods", all.copied().collect()),
+        ];
         for index in joined {
             let pods = segments[index].pods.clone();
             sets.push(addresses(network(index), pods));
@@ -99,7 +116,7 @@ impl Speakers {
         if self.0.keys().any(|networks| ends_here(networks)) {
             sets.push(resolvers(gateway));
         }
-        let mut chains = vec![entrance(family)];
+        let mut chains = vec![entrance(family, gateway)];
         for (number, networks) in self.0.keys().enumerate() {
             let own = networks.iter().map(|index| network(*index));
             let mut rules: Vec<Rule> = own.map(|own| to(own, Verdict::Accept)).collect();
@@ -118,15 +135,81 @@ impl Speakers {
         }
     }
 
-    /// What is looked at for whom.
-    fn chosen(&self) -> Set {
+    /// The rules for what this node's pods accept.
+    fn add_ingress(
+        &self,
+        table: &mut Table,
+        segments: &[Segment],
+        own: Own,
+        published: &Published,
+    ) {
+        use Field::{Destination, DestinationPort, Source};
+        use Statement::{Choose, Do, Established, In, NotWithin};
+        let chain = |number: usize| format!("to_{number}");
+        let ports = published.iter().map(|&(pod, protocol, port)| {
+            vec![
+                Value::Address(pod.into()),
+                Value::Protocol(protocol),
+                Value::Port(port),
+            ]
+        });
+        let unannounced = segments.iter().flat_map(|segment| &segment.unannounced);
+        table.sets.extend([
+            self.chosen("servers", chain),
+            Set::keys(
+                "published",
+                &[Type::Address, Type::Protocol, Type::Port],
+                ports.collect(),
+            ),
+            addresses("unannounced", unannounced.copied().collect()),
+        ]);
+        let rules = vec![
+            vec![Established, Do(Verdict::Accept)],
+            vec![
+                In(
+                    vec![Destination, Field::Protocol, DestinationPort],
+                    "published".into(),
+                ),
+                Do(Verdict::Accept),
+            ],
+            vec![Choose(vec![Destination], "servers")],
+        ];
+        table.chains.push(Chain::base(
+            "ingress",
+            HookKind::Filter,
+            HookPoint::Forward,
+            0,
+            rules,
+        ));
+        let from = |set: String, verdict| vec![In(vec![Source], set.into()), Do(verdict)];
+        for (number, networks) in self.0.keys().enumerate() {
+            let members = networks
+                .iter()
+                .map(|index| from(network(*index), Verdict::Accept));
+            let others = [
+                from("pods".into(), Verdict::Drop),
+                [
+                    vec![NotWithin(Source, own.pods.into())],
+                    to("unannounced", Verdict::Drop),
+                ]
+                .concat(),
+            ];
+            table.chains.push(Chain::plain(
+                &chain(number),
+                members.chain(others).collect(),
+            ));
+        }
+    }
+
+    /// A map from each pod to the chain for its networks.
+    fn chosen(&self, name: &'static str, chain: fn(usize) -> String) -> Set {
         let verdicts = self.0.values().enumerate().flat_map(|(number, pods)| {
             let verdict = Verdict::Goto(chain(number));
             pods.iter()
                 .map(move |pod| (vec![Value::Address((*pod).into())], verdict.clone()))
         });
         Set {
-            name: "speakers".into(),
+            name: name.into(),
             key: vec![Type::Address],
             to: Some(MapTo::Verdict),
             elements: Elements::Verdicts(verdicts.collect()),
@@ -176,18 +259,29 @@ pub(super) fn resolver() -> Rule {
     ]
 }
 
-fn entrance(family: Family) -> Chain {
+/// A chain for the frames that bypass the gateway. The forward hook would also see those that br_netfilter
+/// bridges after NAT, which the IP rules have already judged.
+pub(super) fn unrouted(gateway: Ipv4Addr, mut rules: Vec<Rule>) -> Chain {
+    let is_routed = Statement::Equals(
+        Field::DestinationMac,
+        Value::Mac(Mac::from_address(gateway)),
+    );
+    rules.insert(0, vec![is_routed, Statement::Do(Verdict::Accept)]);
+    Chain::base(
+        "unrouted",
+        HookKind::Filter,
+        HookPoint::Prerouting,
+        BEFORE_BR_NETFILTER,
+        rules,
+    )
+}
+
+fn entrance(family: Family, gateway: Ipv4Addr) -> Chain {
     use Statement::{Carries, Choose, Do, Established};
     let choose = Choose(vec![Field::Source], "speakers");
     match family {
         // Both ways are looked at alike, so answers need no memory there.
-        Family::Bridge => Chain::base(
-            "forward",
-            HookKind::Filter,
-            HookPoint::Forward,
-            0,
-            vec![vec![Carries(Frame::Ip), choose]],
-        ),
+        Family::Bridge => unrouted(gateway, vec![vec![Carries(Frame::Ip), choose]]),
         _ => Chain::base(
             "wire",
             HookKind::Filter,
@@ -206,9 +300,9 @@ mod tests {
     #[test]
     fn reads_as_who_speaks_to_whom() {
         let segment = |internal, pods: &[[u8; 2]]| Segment {
-            name: String::new(),
             pods: pods.iter().map(|[c, d]| [10, 1, *c, *d].into()).collect(),
             internal,
+            ..Segment::default()
         };
         let segments = [
             segment(false, &[[1, 2], [2, 9]]),
@@ -220,14 +314,15 @@ mod tests {
             gateway: [10, 1, 1, 1].into(),
             bridge_filter: true,
         };
-        let text = render("orc_segments", &segments, own).to_string();
+        let published = [([10, 1, 1, 2].into(), Protocol::Tcp, 80)].into();
+        let text = render("orc_segments", &segments, own, &published).to_string();
         let expected = include_str!("../tests/segments.golden.nft");
         assert!(text == expected, "the rules are now:\n{text}");
         let elsewhere = Own {
             pods: Subnet::literal([10, 1, 7, 0], 24),
             ..own
         };
-        let rules = render("orc_segments", &segments, elsewhere);
+        let rules = render("orc_segments", &segments, elsewhere, &published);
         assert_eq!(rules, Ruleset::default());
     }
 }

@@ -9,16 +9,16 @@
 //!   there: it is chosen by its address (rendezvous hashing), and nothing has to be remembered.
 //! - The address of a service answers on the ports of the service and refuses all others. One without
 //!   endpoints is refused at once, not left to wait.
-//! - Containers of other nodes are seen with their own addresses; one on the same bridge appears as that
-//!   bridge, and a client that is no container as its node when the endpoint is on another one: their
-//!   answers would take another way. [`super::sources`] exempts the tasks of overlay networks.
+//! - Pods keep their address. Their own node serves the node ports of all nodes for them, so that policies see both
+//!   ends. Another client appears as its node when the endpoint is elsewhere, unless it takes the client tunnel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use orc_base::subnet::Subnet;
-use orc_host::cluster::ServicePort;
+use orc_host::cluster::{Clients, ServicePort};
 
+use crate::cluster::segments::addresses;
 use crate::firewall::ruleset::{
     By, Chain, Elements, Family, Field, HookKind, HookPoint, MapTo, Rule, Ruleset, Set, Statement,
     Table, Type, Value, Verdict,
@@ -55,7 +55,10 @@ pub(crate) fn has_conflicts(services: &[ServicePort]) -> bool {
             .iter()
             .map(|address| (Some(*address), service.port));
         let mut ports = ports.chain(service.node_port.map(|port| (None, port)));
-        names.insert(name(service)) && ports.all(|port| claims.insert((port, service.protocol)))
+        names.insert(name(service))
+            && ports.all(|port| {
+                claims.insert((port, service.protocol, service.clients == Clients::Pods))
+            })
     })
 }
 
@@ -64,25 +67,54 @@ pub(crate) fn can_change_alone(service: &ServicePort, endpoints: &[SocketAddrV4]
     !is_virtual_ip(service) || service.endpoints.is_empty() == endpoints.is_empty()
 }
 
-/// The endpoints of UDP services that are no longer any. Conversations with them would go on as long
-/// as their clients talk.
-pub(crate) fn gone_for_udp(before: &[ServicePort], after: &[ServicePort]) -> BTreeSet<Ipv4Addr> {
-    let endpoints = |services: &[ServicePort]| -> BTreeSet<Ipv4Addr> {
-        let udp = services.iter();
-        let udp = udp.filter(|s| s.protocol == Protocol::Udp || is_virtual_ip(s));
-        let endpoints = udp.flat_map(|service| &service.endpoints);
-        endpoints.map(|endpoint| *endpoint.ip()).collect()
-    };
-    &endpoints(before) - &endpoints(after)
+/// The reply sources of the UDP flows that a change outdates: endpoints that a service has lost, and the addresses
+/// of a service that had none. Such flows would last as long as their clients send. Port 0 stands for all ports.
+pub(crate) fn stale_for_udp(
+    before: &[ServicePort],
+    after: &[ServicePort],
+) -> BTreeSet<SocketAddrV4> {
+    fn served(all: &[ServicePort]) -> BTreeMap<String, &ServicePort> {
+        let udp = all
+            .iter()
+            .filter(|one| one.protocol == Protocol::Udp || is_virtual_ip(one));
+        udp.filter(|one| !one.endpoints.is_empty())
+            .map(|one| (name(one), one))
+            .collect()
+    }
+    let (before, after, mut stale) = (served(before), served(after), BTreeSet::new());
+    for (name, old) in &before {
+        let kept: BTreeSet<_> = after
+            .get(name)
+            .into_iter()
+            .flat_map(|new| &new.endpoints)
+            .collect();
+        stale.extend(
+            old.endpoints
+                .iter()
+                .filter(|one| !kept.contains(one))
+                .copied(),
+        );
+    }
+    for (name, new) in &after {
+        if !before.contains_key(name) && !is_virtual_ip(new) {
+            stale.extend(
+                new.addresses
+                    .iter()
+                    .map(|address| SocketAddrV4::new(*address, new.port)),
+            );
+        }
+    }
+    stale
 }
 
 /// The rules of all services; no table at all when there is none. `pods` are the addresses that are
-/// the same everywhere, and `overlay` is the interface to other nodes.
+/// the same everywhere, `overlay` is the interface to other nodes, and `nodes` are their addresses.
 pub(crate) fn render(
     table: &str,
     services: &[ServicePort],
     pods: Option<Subnet>,
     overlay: Option<&str>,
+    nodes: &BTreeSet<Ipv4Addr>,
 ) -> Ruleset {
     if services.is_empty() {
         return Ruleset::default();
@@ -90,6 +122,7 @@ pub(crate) fn render(
     let targets = Targets::of(services);
     let mut sets = targets.sets();
     sets.extend(refused(services));
+    sets.push(addresses("nodes", nodes.clone()));
     let has_virtual_ips = sets.iter().any(|set| set.name == VIRTUAL_IPS);
     let mut chains = base_chains(pods, overlay, has_virtual_ips);
     for (name, target) in &targets.0 {
@@ -138,6 +171,7 @@ impl<'s> Targets<'s> {
     fn sets(&self) -> Vec<Set> {
         let mut by_address = BTreeMap::new();
         let mut by_port = BTreeMap::new();
+        let mut for_pods = BTreeMap::new();
         let mut virtual_ips = BTreeMap::new();
         for (name, Target { service, .. }) in &self.0 {
             let protocol = Value::Protocol(service.protocol);
@@ -159,6 +193,9 @@ impl<'s> Targets<'s> {
                     let here = Value::Address(Ipv4Addr::LOCALHOST.into());
                     by_address.insert(vec![here, protocol, Value::Port(port)], to());
                 }
+                Some(port) if service.clients == Clients::Pods => {
+                    for_pods.insert(vec![protocol, Value::Port(port)], to());
+                }
                 Some(port) => drop(by_port.insert(vec![protocol, Value::Port(port)], to())),
                 None => {}
             }
@@ -176,6 +213,7 @@ impl<'s> Targets<'s> {
                 by_address,
             ),
             chosen("node_ports", &[Type::Protocol, Type::Port], by_port),
+            chosen("pod_ports", &[Type::Protocol, Type::Port], for_pods),
         ];
         if !virtual_ips.is_empty() {
             sets.push(chosen(VIRTUAL_IPS, &[Type::Address], virtual_ips));
@@ -191,9 +229,9 @@ fn refused(services: &[ServicePort]) -> [Set; 2] {
         .map(|address| vec![Value::Address(IpAddr::V4(*address))])
         .collect();
     // What is held on 127.0.0.1 alone is somebody else's on other addresses.
-    let unanswered = services
-        .iter()
-        .filter(|service| service.endpoints.is_empty() && !service.loopback);
+    let unanswered = services.iter().filter(|service| {
+        service.endpoints.is_empty() && !service.loopback && service.clients != Clients::Pods
+    });
     let unanswered: BTreeSet<_> = unanswered
         .filter_map(|service| {
             let port = Value::Port(service.node_port?);
@@ -218,6 +256,9 @@ fn name(service: &ServicePort) -> String {
         (Some(address), _) => {
             let [a, b, c, d] = address.octets();
             format!("to_{a}_{b}_{c}_{d}_{protocol}_{port}")
+        }
+        (None, Some(port)) if service.clients == Clients::Pods => {
+            format!("from_pods_{protocol}_{port}")
         }
         (None, Some(port)) => format!("to_node_{protocol}_{port}"),
         (None, None) => format!("to_none_{protocol}_{port}"),
@@ -293,13 +334,25 @@ fn base_chains(pods: Option<Subnet>, overlay: Option<&str>, has_virtual_ips: boo
     use HookPoint::{Forward, Input, Output, Postrouting, Prerouting};
     use Statement::{
         Choose, In, LocalDestination, Masquerade, NotWithin, OutBy, Redirected, Reject,
-        Unredirected,
+        Unredirected, Within,
     };
-    let lead = |name, point| {
+    let lead = |name, point: HookPoint| {
         let key = vec![Destination, Field::Protocol, DestinationPort];
         let to_service = Choose(key, "services");
-        let to_node = Choose(vec![Field::Protocol, DestinationPort], "node_ports");
-        let mut rules = vec![vec![to_service], vec![LocalDestination, to_node]];
+        let by_port = |map| Choose(vec![Field::Protocol, DestinationPort], map);
+        let mut rules = vec![vec![to_service]];
+        if let Some(pods) = pods.filter(|_| point == Prerouting) {
+            let peer = || In(vec![Destination], "nodes".into());
+            let cases = [
+                (LocalDestination, "pod_ports"),
+                (peer(), "pod_ports"),
+                (peer(), "node_ports"),
+            ];
+            rules.extend(
+                cases.map(|(node, map)| vec![Within(Source, pods.into()), node, by_port(map)]),
+            );
+        }
+        rules.push(vec![LocalDestination, by_port("node_ports")]);
         if has_virtual_ips {
             rules.push(vec![Choose(vec![Destination], VIRTUAL_IPS)]);
         }
@@ -380,9 +433,21 @@ mod tests {
             },
         ];
         let pods = Subnet::literal([10, 1, 0, 0], 16);
-        let text = render("orc_services", &services, Some(pods), Some("orc-overlay")).to_string();
+        let nodes = [Ipv4Addr::new(192, 0, 2, 2)].into();
+        let text = render(
+            "orc_services",
+            &services,
+            Some(pods),
+            Some("orc-overlay"),
+            &nodes,
+        )
+        .to_string();
         assert_eq!(text, include_str!("../tests/services.golden.nft"));
-        assert!(render("orc_services", &[], None, None).tables.is_empty());
+        assert!(
+            render("orc_services", &[], None, None, &nodes)
+                .tables
+                .is_empty()
+        );
     }
 
     #[test]

@@ -69,7 +69,7 @@ pub fn probe() -> Result<Vec<Trial>> {
             from: Id::random(),
             to: Id::random(),
         };
-        let services = services::render("probe", &[service], None, None);
+        let services = services::render("probe", &[service], None, None, &BTreeSet::new());
         let cuts = partition::render("probe", &BTreeSet::from([cut]));
         let trial = |what, module, need, result| Trial {
             what,

@@ -11,6 +11,7 @@
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
+use ipnet::IpNet;
 use orc_base::error::excerpt;
 use orc_base::{Error, Id, Result};
 use tokio::sync::oneshot;
@@ -165,7 +166,8 @@ impl Bridge {
         self.ipv6.disable(name)?;
         self.routes.apply(port_requests(network, name))?;
         netns::inside(place.namespace, || {
-            set_up_inside(endpoint, &place.gateways(endpoint))
+            set_up_inside(endpoint, &place.gateways(endpoint))?;
+            route_neighbours(network, endpoint)
         })
     }
 
@@ -186,6 +188,10 @@ impl Bridge {
             let mut requests = vec![route::set_master(name, bridge.index)];
             requests.extend(port_requests(network, name));
             self.routes.apply(requests)?;
+        }
+        if network.has_pods() {
+            // A pod that an earlier release started lacks these routes.
+            netns::inside(place.namespace, || route_neighbours(network, endpoint))?;
         }
         Ok(true)
     }
@@ -352,6 +358,30 @@ pub(super) fn set_up_inside(endpoint: &Endpoint, gateways: &[IpAddr]) -> Result<
         .collect();
     requests.push(route::set_up(&endpoint.interface));
     requests.extend(default_routes(index, gateways));
+    routes.apply(requests)
+}
+
+/// Makes a pod send to its own subnet through the gateway. The two halves override the kernel's on-link route.
+/// Unlike rewriting frames on the bridge, this works in a user namespace.
+fn route_neighbours(network: &Network, endpoint: &Endpoint) -> Result<()> {
+    if !network.has_pods() {
+        return Ok(());
+    }
+    let mut routes = Routes::open()?;
+    let index = routes.existing(&endpoint.interface)?.index;
+    let mut families: Vec<(IpNet, IpAddr)> = vec![(network.subnet.into(), network.gateway.into())];
+    if let (Some(plan), Some(_)) = (network.ipv6, &endpoint.ipv6) {
+        families.push((plan.subnet.into(), plan.gateway.into()));
+    }
+    let mut requests = Vec::new();
+    for (subnet, gateway) in families {
+        requests.push(route::add_link_route(index, gateway.into()));
+        let halves = subnet
+            .subnets(subnet.prefix_len() + 1)
+            .into_iter()
+            .flatten();
+        requests.extend(halves.map(|half| route::add_route_via(index, half, gateway)));
+    }
     routes.apply(requests)
 }
 

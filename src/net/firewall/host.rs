@@ -23,6 +23,7 @@ pub(crate) struct HostAccess {
     runtime: Handle,
     applied: Option<Wanted>,
     pub(crate) cluster_port: Option<u16>,
+    pub(crate) has_client_tunnel: bool,
 }
 
 impl HostAccess {
@@ -40,6 +41,7 @@ impl HostAccess {
             runtime: Handle::current(),
             applied: None,
             cluster_port: None,
+            has_client_tunnel: false,
         }
     }
 
@@ -74,7 +76,10 @@ impl HostAccess {
             .try_for_each(|(switch, needed)| {
                 self.forwarding.reconcile(switch, needed, nft, routes)
             });
-        let wanted = Wanted::new(self.settings, networks.iter(), overlay, self.cluster_port);
+        let mut wanted = Wanted::new(self.settings, networks.iter(), overlay, self.cluster_port);
+        if let Some(overlay) = overlay.filter(|_| self.has_client_tunnel && !wanted.is_empty()) {
+            wanted.add_client_tunnel(overlay);
+        }
         if self.applied.as_ref() != Some(&wanted) {
             self.applied = Some(wanted.clone());
             self.runtime.block_on(self.firewall.run(|firewall| {

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use crate::cluster::overlay::Overlay;
+use orc_host::cluster::CLIENT_TUNNEL_PORT;
+
+use crate::cluster::overlay::{CLIENT_INTERFACE, Overlay};
 use crate::firewall::ruleset::{Family, HookPoint};
 use crate::firewall::settings::{Mode, Settings};
 use crate::model::{Network, Protocol};
@@ -78,6 +80,18 @@ impl Wanted {
         }
         wanted.cluster_port = cluster_port;
         wanted
+    }
+
+    pub(super) fn add_client_tunnel(&mut self, overlay: &Overlay) {
+        if !self.interfaces.contains(OWN_INTERFACES) {
+            self.interfaces.insert(CLIENT_INTERFACE.into());
+        }
+        self.vxlan.extend(
+            overlay
+                .peers
+                .iter()
+                .map(|peer| (peer.pods.address(), CLIENT_TUNNEL_PORT)),
+        );
     }
 
     pub(super) fn is_empty(&self) -> bool {

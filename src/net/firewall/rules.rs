@@ -10,7 +10,8 @@
 //!   off all wires by itself, ours included, so that a port on it is answered by the daemon
 //!   ([`crate::ports::relay`]).
 //! - The client's address is kept, but for this host by 127.0.0.1 and for a container that reaches
-//!   its own network by the host: the answers of these would not come back.
+//!   its own network by the host: the answers of these would not come back. Pods are routed, so only
+//!   one that reaches itself is masqueraded.
 //! - Internal networks send nothing out and reach nothing of the host but their DNS server.
 //! - A container sends with its own addresses only, says of no other address that it has it, and is
 //!   no router to its neighbours, unless it forwards for others.
@@ -23,9 +24,9 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 use orc_base::Id;
-use orc_base::subnet::Subnet;
+use orc_base::subnet::{Subnet, Subnet6};
 
-use crate::cluster::overlay::Overlay;
+use crate::cluster::overlay::{CLIENT_INTERFACE, Overlay};
 use crate::firewall::ruleset::{
     Chain, Elements, Family, Field, Frame, HookKind, HookPoint, Icmp6, MapTo, Rule, Ruleset, Set,
     Statement, Table, Type, Value, Verdict,
@@ -155,12 +156,44 @@ fn ip_table(model: &Model<'_>, side: &Side) -> Table {
             .values()
             .map(|network| stay_chain(network, side)),
     );
+    if let Some((network, endpoints)) = pods(model) {
+        let addresses = endpoints
+            .flat_map(Endpoint::addresses)
+            .filter(|(address, _)| address.is_ipv6() == side.is_ipv6());
+        let pairs = addresses.map(|(address, _)| vec![Value::Address(address); 2]);
+        sets.push(Set::keys("hairpin", &[side.address; 2], pairs.collect()));
+        // A redirect would tell a pod to reach its neighbour directly.
+        let rule = vec![
+            Statement::IsRedirect(side.family),
+            Statement::OutBy(network.bridge.clone()),
+            Statement::Do(Verdict::Drop),
+        ];
+        chains.push(Chain::base(
+            "redirects",
+            HookKind::Filter,
+            HookPoint::Output,
+            0,
+            vec![rule],
+        ));
+    }
     Table {
         family: side.family,
         name: model.table.to_owned(),
         sets,
         chains,
     }
+}
+
+/// The pod network and its endpoints.
+fn pods<'a>(
+    model: &Model<'a>,
+) -> Option<(&'a Network, impl Iterator<Item = &'a Endpoint> + use<'a>)> {
+    let network = model.networks.values().find(|network| network.has_pods())?;
+    let sandboxes = model.sandboxes.values();
+    Some((
+        network,
+        sandboxes.filter_map(move |sandbox| sandbox.endpoint(&network.id)),
+    ))
 }
 
 fn network_sets(model: &Model<'_>, side: &Side) -> [Set; 4] {
@@ -186,7 +219,7 @@ fn network_sets(model: &Model<'_>, side: &Side) -> [Set; 4] {
             networks()
                 .filter(|network| !network.isolated)
                 .map(|network| vec![bridge(network), bridge(network)])
-                .chain(from_nodes(model, side))
+                .chain(from_nodes(model, side).into_iter().flatten())
                 .collect(),
         ),
         Set {
@@ -199,11 +232,14 @@ fn network_sets(model: &Model<'_>, side: &Side) -> [Set; 4] {
 }
 
 /// From other nodes to the containers that the overlay is for.
-fn from_nodes(model: &Model<'_>, side: &Side) -> Option<Vec<Value>> {
+fn from_nodes(model: &Model<'_>, side: &Side) -> Option<[Vec<Value>; 2]> {
     let overlay = side.overlay(model)?;
     let mut networks = model.networks.values();
     let network = networks.find(|network| network.subnet == overlay.own)?;
-    Some(vec![Value::Interface(overlay.interface()), bridge(network)])
+    Some(
+        [overlay.interface(), CLIENT_INTERFACE.into()]
+            .map(|name| vec![Value::Interface(name), bridge(network)]),
+    )
 }
 
 fn resolvers_set(model: &Model<'_>) -> Set {
@@ -468,7 +504,12 @@ fn stay_chain(network: &Network, side: &Side) -> Chain {
     }
     if let Some(subnet) = (side.subnet)(network) {
         let own = Within(side.source, subnet);
-        rules.push(vec![own.clone(), Redirected, Masquerade]);
+        let bypasses_nat = if network.has_pods() {
+            Statement::In(vec![side.source, side.destination], "hairpin".into())
+        } else {
+            own.clone()
+        };
+        rules.push(vec![bypasses_nat, Redirected, Masquerade]);
         rules.push(vec![own, Do(Verdict::Accept)]);
     }
     Chain::plain(&stay_name(network), rules)
@@ -519,6 +560,11 @@ fn bridge_table(model: &Model<'_>) -> Table {
         sets.push(own("own6", Type::Address6, IpAddr::is_ipv6));
         sets.push(spoken());
         chains.extend(hold6_chains());
+        if let Some((_, endpoints)) = pods(model) {
+            let ports = endpoints.map(|endpoint| vec![Value::Interface(endpoint.veth.clone())]);
+            sets.push(Set::keys("pods", &[Type::Interface], ports.collect()));
+            chains.push(link_local_chain());
+        }
     }
     Table {
         family: Family::Bridge,
@@ -526,6 +572,27 @@ fn bridge_table(model: &Model<'_>) -> Table {
         sets,
         chains,
     }
+}
+
+/// Policies do not know the link-local addresses of pods, so those carry only ICMPv6.
+fn link_local_chain() -> Chain {
+    use Statement::{Carries, Do, In, IsIcmp6, Within};
+    let mut rules = vec![vec![Carries(Frame::Ip6), IsIcmp6, Do(Verdict::Accept)]];
+    rules.extend([Field::Source6, Field::Destination6].map(|field| {
+        vec![
+            Carries(Frame::Ip6),
+            Within(field, Subnet6::literal6(0xfe80, 10).into()),
+            In(vec![Field::InInterface], "pods".into()),
+            Do(Verdict::Drop),
+        ]
+    }));
+    Chain::base(
+        "link_local",
+        HookKind::Filter,
+        HookPoint::Prerouting,
+        -300,
+        rules,
+    )
 }
 
 fn own_entry(endpoint: &Endpoint, address: IpAddr) -> Vec<Value> {

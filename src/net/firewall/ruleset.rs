@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
@@ -49,6 +49,17 @@ pub(crate) struct Set {
 }
 
 impl Set {
+    /// A map for [`Statement::Spread`] with a single destination.
+    pub(crate) fn target(name: String, to: SocketAddr) -> Self {
+        let to = vec![Value::Address(to.ip()), Value::Port(to.port())];
+        Self {
+            name: name.into(),
+            key: vec![Type::Number],
+            to: Some(MapTo::Data(vec![Type::Address, Type::Port])),
+            elements: Elements::Data(vec![(vec![Value::Number(0)], to)]),
+        }
+    }
+
     /// One that has these keys.
     pub(crate) fn keys(
         name: impl Into<Cow<'static, str>>,
@@ -232,8 +243,21 @@ pub(crate) enum Statement {
     RedirectPort(u16),
     /// Rewrite the source to the address of the interface it leaves by.
     Masquerade,
-    /// Map the IPv4 source to itself, which exempts the connection from later source NAT.
-    KeepSource,
+    /// Rewrite the source to this address.
+    SourceNat(IpAddr),
+    /// It is an ICMP or ICMPv6 redirect.
+    IsRedirect(Family),
+    /// The bits of a mask in the connection's mark have a value.
+    ConnectionMark {
+        mask: u32,
+        value: u32,
+    },
+    SetConnectionMark(u32),
+    SetMark(u32),
+    /// Copy the connection's mark to the packet.
+    RestoreMark,
+    /// Lower the MSS option of a TCP packet to this.
+    ClampMss(u16),
     /// Drop it and tell the client that the port is closed.
     Reject(Family),
     Do(Verdict),
@@ -275,6 +299,10 @@ pub(crate) enum Field {
     SourcePort,
     DestinationPort,
     SourceMac,
+    DestinationMac,
+    Mark,
+    /// The group that owns the socket of a local packet.
+    SocketGroup,
     ArpSourceMac,
     ArpSource,
     Icmp6Type,

@@ -7,7 +7,7 @@
 //! `linux/netfilter/nfnetlink_conntrack.h`.
 
 use std::collections::HashSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use orc_base::Result;
 use rustix::io::Errno;
@@ -38,6 +38,7 @@ const IP_DESTINATION: u16 = 2;
 const IP_SOURCE6: u16 = 3;
 const IP_DESTINATION6: u16 = 4;
 const PROTO_NUMBER: u16 = 1;
+const PROTO_SOURCE_PORT: u16 = 2;
 const PROTO_DESTINATION_PORT: u16 = 3;
 
 /// What differs between the two protocols: the `nfgenmsg` and the attributes of the addresses.
@@ -80,6 +81,32 @@ pub(crate) fn forget_udp(targets: &[IpAddr], ports: &[PublishedPort]) -> Result<
         })?;
     }
     Ok(())
+}
+
+/// Deletes the UDP entries that expect replies from one of `servers`, and the untranslated ones for one of `node_ports`.
+/// With port 0, a server stands for all that were translated to its address.
+pub(crate) fn forget_udp_servers(
+    ipv6: bool,
+    servers: &[SocketAddr],
+    node_ports: &[u16],
+) -> Result<()> {
+    let servers: Vec<_> = servers
+        .iter()
+        .map(|server| (octets(server.ip()), server.port()))
+        .collect();
+    let side = if ipv6 { IPV6 } else { IPV4 };
+    forget(&mut Socket::open(Some(NETFILTER), 0)?, side, |entry| {
+        let proto = netlink::attribute(entry.reply, TUPLE_PROTO);
+        let reply_port = proto.and_then(|proto| netlink::attribute(proto, PROTO_SOURCE_PORT));
+        let is_server = |(address, port): &(Vec<u8>, u16)| match port {
+            0 => entry.answers_from(address),
+            _ => {
+                entry.source(entry.reply) == Some(&address[..])
+                    && reply_port == Some(&port.to_be_bytes()[..])
+            }
+        };
+        servers.iter().any(is_server) || entry.is_unchanged() && node_ports.contains(&entry.port)
+    })
 }
 
 fn forget(socket: &mut Socket, side: Side, stale: impl Fn(&Entry<'_>) -> bool) -> Result<()> {

@@ -566,7 +566,7 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             const DESTINATION: u32 = 1;
             choose_number(list, *by, Field::Source, Type::Address);
             lookup(list, map, Some(REGISTER));
-            rewrite_address(list, DESTINATION);
+            rewrite_address(list, DESTINATION, Family::Ip);
         }
         Statement::Choose(fields, map) => {
             load(list, fields);
@@ -577,6 +577,7 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
             match value {
                 Value::Protocol(protocol) => compare(list, EQUAL, &[protocol.number()]),
                 Value::Port(port) => compare(list, EQUAL, &port.to_be_bytes()),
+                Value::Mac(mac) => compare(list, EQUAL, &mac.octets()),
                 other => compare(list, EQUAL, &bytes(std::slice::from_ref(other))),
             }
         }
@@ -590,11 +591,51 @@ pub(crate) fn put_statement(list: &mut Message, statement: &Statement) {
                     .put_be32(5, REGISTER);
             });
         }
-        Statement::KeepSource => {
+        Statement::SourceNat(address) => {
             const SOURCE: u32 = 0;
-            load(list, &[Field::Source]);
-            rewrite_address(list, SOURCE);
+            immediate(list, &octets(*address));
+            rewrite_address(
+                list,
+                SOURCE,
+                if address.is_ipv6() {
+                    Family::Ip6
+                } else {
+                    Family::Ip
+                },
+            );
         }
+        Statement::IsRedirect(family) => {
+            let (protocol, kind) = if *family == Family::Ip6 {
+                (ICMP6, 137)
+            } else {
+                (1, 5)
+            };
+            load(list, &[Field::Protocol]);
+            compare(list, EQUAL, &[protocol]);
+            // ICMP has its type in the same place.
+            load(list, &[Field::Icmp6Type]);
+            compare(list, EQUAL, &[kind]);
+        }
+        Statement::ConnectionMark { mask, value } => {
+            load_connection(list, MARK);
+            and(list, &mask.to_ne_bytes());
+            compare(list, EQUAL, &value.to_ne_bytes());
+        }
+        Statement::SetConnectionMark(mark) => {
+            immediate(list, &mark.to_ne_bytes());
+            expression(list, "ct", |data| {
+                data.put_be32(2, MARK).put_be32(4, REGISTER);
+            });
+        }
+        Statement::SetMark(mark) => {
+            immediate(list, &mark.to_ne_bytes());
+            set_meta(list, MARK);
+        }
+        Statement::RestoreMark => {
+            load_connection(list, MARK);
+            set_meta(list, MARK);
+        }
+        Statement::ClampMss(size) => clamp_mss(list, *size),
         Statement::Masquerade => expression(list, "masq", |_| {}),
         Statement::Reject(family) => expression(list, "reject", |data| {
             const UNREACHABLE: u32 = 0;
@@ -616,6 +657,9 @@ const ICMP6: u8 = 58;
 const ESTABLISHED: u32 = 1 << 1;
 const RELATED: u32 = 1 << 2;
 const DESTINATION_NAT: u32 = 1 << 5;
+
+/// `NFT_META_MARK` and `NFT_CT_MARK`.
+const MARK: u32 = 3;
 
 /// Operators of `cmp`.
 const EQUAL: u32 = 0;
@@ -647,6 +691,9 @@ fn load(list: &mut Message, fields: &[Field]) {
             Field::SourcePort => payload(list, (TRANSPORT, 0, 2), register, Type::Port),
             Field::DestinationPort => payload(list, (TRANSPORT, 2, 2), register, Type::Port),
             Field::SourceMac => payload(list, (LINK, 6, 6), register, Type::Mac),
+            Field::DestinationMac => payload(list, (LINK, 0, 6), register, Type::Mac),
+            Field::Mark => meta(list, MARK, register, Type::Number),
+            Field::SocketGroup => meta(list, 11, register, Type::Number),
             Field::ArpSourceMac => payload(list, (NETWORK, 8, 6), register, Type::Mac),
             Field::ArpSource => payload(list, (NETWORK, 14, 4), register, Type::Address),
         };
@@ -689,11 +736,11 @@ fn rewrite_destination(list: &mut Message, family: Family, address: Type) {
     });
 }
 
-/// NAT of one side to the IPv4 address in the register.
-fn rewrite_address(list: &mut Message, side: u32) {
+/// NAT of one side to the address in the register.
+fn rewrite_address(list: &mut Message, side: u32, family: Family) {
     expression(list, "nat", |data| {
         data.put_be32(1, side)
-            .put_be32(2, u32::from(number(Family::Ip)))
+            .put_be32(2, u32::from(number(family)))
             .put_be32(3, REGISTER);
     });
 }
@@ -719,8 +766,26 @@ fn to_host(list: &mut Message, mac: [u8; 6]) {
             .put_be32(4, 6);
     });
     immediate(list, &[PACKET_HOST]);
+    set_meta(list, PACKET_TYPE);
+}
+
+fn set_meta(list: &mut Message, key: u32) {
     expression(list, "meta", |data| {
-        data.put_be32(2, PACKET_TYPE).put_be32(3, REGISTER);
+        data.put_be32(2, key).put_be32(3, REGISTER);
+    });
+}
+
+/// `tcp option maxseg size set SIZE`. The kernel never raises it.
+fn clamp_mss(list: &mut Message, size: u16) {
+    const MAXSEG: u8 = 2;
+    const TCP_OPTION: u32 = 1;
+    immediate(list, &size.to_be_bytes());
+    expression(list, "exthdr", |data| {
+        data.put_be32(7, REGISTER)
+            .put(2, &[MAXSEG])
+            .put_be32(3, 2)
+            .put_be32(4, 2)
+            .put_be32(6, TCP_OPTION);
     });
 }
 
@@ -801,11 +866,15 @@ fn and(list: &mut Message, mask: &[u8]) {
     });
 }
 
-/// `length` bytes of which the first `prefix` bits are set.
-fn connection(list: &mut Message, key: u32, bits: u32, operator: u32) {
+fn load_connection(list: &mut Message, key: u32) {
     expression(list, "ct", |data| {
         data.put_be32(1, REGISTER).put_be32(2, key);
     });
+}
+
+/// Compares some bits of a connection's state or status with zero.
+fn connection(list: &mut Message, key: u32, bits: u32, operator: u32) {
+    load_connection(list, key);
     and(list, &bits.to_ne_bytes());
     compare(list, operator, &[0; 4]);
 }

@@ -29,6 +29,7 @@ use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteLwEnCapType, RouteMessage,
     RouteProtocol, RouteScope, RouteType,
 };
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage};
 use orc_base::subnet::{Address, Subnet};
 use orc_base::{Context, Error, Result};
 use rustix::io::Errno;
@@ -228,6 +229,27 @@ impl Routes {
             IpAddr::V6(_) => None,
         });
         Ok(known.collect())
+    }
+
+    /// The marks of the rules that have the form of [`add_mark_rule`].
+    pub(crate) fn mark_rules(&mut self) -> Result<Vec<u32>> {
+        const FRA_FWMARK: u16 = 10;
+        const FRA_TABLE: u16 = 15;
+        let header = RuleHeader {
+            family: AddressFamily::Inet,
+            ..RuleHeader::default()
+        };
+        let items = self.dump(libc::RTM_GETRULE, &header)?;
+        let marks = items.iter().filter_map(|item| {
+            let number = |kind| {
+                netlink::u32_at(
+                    netlink::attribute(item.get(header.buffer_len()..)?, kind)?,
+                    0,
+                )
+            };
+            number(FRA_FWMARK).filter(|mark| number(FRA_TABLE) == Some(*mark))
+        });
+        Ok(marks.collect())
     }
 
     fn permanent_neighbours(
@@ -582,13 +604,55 @@ pub(crate) fn add_link_route(index: u32, to: IpNet) -> Request {
         IpNet::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpNet::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let mut route = route_via(index, none);
+    add_route_via(index, to, none)
+}
+
+/// Routes a subnet of either family through a gateway that already has a route.
+pub(crate) fn add_route_via(index: u32, to: IpNet, gateway: IpAddr) -> Request {
+    let mut route = route_via(index, gateway);
     route.header.destination_prefix_length = to.prefix_len();
     route
         .attributes
         .push(RouteAttribute::Destination(to.network().into()));
     let message = encode(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &route);
     Request::new(format!("add route to {to}"), message)
+}
+
+/// [`add_route`] in another routing table.
+pub(crate) fn add_table_route(table: u32, index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {
+    let mut route = onlink_route(index, to, gateway);
+    route.attributes.push(RouteAttribute::Table(table));
+    let message = encode(libc::RTM_NEWROUTE, CREATE_OR_REPLACE, &route);
+    Request::new(format!("add route to {to} in table {table}"), message)
+}
+
+/// `ip rule add fwmark MARK lookup MARK`.
+pub(crate) fn add_mark_rule(mark: u32) -> Request {
+    Request::new(
+        format!("add routing rule {mark:#x}"),
+        mark_rule(libc::RTM_NEWRULE, CREATE_NEW, mark),
+    )
+}
+
+pub(crate) fn delete_mark_rule(mark: u32) -> Request {
+    Request::new(
+        format!("delete routing rule {mark:#x}"),
+        mark_rule(libc::RTM_DELRULE, 0, mark),
+    )
+}
+
+fn mark_rule(kind: u16, flags: u16, mark: u32) -> Message {
+    /// Before the rules of VPNs.
+    const PRIORITY: u32 = 90;
+    let mut rule = RuleMessage::default();
+    rule.header.family = AddressFamily::Inet;
+    rule.header.action = RuleAction::ToTable;
+    rule.attributes = vec![
+        RuleAttribute::Priority(PRIORITY),
+        RuleAttribute::FwMark(mark),
+        RuleAttribute::Table(mark),
+    ];
+    encode(kind, flags, &rule)
 }
 
 pub(crate) fn delete_route(index: u32, to: Subnet, gateway: Ipv4Addr) -> Request {

@@ -1,24 +1,26 @@
 //! The runner's part in a cluster: the overlay, and the tables of services, segments, policies and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
-use orc_base::subnet::Subnet;
+use orc_base::subnet::{Address as _, Subnet};
 use orc_base::{Error, Id, Result};
-use orc_host::cluster::{Ipv6Prefix, ServicePort};
+use orc_host::cluster::{Clients, Ipv6Prefix, ServicePort};
+use orc_host::ingress::policies::Delegation;
 use orc_host::policy::PodPolicy;
 
 use crate::cluster::overlay::{self, Overlay, Transport};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
 use crate::cluster::wireguard::{self, guard};
-use crate::cluster::{ipv6, policies, services, sources};
+use crate::cluster::{client_tunnel, delegation, ipv6, policies, services};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::firewall::rules;
-use crate::firewall::ruleset::Ruleset;
+use crate::firewall::ruleset::{Family, Ruleset};
 use crate::kernel::route;
-use crate::kernel::{conntrack, netns};
+use crate::kernel::{conntrack, interfaces};
+use crate::model::Protocol;
 use crate::runner::Runner;
 
 /// The ports of services.
@@ -30,12 +32,13 @@ pub(super) struct Services {
 }
 
 /// The tables that only a dual-stack cluster has.
-pub(crate) fn ipv6_tables(networks: &str) -> [String; 4] {
+pub(crate) fn ipv6_tables(networks: &str) -> [String; 5] {
     [
         guard::table,
         services::table,
         segments::table,
         policies::table,
+        delegation::table,
     ]
     .map(|table| ipv6::table(&table(networks)))
 }
@@ -45,6 +48,7 @@ impl Runner {
     pub(crate) fn set_overlay(&mut self, overlay: Option<Overlay>) -> Result<()> {
         overlay.as_ref().map_or(Ok(()), Overlay::check)?;
         self.overlay = overlay;
+        self.find_nodes()?;
         // The guard comes before the interfaces change, and goes after.
         self.set_guard_rules()?;
         self.restore_overlay()?;
@@ -171,23 +175,32 @@ impl Runner {
         let before = self.services.replace(services.clone());
         self.set_service_rules()
             .inspect_err(|_| self.services.clone_from(&before))?;
+        self.follow_published()?;
         self.forget_udp_endpoints(&before.unwrap_or_default(), &services)?;
         Ok(refusals)
     }
 
     pub(super) fn forget_udp_endpoints(&self, before: &Services, after: &Services) -> Result<()> {
-        let [ipv4, ipv6] = [0, 1].map(|family| {
-            services::gone_for_udp(&before.families[family], &after.families[family])
-        });
-        let mut gone: Vec<_> = ipv4.into_iter().map(IpAddr::V4).collect();
-        if let Some(prefix) = self.ipv6_prefix() {
-            gone.extend(
-                ipv6.into_iter()
-                    .map(|address| IpAddr::V6(prefix.embed(address))),
-            );
-        }
-        if !gone.is_empty() {
-            conntrack::forget_udp(&gone, &[])?;
+        let node_ports = |all: &[ServicePort]| -> BTreeSet<u16> {
+            let served = all
+                .iter()
+                .filter(|one| one.protocol == Protocol::Udp && !one.endpoints.is_empty());
+            served.filter_map(|one| one.node_port).collect()
+        };
+        for (family, prefix) in [None, self.ipv6_prefix()].into_iter().enumerate() {
+            let (before, after) = (&before.families[family], &after.families[family]);
+            let in_family = |server: SocketAddrV4| match prefix {
+                Some(prefix) => SocketAddr::from((prefix.embed(*server.ip()), server.port())),
+                None => server.into(),
+            };
+            let servers: Vec<_> = services::stale_for_udp(before, after)
+                .into_iter()
+                .map(in_family)
+                .collect();
+            let opened = Vec::from_iter(&node_ports(after) - &node_ports(before));
+            if !(servers.is_empty() && opened.is_empty()) {
+                conntrack::forget_udp_servers(prefix.is_some(), &servers, &opened)?;
+            }
         }
         Ok(())
     }
@@ -210,31 +223,46 @@ impl Runner {
         };
         let table = segments::table(&self.settings.table);
         let own = self.own_pods();
-        if let Some(own) = own.filter(|own| own.bridge_filter && !segments.is_empty()) {
-            match self.route_between_tasks(&table, &segments, own) {
-                Ok(()) => return Ok(()),
-                Err(error) => {
-                    tracing::warn!(%error, "tasks on this node will see each other with the gateway's address");
-                }
-            }
-        }
+        let published = self.published_targets();
         self.update_tables(&table, self.ipv6_prefix(), |_, _| {
-            own.map(|own| segments::render(&table, &segments, own))
+            own.map(|own| segments::render(&table, &segments, own, &published))
                 .unwrap_or_default()
-        })
+        })?;
+        self.published = published;
+        Ok(())
     }
 
-    fn route_between_tasks(&mut self, table: &str, segments: &[Segment], own: Own) -> Result<()> {
-        if orc_base::bridge_net::is_separate() {
-            self.answer_arp_for_pods(own.gateway)?;
+    /// Updates the rules of segments after the services changed.
+    pub(super) fn follow_published(&mut self) -> Result<()> {
+        if self.published == self.published_targets() {
+            return Ok(());
         }
-        self.update_tables(table, self.ipv6_prefix(), |_, ipv6| {
-            let mut ruleset = segments::render(table, segments, own);
-            if !ipv6 {
-                sources::keep(&mut ruleset, segments, own);
+        self.set_segment_rules()
+    }
+
+    fn published_targets(&self) -> segments::Published {
+        let mut all = BTreeSet::new();
+        let Some(own) = self.overlay.as_ref().map(|overlay| overlay.own) else {
+            return all;
+        };
+        let services = self.services.iter().flat_map(|all| &all.families).flatten();
+        for service in services.filter(|one| one.node_port.is_some() && !one.loopback) {
+            let local = service
+                .endpoints
+                .iter()
+                .filter(|one| own.contains(*one.ip()));
+            all.extend(local.map(|one| (*one.ip(), service.protocol, one.port())));
+        }
+        for sandbox in self.registry().sandboxes.values() {
+            if let Some(pod) = sandbox.primary().filter(|one| own.contains(one.address)) {
+                let ports = sandbox
+                    .ports
+                    .iter()
+                    .filter(|port| !port.host_ip.is_loopback());
+                all.extend(ports.map(|port| (pod.address, port.protocol, port.container_port)));
             }
-            ruleset
-        })
+        }
+        all
     }
 
     pub(super) fn own_pods(&self) -> Option<Own> {
@@ -259,7 +287,7 @@ impl Runner {
         }
         if !self.bridge_filter && !pods.is_empty() {
             tracing::warn!(
-                "network policies do not apply between the pods of this node: the kernel lacks nftables for bridges"
+                "a pod with raw sockets can bypass the network policies of this node: the kernel lacks nftables for bridges"
             );
         }
         let before = self.policies.replace(pods);
@@ -273,21 +301,80 @@ impl Runner {
         };
         let table = policies::table(&self.settings.table);
         let own = self.own_pods();
-        if let Some(own) = own.filter(|_| orc_base::bridge_net::is_separate() && !pods.is_empty()) {
-            self.answer_arp_for_pods(own.gateway)?;
-        }
-        self.update_tables(&table, self.ipv6_prefix(), |_, ipv6| {
-            own.map(|own| policies::render(&table, &pods, own, ipv6))
+        self.update_tables(&table, self.ipv6_prefix(), |runner, ipv6| {
+            own.zip(runner.overlay.as_ref())
+                .map(|(own, overlay)| policies::render(&table, &pods, own, &overlay.peers, ipv6))
                 .unwrap_or_default()
         })
     }
 
-    /// Draws the traffic between neighbours to the host, which routes it.
-    fn answer_arp_for_pods(&mut self, gateway: Ipv4Addr) -> Result<()> {
-        let registry = self.registry();
-        let networks = registry.networks.values();
-        for network in networks.filter(|network| network.gateway == gateway) {
-            netns::enable_proxy_arp(&network.bridge)?;
+    pub(crate) fn set_delegation(&mut self, delegation: Delegation) -> Result<()> {
+        if self.delegation.as_ref() == Some(&delegation) {
+            return Ok(());
+        }
+        self.delegation = Some(delegation);
+        self.set_delegation_rules()
+            .inspect_err(|_| self.delegation = None)
+    }
+
+    pub(super) fn set_delegation_rules(&mut self) -> Result<()> {
+        let Some((wanted, overlay)) = self.delegation.clone().zip(self.overlay.clone()) else {
+            return Ok(());
+        };
+        let table = delegation::table(&self.settings.table);
+        self.update_tables(&table, overlay.ipv6, |runner, ipv6| {
+            delegation::render(&table, &wanted, &overlay, &runner.nodes, ipv6)
+        })
+    }
+
+    /// The tunnel exists while there are other nodes, and a node port that keeps its clients' addresses.
+    pub(super) fn set_client_tunnel(&mut self) -> Result<()> {
+        let Some(services) = &self.services else {
+            return Ok(());
+        };
+        let preserving = services.families[0]
+            .iter()
+            .filter(|one| one.clients == Clients::Preserved);
+        let overlay = self
+            .overlay
+            .as_ref()
+            .filter(|overlay| !overlay.peers.is_empty() && preserving.clone().next().is_some());
+        let (tag, table) = (
+            &self.settings.table,
+            client_tunnel::table(&self.settings.table),
+        );
+        // The rules guard the tunnel's port, so they come first and go last.
+        if let Some(overlay) = overlay {
+            let ports = preserving
+                .filter_map(|one| Some((one.protocol, one.node_port?)))
+                .collect();
+            self.nft
+                .update(&table, client_tunnel::render(&table, overlay, &ports))?;
+            client_tunnel::set(&mut self.routes, tag, overlay)?;
+        } else {
+            client_tunnel::remove(&mut self.routes, tag)?;
+            if self.nft.has_table(Family::Ip, &table)? {
+                self.nft.replace(&table, &Ruleset::default())?;
+            }
+        }
+        if std::mem::replace(&mut self.host.has_client_tunnel, overlay.is_some())
+            == overlay.is_some()
+        {
+            return Ok(());
+        }
+        self.reconcile_host()
+    }
+
+    fn find_nodes(&mut self) -> Result<()> {
+        self.nodes = self
+            .overlay
+            .iter()
+            .flat_map(Overlay::peer_addresses)
+            .collect();
+        if orc_base::bridge_net::is_separate() {
+            let host = orc_base::bridge_net::on_host(interfaces::addresses_with_bridges)?;
+            self.nodes
+                .extend(host.iter().filter_map(|own| Ipv4Addr::from_ip(own.address)));
         }
         Ok(())
     }
@@ -308,6 +395,11 @@ impl Runner {
         let Some(services) = self.services.clone() else {
             return Ok(());
         };
+        self.find_nodes()?;
+        // Without the tunnel, services still work.
+        if let Err(error) = self.set_client_tunnel() {
+            tracing::error!(%error, "cannot set up the tunnel that keeps client addresses");
+        }
         let table = services::table(&self.settings.table);
         self.update_tables(&table, self.ipv6_prefix(), |runner, ipv6| {
             runner.service_rules(&services, ipv6)
@@ -323,6 +415,7 @@ impl Runner {
             &all.families[usize::from(ipv6)],
             cluster,
             interface.as_deref(),
+            &self.nodes,
         )
     }
 

@@ -45,6 +45,14 @@ impl Runner {
         if !(is_separable && self.patch_tables(&table, render)) {
             self.set_service_rules()?;
         }
+        if after
+            .families
+            .iter()
+            .flatten()
+            .any(|port| port.node_port.is_some())
+        {
+            self.follow_published()?;
+        }
         self.forget_udp_endpoints(&before, &after)
     }
 
@@ -61,12 +69,12 @@ impl Runner {
                 .range::<Ipv4Addr, _>(own.pods.address()..)
                 .take_while(|pod| own.pods.contains(**pod));
             Segment {
-                name: String::new(),
                 pods: local
                     .chain(addresses.intersection(&segment.pods))
                     .copied()
                     .collect(),
                 internal: segment.internal,
+                ..Segment::default()
             }
         };
         let (cluster, all) = self
@@ -95,8 +103,9 @@ impl Runner {
         });
         let after: Vec<_> = all.iter().map(reduce).collect();
         let table = segments::table(&self.settings.table);
-        let render =
-            |_: &Self, _| [&before, &after].map(|part| segments::render(&table, part, own));
+        let render = |_: &Self, _| {
+            [&before, &after].map(|part| segments::render(&table, part, own, &BTreeSet::new()))
+        };
         if before == after || self.patch_tables(&table, render) {
             return Ok(());
         }

@@ -112,6 +112,7 @@ impl Runner {
         self.set_service_rules()?;
         self.set_segment_rules()?;
         self.set_policy_rules()?;
+        self.set_delegation_rules()?;
         self.reconcile_host()
     }
 

@@ -148,7 +148,7 @@ fn endpoints_change_only_their_rules() {
                 [("back", [10, 1, 1, 2]), ("front", [10, 1, 0, 2])].map(|(name, pod)| Segment {
                     name: name.into(),
                     pods: [pod.into(), [10, 1, 0, other].into()].into(),
-                    internal: false,
+                    ..Segment::default()
                 });
             lab.run(lab.net.set_segments(segments.into())).unwrap();
             lab.run(

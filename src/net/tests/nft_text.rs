@@ -5,8 +5,8 @@ use std::fmt;
 use ipnet::IpNet;
 
 use crate::firewall::ruleset::{
-    By, Chain, Elements, Field, Frame, Hook, HookKind, HookPoint, Icmp6, MapTo, Ruleset, Set,
-    Statement, Table, Type, Value, Verdict,
+    By, Chain, Elements, Family, Field, Frame, Hook, HookKind, HookPoint, Icmp6, MapTo, Ruleset,
+    Set, Statement, Table, Type, Value, Verdict,
 };
 
 impl fmt::Display for Ruleset {
@@ -139,7 +139,14 @@ impl fmt::Display for Statement {
             Self::Equals(field, value) => write!(f, "{field} {value}"),
             Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),
             Self::RedirectPort(port) => write!(f, "dnat to :{port}"),
-            Self::KeepSource => f.write_str("snat to ip saddr"),
+            Self::SourceNat(address) => write!(f, "snat to {address}"),
+            Self::IsRedirect(Family::Ip6) => f.write_str("icmpv6 type nd-redirect"),
+            Self::IsRedirect(_) => f.write_str("icmp type redirect"),
+            Self::ConnectionMark { mask, value } => write!(f, "ct mark & {mask:#x} == {value:#x}"),
+            Self::SetConnectionMark(mark) => write!(f, "ct mark set {mark:#x}"),
+            Self::SetMark(mark) => write!(f, "meta mark set {mark:#x}"),
+            Self::RestoreMark => f.write_str("meta mark set ct mark"),
+            Self::ClampMss(size) => write!(f, "tcp option maxseg size set {size}"),
             Self::Masquerade => f.write_str("masquerade"),
             Self::Reject(_) => f.write_str("reject"),
             Self::Do(verdict) => verdict.fmt(f),
@@ -171,6 +178,9 @@ impl fmt::Display for Field {
             Self::SourcePort => "th sport",
             Self::DestinationPort => "th dport",
             Self::SourceMac => "ether saddr",
+            Self::DestinationMac => "ether daddr",
+            Self::Mark => "meta mark",
+            Self::SocketGroup => "meta skgid",
             Self::ArpSourceMac => "arp saddr ether",
             Self::ArpSource => "arp saddr ip",
             Self::Icmp6Type => "icmpv6 type",

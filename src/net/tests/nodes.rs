@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use orc_host::cluster::ServicePort;
+use orc_host::cluster::{POD_NETWORK, ServicePort};
 
 use super::lab::{
     Lab, MACHINE, NEIGHBOUR, ask, inside_of, is_silent, on_a_machine, tcp, udp, until,
@@ -168,6 +168,11 @@ fn a_conversation_by_udp_finds_another_endpoint() {
         set(lab, vec![service(Protocol::Udp, &[&b])]);
         until("the other endpoint answers", || met("b udp"));
         assert!(udp(&client.namespace, CLUSTER_IP, 8000).starts_with("b udp"));
+        lab.serve(&b.namespace, "moved", 81);
+        let mut moved = service(Protocol::Udp, &[&b]);
+        moved.endpoints[0].set_port(81);
+        set(lab, vec![moved]);
+        until("the other port answers", || met("moved udp"));
     });
 }
 
@@ -195,7 +200,7 @@ fn overlay(own: u8, peers: &[(u8, Ipv4Addr)], address: Ipv4Addr) -> Overlay {
 }
 
 fn pods(lab: &Lab, number: u8) -> Network {
-    lab.network_with("pods", |spec| {
+    lab.network_with(POD_NETWORK, |spec| {
         spec.subnet = Some(format!("10.1.{number}.0/24").parse().unwrap());
         spec.mtu = Some(1500 - OVERHEAD);
     })
@@ -309,9 +314,9 @@ fn pods_hear_those_of_their_networks() {
         let (_, far_at) = pod(two, "far", &there);
         let (any, any_at) = pod(one, "any", &here);
         let segment = |internal, all: &[Ipv4Addr]| Segment {
-            name: String::new(),
             pods: all.iter().copied().collect(),
             internal,
+            ..Segment::default()
         };
         let segments = || {
             vec![
@@ -358,5 +363,12 @@ fn pods_hear_those_of_their_networks() {
         // Until they are on no network.
         one.run(one.net.set_segments(vec![])).unwrap();
         assert!(hears(&near, web_at));
+        // The server's node refuses a client whose own node does not know better.
+        assert!(hears(&near, far_at) && hears(&any, far_at) && !hears(&web, far_at));
+        // A new pod accepts only the members of its networks.
+        let mut early = segments();
+        early[2].unannounced.insert(far_at);
+        two.run(two.net.set_segments(early)).unwrap();
+        assert!(hears(&near, far_at) && !hears(&any, far_at));
     });
 }

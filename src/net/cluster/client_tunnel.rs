@@ -1,0 +1,209 @@
+//! Carries the outside clients of a node port to an endpoint on another node without masquerading them.
+//!
+//! WireGuard accepts only a node's pod addresses from it, and replies must return through the node that did the
+//! NAT. So these connections use a VXLAN inside the overlay. Each has a conntrack mark that selects the routing table
+//! of the same number: on the first node [`INBOUND`], and on the endpoint's node the one that leads back.
+
+use std::collections::BTreeSet;
+
+use orc_base::subnet::Subnet;
+use orc_base::{Error, Result};
+use orc_host::cluster::CLIENT_TUNNEL_PORT;
+
+use crate::cluster::overlay::{CLIENT_INTERFACE, OVERHEAD, Overlay, Peer, end};
+use crate::cluster::segments::addresses;
+use crate::firewall::ruleset::{
+    Chain, Family, Field, HookKind, HookPoint, Ruleset, Set, Statement, Table, Type, Value, Verdict,
+};
+use crate::kernel::netns;
+use crate::kernel::route::{self, Routes, Tunnel};
+use crate::model::Protocol;
+
+const INBOUND: u32 = 0x6f00_0000;
+/// The bits that all the marks share.
+const MASK: u32 = 0xffff_0000;
+/// After connection tracking, and before NAT.
+const PRIORITY: i32 = -150;
+const TCP_IP_HEADERS: u32 = 40;
+
+/// The name of the table, given that of the networks' table.
+pub(crate) fn table(networks: &str) -> String {
+    format!("{networks}_clients")
+}
+
+fn alias(tag: &str) -> String {
+    format!("{tag}:clients")
+}
+
+/// Derived from the peer's subnet, so that it survives restarts and changes of other nodes.
+fn return_mark(overlay: &Overlay, peer: &Peer) -> u32 {
+    let offset = peer.pods.address().to_bits() - overlay.cluster.address().to_bits();
+    INBOUND + 1 + (offset >> (32 - peer.pods.prefix()))
+}
+
+/// The rules for these node ports.
+pub(crate) fn render(name: &str, overlay: &Overlay, ports: &BTreeSet<(Protocol, u16)>) -> Ruleset {
+    use Field::{Destination, DestinationPort, InInterface, Source, SourceMac};
+    use Statement::{
+        ClampMss, ConnectionMark, Do, Equals, Established, In, Interface, LocalDestination,
+        NotWithin, OutBy, RestoreMark, SetConnectionMark, SetMark, ToPort, Within,
+    };
+    let from_node = In(vec![Source], "nodes".into());
+    let prerouting = vec![
+        vec![
+            Interface(InInterface, CLIENT_INTERFACE.into()),
+            Do(Verdict::Goto("received".into())),
+        ],
+        // A node would drop a packet from its own address, so nodes are masqueraded.
+        vec![from_node.clone(), Do(Verdict::Accept)],
+        vec![
+            In(vec![Field::Protocol, DestinationPort], "ports".into()),
+            NotWithin(Source, overlay.cluster.into()),
+            LocalDestination,
+            SetConnectionMark(INBOUND),
+        ],
+        vec![
+            ConnectionMark {
+                mask: MASK,
+                value: INBOUND,
+            },
+            RestoreMark,
+        ],
+    ];
+    let mut received = vec![
+        vec![Established, Do(Verdict::Accept)],
+        vec![Within(Source, overlay.cluster.into()), Do(Verdict::Drop)],
+        vec![
+            NotWithin(Destination, overlay.own.into()),
+            Do(Verdict::Drop),
+        ],
+    ];
+    received.extend(overlay.peers.iter().map(|peer| {
+        vec![
+            Equals(SourceMac, Value::Mac(end(peer.pods).1)),
+            SetConnectionMark(return_mark(overlay, peer)),
+        ]
+    }));
+    let encapsulated = ToPort(Protocol::Udp, CLIENT_TUNNEL_PORT);
+    let input = vec![
+        vec![
+            encapsulated.clone(),
+            Interface(InInterface, overlay.interface()),
+            from_node,
+            Do(Verdict::Accept),
+        ],
+        vec![encapsulated, Do(Verdict::Drop)],
+        vec![
+            Interface(InInterface, CLIENT_INTERFACE.into()),
+            Do(Verdict::Drop),
+        ],
+    ];
+    // The outer packet inherits the mark, which would route it into the tunnel again.
+    let mss = overlay.mtu.saturating_sub(OVERHEAD + TCP_IP_HEADERS) as u16;
+    let sent = vec![vec![
+        OutBy(CLIENT_INTERFACE.into()),
+        SetMark(0),
+        ClampMss(mss),
+    ]];
+    let ports = ports
+        .iter()
+        .map(|&(protocol, port)| vec![Value::Protocol(protocol), Value::Port(port)]);
+    let base = |name, point, rules| Chain::base(name, HookKind::Filter, point, PRIORITY, rules);
+    let table = Table {
+        family: Family::Ip,
+        name: name.to_owned(),
+        sets: vec![
+            addresses("nodes", overlay.peer_addresses()),
+            Set::keys("ports", &[Type::Protocol, Type::Port], ports.collect()),
+        ],
+        chains: vec![
+            base("prerouting", HookPoint::Prerouting, prerouting),
+            base("input", HookPoint::Input, input),
+            base("postrouting", HookPoint::Postrouting, sent),
+            Chain::plain("received", received),
+        ],
+    };
+    Ruleset {
+        tables: vec![table],
+    }
+}
+
+/// Creates or updates the interface, its routes and their rules.
+pub(crate) fn set(routes: &mut Routes, tag: &str, overlay: &Overlay) -> Result<()> {
+    let (name, mtu) = (CLIENT_INTERFACE, overlay.mtu.saturating_sub(OVERHEAD));
+    let (address, mac) = end(overlay.own);
+    if routes.link(name)?.is_none() {
+        let tunnel = Tunnel {
+            vni: overlay.vni,
+            port: CLIENT_TUNNEL_PORT,
+            address,
+            mac,
+            mtu,
+        };
+        routes.apply(vec![
+            route::create_vxlan(name, &tunnel),
+            route::tag(name, &alias(tag)),
+        ])?;
+    }
+    let link = routes.existing(name)?;
+    if link.alias != Some(alias(tag)) {
+        return Err(Error::conflict(format!(
+            "interface {name} already exists and does not belong to this daemon; remove it"
+        )));
+    }
+    netns::sysctl(&format!("net/ipv6/conf/{name}/disable_ipv6"), "1")?;
+    // No unmarked route leads here. The kernel uses the higher of the two settings, and 2 is the loose mode, which
+    // needs an address on the interface.
+    let is_off = netns::read_sysctl("net/ipv4/conf/all/rp_filter").as_deref() == Some("0");
+    netns::sysctl(
+        &format!("net/ipv4/conf/{name}/rp_filter"),
+        if is_off { "0" } else { "2" },
+    )?;
+    routes.apply(vec![
+        route::set_mtu(name, mtu),
+        route::add_address(link.index, address, 32),
+        route::set_up(name),
+    ])?;
+    let mut marks = BTreeSet::from([INBOUND]);
+    for peer in &overlay.peers {
+        let ((address, mac), mark) = (end(peer.pods), return_mark(overlay, peer));
+        marks.insert(mark);
+        routes.apply(vec![
+            route::add_forward(link.index, mac, address),
+            route::add_neighbour(link.index, address, mac),
+            route::add_table_route(INBOUND, link.index, peer.pods, address),
+            route::add_table_route(mark, link.index, Subnet::literal([0; 4], 0), address),
+        ])?;
+    }
+    set_rules(routes, &marks)
+}
+
+/// Removes this daemon's tunnel, if it has one. The routes go with the interface.
+pub(crate) fn remove(routes: &mut Routes, tag: &str) -> Result<()> {
+    let Some(link) = routes
+        .link(CLIENT_INTERFACE)?
+        .filter(|link| link.alias == Some(alias(tag)))
+    else {
+        return Ok(());
+    };
+    set_rules(routes, &BTreeSet::new())?;
+    routes.delete(&[link.index])
+}
+
+fn set_rules(routes: &mut Routes, marks: &BTreeSet<u32>) -> Result<()> {
+    let present: BTreeSet<_> = routes
+        .mark_rules()?
+        .into_iter()
+        .filter(|mark| mark & MASK == INBOUND)
+        .collect();
+    let gone = present
+        .difference(marks)
+        .copied()
+        .map(route::delete_mark_rule);
+    let new = marks
+        .difference(&present)
+        .copied()
+        .map(route::add_mark_rule);
+    gone.chain(new)
+        .try_for_each(|request| routes.apply(vec![request]))
+}

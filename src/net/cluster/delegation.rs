@@ -1,0 +1,146 @@
+//! The rules that leave the network policies of routed requests to the proxy. Pure.
+//!
+//! The packet filter sees a route as two connections, neither of which has both ends. So it passes them, but only
+//! for the pods and endpoints whose policies the proxy has. This table classifies, and that of policies decides.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use orc_base::subnet::Subnet;
+use orc_host::ingress::policies::{Delegation, PROXY_GID};
+
+use crate::cluster::overlay::Overlay;
+use crate::cluster::segments::addresses;
+use crate::firewall::ruleset::Field::{Destination, SocketGroup, Source};
+use crate::firewall::ruleset::Statement::{
+    Equals, In, LocalDestination, OutBy, SetMark, SourceNat, Spread, ToPort, Within,
+};
+use crate::firewall::ruleset::{
+    By, Chain, Family, HookKind, HookPoint, Ruleset, Set, Table, Value,
+};
+use crate::model::Protocol;
+
+/// The mark of a packet to the proxy from a pod whose egress rules it has.
+pub(super) const KNOWN_CALLER: u32 = 0x6e00_0001;
+/// The mark of a packet to the proxy from any other pod.
+pub(super) const OTHER_CALLER: u32 = 0x6e00_0002;
+
+const AFTER_PUBLISHED: i32 = -95;
+const BEFORE_POLICIES: i32 = -1;
+const BEFORE_NETWORKS: i32 = 96;
+
+/// The name of the table, given that of the networks' table.
+pub(crate) fn table(networks: &str) -> String {
+    format!("{networks}_proxy")
+}
+
+/// The source of the connections that a node's proxy has judged. No pod and no other program has this address.
+pub(super) fn proxy_address(pods: Subnet) -> Ipv4Addr {
+    pods.last()
+}
+
+/// `nodes` are the node addresses that are not local. With `ipv6`, the rules are for the table's IPv6 twin.
+pub(crate) fn render(
+    name: &str,
+    delegation: &Delegation,
+    overlay: &Overlay,
+    nodes: &BTreeSet<Ipv4Addr>,
+    ipv6: bool,
+) -> Ruleset {
+    if delegation.callers.is_empty() && delegation.endpoints.is_empty() {
+        return Ruleset::default();
+    }
+    let is_rootless = orc_base::bridge_net::is_separate();
+    let (from_pod, gateway) = (Within(Source, overlay.own.into()), overlay.own.first_host());
+    let callers = delegation
+        .callers
+        .iter()
+        .filter(|pod| overlay.own.contains(**pod));
+    let mut sets = vec![
+        addresses("nodes", nodes.clone()),
+        addresses("callers", callers.copied().collect()),
+        addresses("endpoints", delegation.endpoints.clone()),
+    ];
+    let internal = delegation.internal_port.filter(|_| !ipv6);
+    let mut listeners = Vec::from_iter(internal.map(|port| vec![ToPort(Protocol::Tcp, port)]));
+    let mut redirects = Vec::new();
+    let is_reachable = delegation
+        .address
+        .is_none_or(|address| address.is_ipv6() == ipv6 && !address.is_loopback());
+    let bound = delegation
+        .address
+        .filter(|address| !address.is_unspecified());
+    for &port in delegation.ports.iter().filter(|_| is_reachable) {
+        let to_port = ToPort(Protocol::Tcp, port);
+        // On its way to another node's proxy, a pod would be masqueraded. Its own node's has the same routes.
+        let mut destinations = vec![In(vec![Destination], "nodes".into())];
+        let target = if is_rootless {
+            // Only the internal listener is in the namespace of the bridges.
+            let Some(internal) = internal else { continue };
+            destinations.push(LocalDestination);
+            (IpAddr::V4(gateway), internal)
+        } else {
+            let address = bound.map(|address| Equals(Destination, Value::Address(address)));
+            listeners.push(address.into_iter().chain([to_port.clone()]).collect());
+            (
+                bound.unwrap_or(IpAddr::V4(if ipv6 { gateway } else { overlay.address })),
+                port,
+            )
+        };
+        let map = format!("port_{port}");
+        sets.push(Set::target(map.clone(), target.into()));
+        redirects.extend(destinations.into_iter().map(|destination| {
+            vec![
+                from_pod.clone(),
+                to_port.clone(),
+                destination,
+                Spread(Family::Ip, By::Turn(1), map.clone()),
+            ]
+        }));
+    }
+    for rule in &mut listeners {
+        rule.extend([
+            from_pod.clone(),
+            SetMark(OTHER_CALLER),
+            In(vec![Source], "callers".into()),
+            SetMark(KNOWN_CALLER),
+        ]);
+    }
+    let judged = vec![
+        OutBy(overlay.interface()),
+        Equals(SocketGroup, Value::Number(PROXY_GID)),
+        In(vec![Destination], "endpoints".into()),
+        SourceNat(proxy_address(overlay.own).into()),
+    ];
+    let chains = vec![
+        Chain::base(
+            "prerouting",
+            HookKind::Nat,
+            HookPoint::Prerouting,
+            AFTER_PUBLISHED,
+            redirects,
+        ),
+        Chain::base(
+            "input",
+            HookKind::Filter,
+            HookPoint::Input,
+            BEFORE_POLICIES,
+            listeners,
+        ),
+        Chain::base(
+            "postrouting",
+            HookKind::Nat,
+            HookPoint::Postrouting,
+            BEFORE_NETWORKS,
+            vec![judged],
+        ),
+    ];
+    Ruleset {
+        tables: vec![Table {
+            family: Family::Ip,
+            name: name.to_owned(),
+            sets,
+            chains,
+        }],
+    }
+}
