@@ -19,6 +19,11 @@ pub fn of(uid: &str) -> String {
     written(number)
 }
 
+/// Whether a text has the form of an ID.
+pub fn is_valid(text: &str) -> bool {
+    text.len() == LENGTH && text.bytes().all(|digit| DIGITS.contains(&digit))
+}
+
 /// An id that nobody has.
 pub fn random() -> String {
     written(u128::from_le_bytes(random_bytes::<16>()))

@@ -54,6 +54,7 @@ impl Identity {
             Some(_) => NamespacedName::of(&name, &labels_of(workload)).ok(),
             None => None,
         };
+        let own = own.filter(|place| place.namespace == workload.namespace());
         let iteration = workload.annotation(ITERATION);
         Self {
             id: id_of(workload),
@@ -88,7 +89,10 @@ impl Identity {
 
 /// The id of the service that a workload runs.
 pub fn id_of(workload: &Object) -> String {
-    let own = workload.annotation(ID).map(str::to_owned);
+    let own = workload
+        .annotation(ID)
+        .filter(|_| !names::is_copy(workload))
+        .map(str::to_owned);
     own.unwrap_or_else(|| id::of(workload.uid()))
 }
 

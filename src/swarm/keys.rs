@@ -68,6 +68,8 @@ pub const CANARY_STATE: &str = "orc.dev/canary-state";
 pub const CANARY_TESTING: &str = "testing";
 /// Of a Deployment that was scaled to zero for being idle: the replicas that it had.
 pub const IDLE_REPLICAS: &str = "orc.dev/idle-replicas";
+/// Of the namespace `kube-system`: the ports of the nodes that the proxy has, `80,443`.
+pub const PROXY_PORTS: &str = "orc.dev/proxy-ports";
 /// The name of orc's IngressClass and GatewayClass.
 pub const INGRESS_CLASS: &str = "orc";
 

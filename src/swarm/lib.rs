@@ -18,5 +18,6 @@ pub mod lower;
 pub mod names;
 pub mod network;
 pub mod node;
+pub mod ownership;
 pub mod references;
 pub mod source;

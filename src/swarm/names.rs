@@ -17,6 +17,10 @@ const PROJECT: &str = "com.docker.compose.project";
 const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 /// Where things are that belong to no stack.
 pub const DEFAULT: &str = "default";
+/// How much of a long name remains before any suffix.
+const STEM: usize = 40;
+/// The longest name of a volume, which is a file name. Other names are shorter.
+pub(crate) const MAX_NAME: usize = 255;
 
 /// A namespace and a name in it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,12 +66,45 @@ impl NamespacedName {
     }
 }
 
+/// The namespaces of the stacks that a name may start with, the shortest first.
+pub(crate) fn prefixes(name: &str) -> impl Iterator<Item = String> {
+    name.match_indices('_')
+        .take_while(|(end, _)| *end < MAX_NAME)
+        .map(|(end, _)| label(&name[..end]))
+}
+
+/// Whether an object is where orc would have put something of this name and stack. A copy in another namespace is
+/// not, and must not be taken for the original.
+pub fn is_original(namespace: &str, object: &str, name: &str, stack: Option<&str>) -> bool {
+    // The stack label can be edited later, and the objects of jobs and published ports add a suffix.
+    let stem: String = label(name).chars().take(STEM).collect();
+    stack.map_or(DEFAULT.to_owned(), label) == namespace
+        || prefixes(name).any(|prefix| prefix == namespace)
+        || namespace == DEFAULT && object.starts_with(&stem)
+}
+
+fn if_original<'a>(object: &Object, name: Option<&'a str>) -> Option<&'a str> {
+    name.filter(|name| is_original(object.namespace(), object.name(), name, object.label(STACK)))
+}
+
+/// Whether a workload has the service name of another namespace.
+pub(crate) fn is_copy(workload: &Object) -> bool {
+    if_original(workload, workload.label(SERVICE)) != workload.label(SERVICE)
+}
+
+/// A stack or project label counts only in that stack's namespace.
+fn own_stack<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
+    object
+        .label(key)
+        .filter(|stack| label(stack) == object.namespace())
+}
+
 /// What Docker's users call a workload, whoever made it.
 pub fn of_workload(object: &Object) -> String {
-    if let Some(name) = object.label(SERVICE) {
+    if let Some(name) = if_original(object, object.label(SERVICE)) {
         return name.to_owned();
     }
-    match (object.label(PROJECT), object.label(COMPOSE_SERVICE)) {
+    match (own_stack(object, PROJECT), object.label(COMPOSE_SERVICE)) {
         (Some(project), Some(service)) => format!("{project}_{service}"),
         _ => of_place(object),
     }
@@ -75,8 +112,8 @@ pub fn of_workload(object: &Object) -> String {
 
 /// What they call a secret, config or network.
 pub fn of_source(object: &Object) -> String {
-    let exact = object.annotation(NAME).map(str::to_owned);
-    exact.unwrap_or_else(|| match object.label(PROJECT) {
+    let exact = if_original(object, object.annotation(NAME)).map(str::to_owned);
+    exact.unwrap_or_else(|| match own_stack(object, PROJECT) {
         Some(project) => format!("{project}_{}", object.name()),
         None => of_place(object),
     })
@@ -84,7 +121,7 @@ pub fn of_source(object: &Object) -> String {
 
 /// The stack of a thing: its label's, or that of its namespace.
 pub fn stack_of(object: &Object) -> Option<String> {
-    let labelled = object.label(STACK).or_else(|| object.label(PROJECT));
+    let labelled = own_stack(object, STACK).or_else(|| own_stack(object, PROJECT));
     let own = labelled.map(str::to_owned);
     own.or_else(|| (object.namespace() != DEFAULT).then(|| object.namespace().to_owned()))
 }
@@ -155,6 +192,14 @@ mod tests {
         object.set(&["metadata", "labels", COMPOSE_SERVICE], "my_web");
         assert_eq!(of_workload(&object), "shop_my_web");
         object.set(&["metadata", "labels", SERVICE], "Shop_Web");
+        assert_eq!(of_workload(&object), "Shop_Web");
+        object.set(&["metadata", "labels", STACK], "Shop");
+        for (namespace, name) in [("copy", "copy_web"), ("default", "web")] {
+            object.set(&["metadata", "namespace"], namespace);
+            assert_eq!(of_workload(&object), name);
+        }
+        // `service create --name Shop_Web`, with the stack label added later.
+        object.set(&["metadata", "name"], "shop-web");
         assert_eq!(of_workload(&object), "Shop_Web");
     }
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::id;
 use crate::keys::{NAME, PART};
-use crate::names::NamespacedName;
+use crate::names::{NamespacedName, is_original};
 
 /// What marks the config maps.
 const NETWORK: &str = "network";
@@ -42,7 +42,8 @@ pub fn read(object: &Object) -> Option<Network> {
         return None;
     }
     let spec: NetworkSpec = serde_json::from_str(object.text(&["data", SPEC])).ok()?;
-    Some(Network {
+    let stack = spec.labels.get(orc_host::swarm::STACK).map(String::as_str);
+    is_original(object.namespace(), object.name(), &spec.name, stack).then(|| Network {
         id: id::of(object.uid()),
         spec: NetworkSpec {
             driver: "overlay".to_owned(),

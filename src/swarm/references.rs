@@ -1,6 +1,6 @@
 //! What a service speaks of by Docker's names and ids, as it is found in the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
 use orc_host::swarm::SourceKind;
@@ -12,6 +12,8 @@ pub struct References {
     pub nodes: BTreeMap<String, String>,
     /// Secrets and configs by what Docker's users call them.
     pub sources: BTreeMap<(SourceKind, String), SourceObject>,
+    /// The names that several secrets, or several configs, have.
+    pub ambiguous: BTreeSet<(SourceKind, String)>,
     /// Networks by their ids.
     pub networks: BTreeMap<String, Network>,
 }
@@ -43,7 +45,11 @@ pub struct Network {
 impl References {
     /// A secret or config. `NotFound` when there is none of that name.
     pub fn source(&self, kind: SourceKind, name: &str) -> Result<&SourceObject> {
-        let found = self.sources.get(&(kind, name.to_owned()));
+        let key = (kind, name.to_owned());
+        if self.ambiguous.contains(&key) {
+            return Err(ambiguous(word(kind), name));
+        }
+        let found = self.sources.get(&key);
         found.ok_or_else(|| Error::not_found(format!("{} not found: {name}", word(kind))))
     }
 
@@ -58,7 +64,19 @@ impl References {
     pub fn network(&self, network: &str) -> Result<&Network> {
         let named = || self.networks.values().find(|known| known.name == network);
         let found = self.networks.get(network).or_else(named);
-        found.ok_or_else(|| Error::not_found(format!("network {network} not found")))
+        let found =
+            found.ok_or_else(|| Error::not_found(format!("network {network} not found")))?;
+        // Nodes know a network only by its name.
+        if self
+            .networks
+            .values()
+            .filter(|one| one.name == found.name)
+            .count()
+            > 1
+        {
+            return Err(ambiguous("network", &found.name));
+        }
+        Ok(found)
     }
 }
 
@@ -75,6 +93,12 @@ impl SourceObject {
             ))),
         }
     }
+}
+
+fn ambiguous(what: &str, name: &str) -> Error {
+    Error::invalid(format!(
+        "{what} {name} is ambiguous: find the duplicate with `orc {what} ls`, and remove it"
+    ))
 }
 
 /// `secret` or `config`.

@@ -9,14 +9,14 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orc_base::{Error, Result, Time};
 use orc_host::container::Content;
-use orc_host::swarm::{Source, SourceKind, SourceSpec, TEMPLATE_DRIVER};
+use orc_host::swarm::{STACK, Source, SourceKind, SourceSpec, TEMPLATE_DRIVER};
 use orc_kube::names::{label_value, qualified};
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::{Map, Value, json};
 
 use crate::id;
 use crate::keys::{LABELS, NAME, PART, TEMPLATING};
-use crate::names::{NamespacedName, of_source};
+use crate::names::{DEFAULT, NamespacedName, of_source};
 use crate::references::{SourceObject, word};
 
 /// Bytes of a secret and of a config, at most: Docker's own.
@@ -130,7 +130,13 @@ pub(crate) fn labels_of(object: &Object) -> BTreeMap<String, String> {
     let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let others = object.annotation(LABELS).unwrap_or_default();
     let others: BTreeMap<String, String> = serde_json::from_str(others).unwrap_or_default();
-    own.chain(others).collect()
+    let mut all: BTreeMap<String, String> = own.chain(others).collect();
+    // The label of another namespace's stack would let `stack rm` remove a copy.
+    let is_own = |stack: &str| {
+        object.namespace() == DEFAULT || crate::names::label(stack) == object.namespace()
+    };
+    all.retain(|key, value| key != STACK || is_own(value));
+    all
 }
 
 /// A secret, without what is in it, or a config.

@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::Subnet;
-use orc_host::cluster::{AttachedContainer, Segment, ServicePort};
+use orc_host::cluster::{AttachedContainer, STACK, Segment, ServicePort};
 use orc_host::endpoints::SegmentChange;
 use orc_host::network::Protocol;
 use orc_kube::kinds::VIRTUAL_IP;
@@ -14,6 +14,7 @@ use orc_kube::node_keys::ATTACHED;
 use orc_swarm::keys::{
     ALIASES, INTERNAL, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP, SERVICE, TASK_NAMES,
 };
+use orc_swarm::names::is_original;
 
 use crate::network::slices::{addresses, is_compose, is_ready, is_terminating, listed, tiers};
 use crate::object::Facts;
@@ -44,6 +45,13 @@ impl Overlay {
 impl Overlays {
     /// Puts the pods of a service on its networks, whether they are ready or not.
     pub(super) fn add(&mut self, service: &Service, slices: &[&EndpointSlice]) {
+        let label = |key: &str| service.labels().get(key).map(String::as_str);
+        // A copy in another namespace must not answer to the original's names.
+        if label(SERVICE).is_some_and(|name| {
+            !is_original(service.namespace(), service.name(), name, label(STACK))
+        }) {
+            return;
+        }
         let internal: Vec<&str> = listed(service, INTERNAL).collect();
         for network in listed(service, NETWORKS) {
             let overlay = self.0.entry(network.to_owned()).or_default();

@@ -52,9 +52,12 @@ impl Applied {
         }
     }
 
-    /// From the annotation of an object; nothing when it has none, or one that nobody can read.
+    /// From the annotation of an object; nothing when it has none, an invalid one, or that of another namespace.
     pub(crate) fn of(object: &Object, annotation: &str) -> Option<Self> {
         let written: Written = serde_json::from_str(object.annotation(annotation)?).ok()?;
+        if !orc_swarm::ownership::is_revision_of(object, &written.objects) {
+            return None;
+        }
         Some(Self {
             turn: written.turn,
             at: written.at,

@@ -10,6 +10,10 @@ pub(crate) trait Named {
     fn name(&self) -> &str;
     /// Its id.
     fn id(&self) -> &str;
+    /// What tells it from another of the same name.
+    fn location(&self) -> String {
+        self.id().to_owned()
+    }
 }
 
 impl Named for Source {
@@ -34,9 +38,19 @@ impl Named for Network {
 
 /// The one thing that is meant. `NotFound` for none, `Invalid` for several; `what` is its sort.
 pub(crate) fn find<'t, T: Named>(what: &str, wanted: &str, all: &'t [T]) -> Result<&'t T> {
-    let exact = |of: fn(&T) -> &str| all.iter().find(|one| of(one) == wanted);
-    if let Some(found) = exact(T::id).or_else(|| exact(T::name)) {
-        return Ok(found);
+    let exact: Vec<&T> = all
+        .iter()
+        .filter(|one| [one.id(), one.name()].contains(&wanted))
+        .collect();
+    match exact[..] {
+        [] => {}
+        [found] => return Ok(found),
+        _ => {
+            let locations = Vec::from_iter(exact.into_iter().map(T::location)).join(", ");
+            return Err(Error::invalid(format!(
+                "{what} {wanted} is ambiguous: remove all but one of {locations}"
+            )));
+        }
     }
     let mut begin = all
         .iter()

@@ -54,7 +54,9 @@ pub(crate) async fn known(objects: &dyn Objects) -> Result<References> {
         (SourceKind::Config, &CONFIG_MAP),
     ] {
         for object in list(objects, row).await? {
-            if let Some(network) = network::read(&object) {
+            if kind == SourceKind::Config
+                && let Some(network) = network::read(&object)
+            {
                 let known_as = Network {
                     name: network.spec.name,
                     internal: network.spec.internal,
@@ -70,7 +72,10 @@ pub(crate) async fn known(objects: &dyn Objects) -> Result<References> {
                     keys: source::keys(&object),
                     is_template: source::is_template(&object),
                 };
-                known.sources.insert((kind, source::name_of(&object)), held);
+                let key = (kind, source::name_of(&object));
+                if known.sources.insert(key.clone(), held).is_some() {
+                    known.ambiguous.insert(key);
+                }
             }
         }
     }

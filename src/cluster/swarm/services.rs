@@ -203,6 +203,8 @@ fn with_own_tasks<'g>(groups: &'g [Group], name: &str) -> Result<&'g Group> {
 /// The same, if it is still that of `version`.
 fn current<'g>(groups: &'g [Group], name: &str, version: u64) -> Result<&'g Group> {
     let group = with_own_tasks(groups, name)?;
+    // A deployment picks the ID from a list, by name.
+    find("service", &group.service.spec.name, groups)?;
     match group.service.version == version {
         true => Ok(group),
         false => Err(Error::conflict("update out of sequence")),

@@ -37,6 +37,16 @@ impl Named for Group {
     fn id(&self) -> &str {
         &self.service.id
     }
+
+    fn location(&self) -> String {
+        let workload = &self.workload;
+        format!(
+            "{} {}/{}",
+            workload.kind(),
+            workload.namespace(),
+            workload.name()
+        )
+    }
 }
 
 impl Group {

@@ -92,6 +92,12 @@ pub(crate) fn effective(id: &Id, spec: &ContainerSpec, image: &ImageConfig) -> R
         )?,
         labels: image
             .inherited_labels()
+            // Admission checks which stack and service a pod names, but does not see its image.
+            .filter(|(key, _)| {
+                spec.sandbox.is_none()
+                    || !(key.starts_with("com.docker.stack.")
+                        || key.starts_with("com.docker.swarm."))
+            })
             .chain(&spec.labels)
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect(),

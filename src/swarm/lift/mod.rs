@@ -29,11 +29,11 @@ use crate::names::{of_workload, stack_of};
 pub fn lift(workload: &Object, services: &[&Object]) -> ServiceSpec {
     let labels = workload.labels().into_iter();
     let mut labels: std::collections::BTreeMap<String, String> = labels
-        .filter(|(key, _)| *key != SERVICE)
+        .filter(|(key, _)| ![SERVICE, STACK].contains(key))
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .collect();
     if let Some(stack) = stack_of(workload) {
-        labels.entry(STACK.to_owned()).or_insert(stack);
+        labels.insert(STACK.to_owned(), stack);
     }
     let template = workload.at(&["spec", "template"]);
     let template = &template
