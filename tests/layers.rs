@@ -36,8 +36,11 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("compose", &["base", "identity", "host", "spec"]),
     ("store", &["base"]),
     ("kube", &["base", "identity", "store"]),
-    ("apiserver", &["base", "identity", "tls", "store", "kube"]),
     ("swarm", &["base", "identity", "host", "kube"]),
+    (
+        "apiserver",
+        &["base", "host", "swarm", "identity", "tls", "store", "kube"],
+    ),
     (
         "cluster",
         &[

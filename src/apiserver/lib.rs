@@ -20,6 +20,7 @@ mod custom;
 pub mod event_ttl;
 mod frame;
 pub mod join;
+mod keys;
 mod local;
 pub mod membership;
 pub mod metrics;

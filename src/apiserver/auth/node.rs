@@ -8,20 +8,13 @@
 use serde_json::Value;
 
 use crate::auth::decision::{Attributes, Decision, Question};
+use crate::keys::{self, Setter};
 use orc_kube::Object;
 use orc_kube::node_keys;
 
-/// Labels of a node that are not its own to set.
-const RESTRICTED_LABELS: &[&str] = &["node-restriction.kubernetes.io", "node-role.kubernetes.io"];
-
-/// Annotations by which others know a node.
-const TOLD: [&str; 5] = [
-    node_keys::ADDRESS,
-    node_keys::SHARE,
-    node_keys::CERTIFICATES,
-    node_keys::ENCRYPTED,
-    node_keys::VIP,
-];
+/// The labels that a node reports. As in Swarm, it may not change others: they decide which secrets it gets.
+const PLATFORM_LABELS: [&str; 2] = ["kubernetes.io/arch", "kubernetes.io/os"];
+const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The rows for `node`.
 pub(crate) fn decide(node: &str, wanted: &Attributes) -> Decision {
@@ -199,27 +192,25 @@ pub(crate) fn check_own_node(current: Option<&Object>, next: &Object) -> Result<
     }
     let empty = Object::default();
     let current_or_empty = current.unwrap_or(&empty);
-    let labels = |object: &Object| {
-        let labels = object.labels();
-        let restricted = labels.into_iter().filter(|(key, _)| {
-            let prefix = key.split('/').next().unwrap_or_default();
-            RESTRICTED_LABELS
-                .iter()
-                .any(|own| prefix == *own || prefix.ends_with(&format!(".{own}")))
-        });
-        restricted
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect::<Vec<_>>()
+    let changed = |field: &str| {
+        let [old, new] = [current_or_empty, next].map(|node| node.texts(&["metadata", field]));
+        let all = old.keys().chain(new.keys()).copied();
+        Vec::from_iter(all.filter(|key| old.get(key) != new.get(key)))
     };
-    if labels(next) != labels(current_or_empty) {
-        return Err("a node may not modify restricted labels".to_owned());
+    for key in changed("labels") {
+        let is_own_name = key == HOSTNAME && next.label(key) == Some(next.name());
+        if !is_own_name && !PLATFORM_LABELS.contains(&key) {
+            return Err(format!("a node may not modify its label {key}"));
+        }
     }
-    let told = |object: &Object| {
-        let annotations = object.annotations();
-        TOLD.map(|key| annotations.get(key).map(|text| (*text).to_owned()))
-    };
-    if current.is_some() && told(next) != told(current_or_empty) {
-        return Err("a node may not modify annotations managed by the cluster".to_owned());
+    for key in changed("annotations") {
+        if keys::is_reserved(key) && !matches!(keys::lookup(key), Some((Setter::Node, _))) {
+            return Err(format!("a node may not modify its annotation {key}"));
+        }
+    }
+    let is_cordoned = |node: &Object| node.flag(&["spec", "unschedulable"]);
+    if is_cordoned(current_or_empty) && !is_cordoned(next) {
+        return Err("a node may not uncordon itself".to_owned());
     }
     let taints = |object: &Object| object.list(&["spec", "taints"]).to_vec();
     if current.is_some() && taints(next) != taints(current_or_empty) {
@@ -357,12 +348,20 @@ mod tests {
         for label in [
             "node-role.kubernetes.io/control-plane",
             "node-restriction.kubernetes.io/x",
-            "sub.node-restriction.kubernetes.io/x",
+            "kubernetes.io/role",
+            "kubernetes.io/hostname",
+            "pci",
+            "a",
         ] {
             let labelled = node(json!({ "label": label }));
             assert!(check_own_node(Some(&plain), &labelled).is_err(), "{label}");
         }
-        let labelled = node(json!({ "label": "example.com/x" }));
+        let labelled = node(json!({ "label": "kubernetes.io/arch" }));
         assert_eq!(check_own_node(Some(&plain), &labelled), Ok(()));
+        for (key, is_allowed) in [(node_keys::ATTACHED, true), (node_keys::ROOTS, false)] {
+            let mut annotated = plain.clone();
+            annotated.set(&["metadata", "annotations", key], "x");
+            assert_eq!(check_own_node(Some(&plain), &annotated).is_ok(), is_allowed);
+        }
     }
 }

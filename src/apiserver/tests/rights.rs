@@ -92,7 +92,7 @@ fn a_node_touches_only_itself() {
                     "-p",
                     r#"{"metadata":{"labels":{"node-role.kubernetes.io/x":"y"}}}"#,
                 ],
-                "a node may not modify restricted labels",
+                "a node may not modify its label node-role.kubernetes.io/x",
             ),
             (
                 vec![

@@ -8,9 +8,6 @@ use orc_kube::{Object, Result, pod_rules};
 use crate::local::admission::pod_security::is_safe_sysctl;
 use crate::local::admission::request::{Plugin, Request};
 
-/// The label of the pods of Swarm and Compose services, which may set any namespaced sysctl, as in Docker.
-const SWARM_SERVICE: &str = "com.docker.swarm.service.name";
-
 pub(super) struct Isolation;
 
 #[async_trait]
@@ -21,7 +18,8 @@ impl Plugin for Isolation {
 
     async fn validate(&self, request: &Request<'_>, pod: &Object) -> Result<()> {
         pod_rules::check_isolation(pod).or_else(|why| request.forbid(pod, &why))?;
-        if pod.label(SWARM_SERVICE).is_some() || pod_rules::is_static(pod.uid()) {
+        // Swarm and Compose services may set any namespaced sysctl, as in Docker.
+        if pod.label(orc_swarm::keys::SERVICE).is_some() || pod_rules::is_static(pod.uid()) {
             return Ok(());
         }
         let allowed = &request.cluster.settings.config.unsafe_sysctls;

@@ -3,16 +3,20 @@
 //! Built-in plugins, policies and webhooks first change the object, in that order. After the kind's own validation
 //! they may refuse it. A write that loses a race is planned again, so a plugin must not have side effects.
 
+mod boundary;
 mod certificates;
 mod classes;
 mod definitions;
 mod escalation;
+mod extras;
 mod isolation;
 mod limit_range;
 mod matching;
 mod optional;
 mod pod_security;
 mod policy;
+mod ports;
+mod references;
 mod request;
 mod resize;
 mod service_account;
@@ -38,6 +42,8 @@ const PLUGINS: &[&dyn Plugin] = &[
     &resize::PodResize,
     &pod_security::PodSecurity,
     &pod_security::TemplateSecurity,
+    &ports::NodePorts,
+    &boundary::Boundary,
     &escalation::RoleEscalation,
     &certificates::Certificates,
     &definitions::Definitions,

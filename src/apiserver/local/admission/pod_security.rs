@@ -1,18 +1,21 @@
 //! Pod Security admission: enforces the level that a namespace's label names, in its latest version.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use orc_kube::kinds::{NAMESPACE, POD};
 use orc_kube::{Object, Result, Target};
+use orc_store::Read;
+use orc_swarm::keys::EXTRAS;
 use serde_json::Value;
 
+use crate::local::admission::extras;
 use crate::local::admission::request::{Plugin, Request};
 
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const WARN: &str = "pod-security.kubernetes.io/warn";
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
-/// The annotation with Docker's container options, which nodes apply like the pod's own fields.
-const EXTRAS: &str = "orc.dev/extras";
-const HARMLESS_EXTRAS: &str = "annotations anonymous_volumes command entrypoint env healthcheck init labels platform stop_signal";
+const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
 const SYSCTLS: &str = "kernel.shm_rmid_forced net.ipv4.ip_local_port_range net.ipv4.ip_local_reserved_ports \
     net.ipv4.ip_unprivileged_port_start net.ipv4.ping_group_range net.ipv4.tcp_fin_timeout net.ipv4.tcp_keepalive_intvl \
@@ -46,12 +49,14 @@ impl Plugin for PodSecurity {
                     object,
                     &format!("label {ENFORCE} must be one of {}", LEVELS.join(", ")),
                 ),
+                Some(level) if is_new => warn_of_existing_pods(request, object.name(), level).await,
                 _ => Ok(()),
             };
         }
         // A pod that is older than the label keeps running, and can still be updated in harmless ways.
         let is_same = |old: &Object| {
             old.annotation(EXTRAS) == object.annotation(EXTRAS)
+                && apparmor_annotations(old).eq(apparmor_annotations(object))
                 && containers(old).eq(containers(object))
         };
         if request.old.is_some_and(is_same) {
@@ -71,8 +76,39 @@ impl Plugin for PodSecurity {
     }
 }
 
+/// One warning for each set of violations, in kube-apiserver's words.
+async fn warn_of_existing_pods(request: &Request<'_>, namespace: &str, level: &str) -> Result<()> {
+    let pods = request
+        .cluster
+        .stored(&POD, namespace, Read::Latest)
+        .await?;
+    let mut groups = BTreeMap::<String, Vec<&str>>::new();
+    for pod in &pods {
+        if let Some((_, checks)) = failed_checks(Some(level), pod) {
+            groups.entry(checks).or_default().push(pod.name());
+        }
+    }
+    if !groups.is_empty() {
+        request.warn(format!("existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{level}:latest\""));
+    }
+    for (checks, names) in groups {
+        let others = match names.len() - 1 {
+            0 => String::new(),
+            1 => " (and 1 other pod)".to_owned(),
+            count => format!(" (and {count} other pods)"),
+        };
+        request.warn(format!("{}{others}: {checks}", names[0]));
+    }
+    Ok(())
+}
+
 /// What a pod lacks for a level.
 fn violation(level: Option<&str>, pod: &Object) -> Option<String> {
+    failed_checks(level, pod)
+        .map(|(level, checks)| format!("PodSecurity \"{level}:latest\": {checks}"))
+}
+
+fn failed_checks(level: Option<&str>, pod: &Object) -> Option<(&'static str, String)> {
     let level = match level? {
         "privileged" => return None,
         "baseline" => "baseline",
@@ -86,8 +122,7 @@ fn violation(level: Option<&str>, pod: &Object) -> Option<String> {
         .filter(|(_, violated)| *violated)
         .map(|(name, _)| name)
         .collect();
-    (!violations.is_empty())
-        .then(|| format!("PodSecurity \"{level}:latest\": {}", violations.join(", ")))
+    (!violations.is_empty()).then(|| (level, violations.join(", ")))
 }
 
 /// Warns about the template of a workload. Only its pods are refused.
@@ -105,10 +140,11 @@ impl Plugin for TemplateSecurity {
         let template = workload
             .at(&["spec", "jobTemplate", "spec", "template"])
             .or_else(|| workload.at(&["spec", "template"]));
-        let Some(pod) = template.and_then(|template| Object::from_value(template.clone()).ok())
+        let Some(mut pod) = template.and_then(|template| Object::from_value(template.clone()).ok())
         else {
             return Ok(());
         };
+        pod.set(&["metadata", "namespace"], workload.namespace());
         let namespace = request
             .objects
             .get(&Target::new(&NAMESPACE, "", workload.namespace()), "")
@@ -152,17 +188,10 @@ fn is_other(value: &Value, allowed: &str) -> bool {
         .is_some_and(|text| !text.is_empty() && !is_in(allowed, text))
 }
 
-/// Whether the extras of any container have a member other than `allowed`, or hooks, which may be privileged.
-fn exceeds(pod: &Object, allowed: impl Fn(&str) -> bool) -> bool {
-    pod.annotation(EXTRAS).is_some_and(|text| {
-        let Ok(extras @ Value::Object(_)) = serde_json::from_str(text) else {
-            return true;
-        };
-        let mut all = items(&extras["beside"]).chain([&extras]);
-        all.any(|one| {
-            !one.is_object() || !one["hooks"].is_null() || !keys(&one["container"]).all(&allowed)
-        })
-    })
+fn apparmor_annotations(pod: &Object) -> impl Iterator<Item = (&str, &str)> {
+    pod.annotations()
+        .into_iter()
+        .filter(|(key, _)| key.starts_with(APPARMOR))
 }
 
 /// The name of each check, and whether the pod violates it.
@@ -187,7 +216,10 @@ fn baseline(pod: &Object) -> [(&'static str, bool); 12] {
     [
         (
             "forbidden AppArmor profile",
-            contexts().any(|context| is_other(&context["appArmorProfile"]["type"], PROFILES)),
+            contexts().any(|context| is_other(&context["appArmorProfile"]["type"], PROFILES))
+                || apparmor_annotations(pod).any(|(_, profile)| {
+                    !matches!(profile, "" | "runtime/default") && !profile.starts_with("localhost/")
+                }),
         ),
         (
             "non-default capabilities",
@@ -236,9 +268,7 @@ fn baseline(pod: &Object) -> [(&'static str, bool); 12] {
         ),
         (
             "host access in orc.dev/extras",
-            exceeds(pod, |key| {
-                is_in(HARMLESS_EXTRAS, key) || is_in("user groups", key)
-            }),
+            extras::has_host_access(pod),
         ),
     ]
 }
@@ -289,9 +319,6 @@ fn restricted(pod: &Object) -> [(&'static str, bool); 7] {
             "seccompProfile",
             effective("seccompProfile").any(Value::is_null),
         ),
-        (
-            "user in orc.dev/extras",
-            exceeds(pod, |key| !is_in("user groups", key)),
-        ),
+        ("user in orc.dev/extras", extras::sets_user(pod)),
     ]
 }

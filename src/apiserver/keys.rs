@@ -1,0 +1,212 @@
+//! Every `orc.dev/*` and `com.docker.*` key: who may set it, and how far its effect reaches.
+//!
+//! Admission applies this table to labels and annotations, wherever an object carries them. A test fails for a key
+//! in the source that has no row. Administrators and the control plane may set all keys.
+
+/// Who may set a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setter {
+    /// Whoever may write the object.
+    Writer,
+    /// The same, if all that the value refers to belongs to the object's namespace.
+    Owner(Refers),
+    /// A node, on its own Node.
+    Node,
+    /// Nobody else.
+    Administrator,
+}
+
+/// What the value of a key refers to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refers {
+    Stack,
+    /// Like `Stack` on a container or volume. On an object, readers ignore the project of another namespace.
+    Project,
+    /// A service, secret, config or network, by its cluster-wide name.
+    Name,
+    ServiceId,
+    /// A number that becomes part of volume names.
+    Slot,
+    /// The networks of a Service, and its names on them.
+    Networks,
+    /// The network that a ConfigMap defines.
+    Definition,
+    /// Networks, volumes and container labels.
+    Extras,
+    /// A service spec and its objects, which a rollback writes.
+    Revision,
+}
+
+/// What a key can affect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// Its own object or container, and others in that namespace.
+    Namespace,
+    /// The members of overlay networks.
+    Network,
+    /// One host.
+    Host,
+    /// All namespaces.
+    Cluster,
+}
+
+/// A final `*` matches any rest. Keys are separated by white space.
+const TABLE: &[(Setter, Reach, &str)] = &[
+    (Setter::Owner(Refers::Stack), Reach::Cluster, "com.docker.stack.namespace"),
+    (Setter::Owner(Refers::Project), Reach::Cluster, "com.docker.compose.project"),
+    (Setter::Owner(Refers::Name), Reach::Cluster, "com.docker.swarm.service.name orc.dev/name"),
+    (Setter::Owner(Refers::ServiceId), Reach::Cluster, "com.docker.swarm.service.id orc.dev/id"),
+    (Setter::Owner(Refers::Slot), Reach::Host, "orc.dev/slot"),
+    (Setter::Owner(Refers::Definition), Reach::Cluster, "orc.dev/part-of"),
+    (Setter::Owner(Refers::Extras), Reach::Cluster, "orc.dev/extras"),
+    (Setter::Owner(Refers::Revision), Reach::Cluster, "orc.dev/applied orc.dev/previous"),
+    (
+        Setter::Owner(Refers::Networks),
+        Reach::Network,
+        "orc.dev/aliases orc.dev/internal-networks orc.dev/network-aliases orc.dev/networks",
+    ),
+    // Workloads and pods. Admission overwrites the runtime handler with that of the RuntimeClass.
+    (
+        Setter::Writer,
+        Reach::Namespace,
+        "com.docker.stack.image orc.dev/after orc.dev/at-most-one orc.dev/autoscale orc.dev/autoscale-*
+         orc.dev/autoscaling-v2 orc.dev/canary orc.dev/canary-state orc.dev/compose orc.dev/constraints-from-file
+         orc.dev/ends orc.dev/forced orc.dev/idle-replicas orc.dev/idle-timeout orc.dev/iteration
+         orc.dev/last-schedule-time orc.dev/moved-from orc.dev/relocating orc.dev/runtime-handler orc.dev/schedule
+         orc.dev/stopped-replicas orc.dev/update",
+    ),
+    // Services, routes and policies. A virtual IP is allocated like a cluster IP, and the ingress controller
+    // decides which namespace owns a host name.
+    (
+        Setter::Writer,
+        Reach::Namespace,
+        "orc.dev/client-address orc.dev/loopback-ports orc.dev/made-from orc.dev/policy-peers orc.dev/resolves-to-vip
+         orc.dev/route orc.dev/share-hosts orc.dev/task-names orc.dev/virtual-ip",
+    ),
+    // Secrets, configs, networks and volumes.
+    (
+        Setter::Writer,
+        Reach::Namespace,
+        "com.docker.compose.network com.docker.compose.network.* com.docker.compose.volume
+         com.docker.network.driver.mtu com.docker.volume.anonymous orc.dev/anonymous orc.dev/compose-history.v1
+         orc.dev/labels orc.dev/per-node orc.dev/seed orc.dev/templating",
+    ),
+    // Containers. Compose's labels have a meaning only within their project.
+    (
+        Setter::Writer,
+        Reach::Namespace,
+        "com.docker.compose.config-hash com.docker.compose.container-number com.docker.compose.depends_on
+         com.docker.compose.hook com.docker.compose.image com.docker.compose.image-volume-digest
+         com.docker.compose.oneoff com.docker.compose.project.config_files com.docker.compose.project.working_dir
+         com.docker.compose.service com.docker.compose.slug com.docker.compose.version com.docker.swarm.node.id
+         com.docker.swarm.task com.docker.swarm.task.id com.docker.swarm.task.name orc.dev/canary-update
+         orc.dev/disposable-volumes orc.dev/health-on-failure orc.dev/identity orc.dev/late-binds orc.dev/net-rate
+         orc.dev/proc-limits orc.dev/reserved-addresses orc.dev/systemd orc.dev/workload",
+    ),
+    // Read only from IngressClasses and ClusterRoleBindings, which no role in a namespace can write.
+    (Setter::Writer, Reach::Cluster, "orc.dev/ingress orc.dev/own-namespace"),
+    (Setter::Node, Reach::Host, "orc.dev/certified orc.dev/volumes orc.dev/wireguard-key"),
+    (Setter::Node, Reach::Network, "orc.dev/attached"),
+    // An attribute of a user, which only makes admission stricter.
+    (Setter::Writer, Reach::Namespace, "orc.dev/session"),
+    // Nodes.
+    (
+        Setter::Administrator,
+        Reach::Cluster,
+        "orc.dev/address orc.dev/certificates orc.dev/display-name orc.dev/drained orc.dev/encrypted
+         orc.dev/heartbeat orc.dev/roots orc.dev/share orc.dev/vip orc.dev/volume-conflicts",
+    ),
+    // Namespaces.
+    (
+        Setter::Administrator,
+        Reach::Cluster,
+        "orc.dev/allowed-networks orc.dev/allowed-ports orc.dev/empty-since orc.dev/made-for orc.dev/proxy-ports",
+    ),
+    // PersistentVolumes.
+    (
+        Setter::Administrator,
+        Reach::Cluster,
+        "orc.dev/initialized orc.dev/kept orc.dev/move orc.dev/node orc.dev/node-uid orc.dev/project
+         orc.dev/reported orc.dev/restored orc.dev/state",
+    ),
+    // A host's own containers, volumes, networks and images, which need its socket.
+    (
+        Setter::Administrator,
+        Reach::Host,
+        "com.docker.compose.bridge com.docker.compose.envfile com.docker.compose.extends com.docker.compose.file
+         com.docker.network.bridge.* com.docker.network.enable_ipv6 com.docker.network.endpoint.ifname
+         com.docker.network.endpoint.sysctls orc.dev/image-view orc.dev/project-directory",
+    ),
+];
+
+/// Whether a key is in one of the two domains.
+pub(crate) fn is_reserved(key: &str) -> bool {
+    key.starts_with("orc.dev/") || key.starts_with("com.docker.")
+}
+
+/// `None` for a key that means nothing to orc.
+pub(crate) fn lookup(key: &str) -> Option<(Setter, Reach)> {
+    if !is_reserved(key) {
+        return None;
+    }
+    let matches = |pattern: &str| {
+        pattern
+            .strip_suffix('*')
+            .map_or(pattern == key, |start| key.starts_with(start))
+    };
+    let row = TABLE
+        .iter()
+        .find(|(_, _, keys)| keys.split_whitespace().any(matches));
+    row.map(|(setter, reach, _)| (*setter, *reach))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::{Path, PathBuf};
+
+    use super::*;
+
+    fn sources(directory: &Path) -> Vec<PathBuf> {
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(directory).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() && !path.ends_with("node_modules") && !path.ends_with("tests") {
+                files.extend(sources(&path));
+            } else if path
+                .extension()
+                .is_some_and(|end| end == "rs" || end == "ts" || end == "tsx")
+            {
+                files.push(path);
+            }
+        }
+        files
+    }
+
+    #[test]
+    fn every_key_in_the_source_has_one_row() {
+        let listed: Vec<&str> = TABLE
+            .iter()
+            .flat_map(|row| row.2.split_whitespace())
+            .collect();
+        assert_eq!(BTreeSet::from_iter(&listed).len(), listed.len());
+        let pattern =
+            regex_lite::Regex::new(r"(?:^|[^\w.])((?:orc\.dev/|com\.docker\.)[\w.-]+)").unwrap();
+        let mut found = BTreeSet::new();
+        for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
+            let text = std::fs::read_to_string(path).unwrap();
+            for line in text
+                .lines()
+                .filter(|line| line.contains("orc.dev/") || line.contains("com.docker."))
+            {
+                found.extend(pattern.captures_iter(line).map(|key| key[1].to_owned()));
+            }
+        }
+        assert!(found.len() >= listed.len());
+        // A final dot ends a sentence or a prefix.
+        let is_prefix =
+            |key: &str| key.ends_with('.') && listed.iter().any(|one| one.starts_with(key));
+        found.retain(|key| lookup(key.trim_end_matches('.')).is_none() && !is_prefix(key));
+        assert!(found.is_empty(), "add {found:?} to src/apiserver/keys.rs");
+    }
+}

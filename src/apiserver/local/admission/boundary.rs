@@ -1,0 +1,292 @@
+//! Keeps a user of one namespace from using the names, networks and ports of others.
+//!
+//! Only what a write adds is checked, so an object keeps what an administrator or an earlier release gave it.
+
+use std::ops::RangeInclusive;
+
+use async_trait::async_trait;
+use orc_host::network::Network;
+use orc_kube::kinds::{
+    CONFIG_MAP, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, PERSISTENT_VOLUME, SERVICE,
+};
+use orc_kube::node_keys::OVERLAY_SELECTOR;
+use orc_kube::pki::identity::ADMINISTRATORS;
+use orc_kube::{LabelSelector, ListOptions, Object, Result, Scope};
+use orc_store::Read;
+use orc_swarm::{id, identity, network, ownership};
+use tokio::sync::OnceCell;
+
+use crate::auth::decision::Attributes;
+use crate::auth::rbac::Policy;
+use crate::keys::{self, Reach};
+use crate::local::admission::references::{self, PortKind, Reference};
+use crate::local::admission::request::{Plugin, Request};
+
+/// Of a Namespace: the networks of other namespaces that its users may join.
+const ALLOWED_NETWORKS: &str = "orc.dev/allowed-networks";
+/// Of a Namespace: the ports outside the node port range that its users may open.
+const ALLOWED_PORTS: &str = "orc.dev/allowed-ports";
+const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+
+pub(super) struct Boundary;
+
+#[async_trait]
+impl Plugin for Boundary {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        match request.user {
+            // `auth::node` checks what a node writes to its Node.
+            Some(user) => {
+                !request.kind.custom && (request.kind.namespaced || user.node().is_none())
+            }
+            None => request.kind == &SERVICE && request.old.is_some(),
+        }
+    }
+
+    async fn validate(&self, request: &Request<'_>, object: &Object) -> Result<()> {
+        if request.kind == &NAMESPACE
+            && object
+                .annotation(ALLOWED_PORTS)
+                .is_some_and(|text| port_ranges(text).is_none())
+        {
+            let why = format!(
+                "annotation {ALLOWED_PORTS} must list ports and ranges, such as 80,8000-8099"
+            );
+            return request.forbid(object, &why);
+        }
+        if request.user.is_some_and(|user| user.is_in(ADMINISTRATORS)) {
+            return Ok(());
+        }
+        let (old, new) = (
+            request.old.map(references::of).unwrap_or_default(),
+            references::of(object),
+        );
+        let mut changes: Vec<_> = new
+            .iter()
+            .filter(|(one, _)| !old.contains_key(one))
+            .collect();
+        if request.user.is_none() {
+            // A rollback merges a revision into the live Service, and neither needs to have this port by itself.
+            changes.retain(|(one, _)| matches!(one, Reference::Port(PortKind::LoadBalancer, _)));
+        } else if !request.kind.namespaced {
+            changes.extend(old.iter().filter(|(one, _)| !new.contains_key(one)));
+            changes.retain(|(one, _)| matches!(one, Reference::Reserved(..)));
+        }
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let owners = Owners {
+            request,
+            namespace: object.namespace(),
+            namespaces: request.cluster.stored(&NAMESPACE, "", Read::Latest).await?,
+            networks: OnceCell::new(),
+            foreign_ids: OnceCell::new(),
+            volumes: OnceCell::new(),
+        };
+        for (reference, key) in changes {
+            if let Some(why) = owners.refusal(reference).await? {
+                if is_administrator(request).await? {
+                    break;
+                }
+                return request.forbid(object, &format!("{key}: {why}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whoever may update all namespaces could lift Pod Security, and so become root on the nodes.
+async fn is_administrator(request: &Request<'_>) -> Result<bool> {
+    let Some(user) = request.user else {
+        return Ok(false);
+    };
+    let wanted = Attributes {
+        verb: "update".into(),
+        resource: NAMESPACE.plural.into(),
+        ..Attributes::default()
+    };
+    let config = &request.cluster.settings.config;
+    if Policy::latest(request.objects)
+        .allows(user, &wanted)
+        .await?
+        || config.abac.allows(user, &wanted)
+    {
+        return Ok(true);
+    }
+    Ok(match &config.webhook {
+        Some(webhook) => webhook.allows(user, &wanted).await,
+        None => false,
+    })
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+}
+
+fn port_ranges(list: &str) -> Option<Vec<RangeInclusive<u16>>> {
+    let range = |item: &str| {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let range = first.parse::<u16>().ok()?..=last.parse().ok()?;
+        (!range.is_empty()).then_some(range)
+    };
+    items(list).map(range).collect()
+}
+
+/// Decides what belongs to a namespace. Each check returns why a reference is refused.
+struct Owners<'a> {
+    request: &'a Request<'a>,
+    namespace: &'a str,
+    namespaces: Vec<Object>,
+    /// Each with whether this namespace defines it.
+    networks: OnceCell<Vec<(Network, bool)>>,
+    foreign_ids: OnceCell<Vec<String>>,
+    volumes: OnceCell<Vec<Object>>,
+}
+
+impl Owners<'_> {
+    async fn refusal(&self, reference: &Reference) -> Result<Option<String>> {
+        let namespace = self.namespace;
+        Ok(match reference {
+            Reference::Stack(stack) => (!ownership::is_stack_of(namespace, stack))
+                .then(|| format!("project {stack:?} does not belong to namespace {namespace}")),
+            Reference::Name(name) => self.check_name(name),
+            Reference::Volume(name) => self.check_volume(name).await?,
+            Reference::ServiceId(id) => (!id::is_valid(id)
+                || self.foreign_ids().await?.contains(id))
+            .then(|| format!("service ID {id:?} is invalid or belongs to another namespace")),
+            Reference::Definition(name) => {
+                let mut all = self.networks().await?.iter();
+                all.any(|(one, is_own)| one.spec.name == *name && !is_own)
+                    .then(|| format!("network {name:?} exists in another namespace"))
+                    .or_else(|| self.check_name(name))
+            }
+            Reference::Network(name) | Reference::Alias(name, _) => {
+                self.check_network(name, false).await?
+            }
+            Reference::Internal(name) => self.check_network(name, true).await?,
+            Reference::Port(kind, number) => self.check_port(*kind, *number),
+            Reference::Reserved(key, _) => {
+                let reach = match keys::lookup(key) {
+                    Some((_, Reach::Host)) => "a whole host",
+                    _ => "other namespaces",
+                };
+                Some(format!(
+                    "only a cluster administrator may change this key, because it affects {reach}"
+                ))
+            }
+            Reference::Invalid(_) => {
+                Some("the value is invalid, or was written for another object: remove it".into())
+            }
+        })
+    }
+
+    fn grant(&self, key: &str) -> Option<&str> {
+        self.namespaces
+            .iter()
+            .find(|one| one.name() == self.namespace)?
+            .annotation(key)
+    }
+
+    fn check_name(&self, name: &str) -> Option<String> {
+        let namespace = self.namespace;
+        let exists = |candidate: &String| self.namespaces.iter().any(|one| one.name() == candidate);
+        let owner = ownership::namespaces_of(name).into_iter().rfind(exists);
+        (owner.as_deref() != Some(namespace)).then(|| {
+            format!("the name {name:?} does not belong to namespace {namespace}, whose names have the form {namespace}_NAME")
+        })
+    }
+
+    /// Volumes outlive their namespace, and those of a host's projects never had one.
+    async fn check_volume(&self, name: &str) -> Result<Option<String>> {
+        let read = || {
+            self.request
+                .cluster
+                .stored(&PERSISTENT_VOLUME, "", Read::Latest)
+        };
+        let volumes = self.volumes.get_or_try_init(read).await?;
+        let other = volumes
+            .iter()
+            .filter_map(|volume| volume.annotation("orc.dev/project"))
+            .filter(|project| {
+                project.len() > self.namespace.len()
+                    && !ownership::is_stack_of(self.namespace, project)
+            })
+            .find(|project| name.starts_with(&format!("{project}_")));
+        Ok(self
+            .check_name(name)
+            .or(other.map(|project| format!("volume {name:?} belongs to project {project}"))))
+    }
+
+    async fn check_network(&self, wanted: &str, as_internal: bool) -> Result<Option<String>> {
+        let all = self.networks().await?.iter();
+        let mut found = all
+            .filter(|(one, _)| one.id == wanted || one.spec.name == wanted)
+            .peekable();
+        let may_be_own = found.peek().is_some() || self.check_name(wanted).is_none();
+        let (name, is_internal) = match found.find(|(_, is_own)| !is_own) {
+            Some((network, _)) => (network.spec.name.as_str(), network.spec.internal),
+            None if may_be_own => return Ok(None),
+            None => (wanted, false),
+        };
+        if !items(self.grant(ALLOWED_NETWORKS).unwrap_or_default()).any(|one| one == name) {
+            return Ok(Some(format!(
+                "network {name:?} does not belong to namespace {}: an administrator can add it to the namespace's annotation {ALLOWED_NETWORKS}",
+                self.namespace
+            )));
+        }
+        Ok((as_internal && !is_internal).then(|| format!("network {name:?} is not internal")))
+    }
+
+    fn check_port(&self, kind: PortKind, number: u16) -> Option<String> {
+        let (first, last) = self.request.cluster.settings.node_ports;
+        let is_granted = match self.grant(ALLOWED_PORTS) {
+            Some(list) => port_ranges(list)
+                .iter()
+                .flatten()
+                .any(|range| range.contains(&number)),
+            None => kind != PortKind::NodePort && number >= FIRST_UNPRIVILEGED_PORT,
+        };
+        (!is_granted && !(first..=last).contains(&number)).then(|| {
+            format!(
+                "namespace {} may not open port {number} on the nodes: use the range {first}-{last}, or ask an administrator to add the port to the namespace's annotation {ALLOWED_PORTS}",
+                self.namespace
+            )
+        })
+    }
+
+    async fn networks(&self) -> Result<&Vec<(Network, bool)>> {
+        let read = || async {
+            let options = ListOptions {
+                labels: LabelSelector::parse(OVERLAY_SELECTOR)?,
+                ..ListOptions::default()
+            };
+            let maps = self
+                .request
+                .objects
+                .list(&Scope::all(&CONFIG_MAP), &options)
+                .await?
+                .items;
+            let entry =
+                |map: &Object| Some((network::read(map)?, map.namespace() == self.namespace));
+            Ok(maps.iter().filter_map(entry).collect())
+        };
+        self.networks.get_or_try_init(read).await
+    }
+
+    async fn foreign_ids(&self) -> Result<&Vec<String>> {
+        let read = || async {
+            let mut ids = Vec::new();
+            for kind in [&DEPLOYMENT, &DAEMON_SET, &JOB] {
+                let all = self.request.cluster.stored(kind, "", Read::Latest).await?;
+                ids.extend(
+                    all.iter()
+                        .filter(|one| one.namespace() != self.namespace)
+                        .map(identity::id_of),
+                );
+            }
+            Ok(ids)
+        };
+        self.foreign_ids.get_or_try_init(read).await
+    }
+}

@@ -1,0 +1,108 @@
+//! The Pod Security levels for `orc.dev/extras`, whose options nodes apply like a pod's own fields.
+
+use orc_host::container::{ContainerSpec, Mount, Resources};
+use orc_host::swarm::slot_volumes::SlotVolumes;
+use orc_kube::Object;
+use orc_kube::json::{fields, items};
+use orc_swarm::extras::Extras;
+use orc_swarm::keys::EXTRAS;
+use orc_swarm::ownership::namespaces_of;
+use serde_json::Value;
+
+/// Container options that are harmless, or whose values [`is_confined`] checks.
+const OPTIONS: &str = "annotations anonymous_volumes command entrypoint env groups healthcheck init labels log mounts \
+    no_new_privileges platform resources stop_signal ulimits user";
+const TMPFS_OPTIONS: &str = "exec gid mode nodev noexec nosuid nr_inodes ro rw size uid";
+/// Other drivers connect from the host's network.
+const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
+
+/// Whether the extras violate `baseline`. Invalid ones do.
+pub(super) fn has_host_access(pod: &Object) -> bool {
+    let Some(text) = pod.annotation(EXTRAS) else {
+        return false;
+    };
+    let raw: Value = serde_json::from_str(text).unwrap_or_default();
+    let is_known = |one: &Value| {
+        one.is_object()
+            && fields(one, "container").all(|(key, value)| value.is_null() || is_in(OPTIONS, key))
+    };
+    !items(&raw, "beside").iter().chain([&raw]).all(is_known)
+        || any(pod, |one| {
+            !is_confined(&one.container, pod.namespace())
+                || one
+                    .hooks
+                    .post_start
+                    .iter()
+                    .chain(&one.hooks.pre_stop)
+                    .any(|hook| hook.privileged)
+        })
+}
+
+/// Whether they could override `runAsNonRoot`, which violates `restricted`.
+pub(super) fn sets_user(pod: &Object) -> bool {
+    any(pod, |one| {
+        one.container.user.is_some()
+            || !one.container.groups.is_empty()
+            || one
+                .hooks
+                .post_start
+                .iter()
+                .chain(&one.hooks.pre_stop)
+                .any(|hook| hook.user.is_some())
+    })
+}
+
+fn any(pod: &Object, violates: impl Fn(&Extras) -> bool) -> bool {
+    pod.annotation(EXTRAS).is_some_and(|text| {
+        let main = serde_json::from_str::<Extras>(text).ok();
+        main.is_none_or(|main| main.beside.iter().chain([&main]).any(violates))
+    })
+}
+
+fn is_in(words: &str, word: &str) -> bool {
+    words.split(' ').any(|one| one == word)
+}
+
+/// The template of a slot's volumes without the anonymous ones that it adopted, whose names cannot be guessed.
+fn without_adopted(mount: &Mount, name: &str) -> Option<String> {
+    let mut volumes = SlotVolumes::of(mount).filter(|volumes| volumes.to_string() == name)?;
+    volumes
+        .adopted
+        .retain(|_, name| name.len() != 64 || !name.bytes().all(|digit| digit.is_ascii_hexdigit()));
+    Some(volumes.to_string())
+}
+
+fn is_confined(container: &ContainerSpec, namespace: &str) -> bool {
+    // Other members would override the limits that quotas count.
+    let harmless = Resources {
+        pids: container.resources.pids.filter(|limit| *limit > 0),
+        memory_reservation_bytes: container.resources.memory_reservation_bytes,
+        ..Resources::default()
+    };
+    container.resources == harmless
+        && LOG_DRIVERS.contains(&container.log.driver.as_str())
+        && container
+            .ulimits
+            .iter()
+            .all(|limit| is_in("core nofile nproc stack", &limit.name))
+        && container.mounts.iter().all(|mount| match mount {
+            Mount::Bind { .. } => false,
+            Mount::Image { .. } => true,
+            Mount::Tmpfs { options, .. } => options.iter().all(|option| {
+                let (name, value) = option.split_once('=').unwrap_or((option, ""));
+                is_in(TMPFS_OPTIONS, name) && value.chars().all(|c| c.is_ascii_alphanumeric())
+            }),
+            // A name without a project may be any volume of the host.
+            Mount::Volume {
+                name,
+                driver,
+                options,
+                ..
+            } => {
+                let name = &without_adopted(mount, name).unwrap_or_else(|| name.clone());
+                let is_own =
+                    name.contains('_') && namespaces_of(name).iter().any(|one| one == namespace);
+                driver.is_empty() && options.is_empty() && (name.is_empty() || is_own)
+            }
+        })
+}

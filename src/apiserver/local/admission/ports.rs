@@ -1,0 +1,88 @@
+//! Keeps a Service from taking a port that the cluster or another Service has open on the nodes.
+//!
+//! Allocation settles conflicts between two node ports, and a load balancer without addresses waits for its ports.
+
+use async_trait::async_trait;
+use orc_kube::kinds::{NAMESPACE, NODE, SERVICE};
+use orc_kube::node_keys::ADDRESS;
+use orc_kube::{Object, Result, Target};
+use orc_store::Read;
+use orc_swarm::keys::PROXY_PORTS;
+
+use crate::local::admission::references::{PortKind, node_ports};
+use crate::local::admission::request::{Plugin, Request};
+
+pub(super) struct NodePorts;
+
+#[async_trait]
+impl Plugin for NodePorts {
+    fn handles(&self, request: &Request<'_>) -> bool {
+        request.kind == &SERVICE
+    }
+
+    async fn validate(&self, request: &Request<'_>, service: &Object) -> Result<()> {
+        let added = &node_ports(service) - &request.old.map(node_ports).unwrap_or_default();
+        if added.is_empty() {
+            return Ok(());
+        }
+        let cluster = request.cluster;
+        let nodes = cluster.stored(&NODE, "", Read::Local).await?;
+        let mut others = cluster.stored(&SERVICE, "", Read::Local).await?;
+        others.retain(|other| other.uid() != service.uid());
+        let system = request
+            .objects
+            .get(&Target::new(&NAMESPACE, "", "kube-system"), "0")
+            .await
+            .unwrap_or_default();
+        for (kind, number, protocol) in added {
+            let is_reserved = if cluster.settings.own_ports.contains(&number) {
+                // Allocation refuses a node port, and names its field.
+                kind == PortKind::LoadBalancer
+            } else {
+                let suffix = format!(":{number}");
+                nodes
+                    .iter()
+                    .filter_map(|node| node.annotation(ADDRESS))
+                    .any(|address| address.ends_with(&suffix))
+            };
+            if is_reserved {
+                return request.forbid(
+                    service,
+                    &format!("port {number} is reserved for use by the cluster's nodes"),
+                );
+            }
+            let holds = |other: &&Object| {
+                node_ports(other).into_iter().any(|theirs| {
+                    (theirs.1, theirs.2) == (number, protocol)
+                        && [kind, theirs.0].contains(&PortKind::LoadBalancer)
+                        && is_open(other, theirs.0)
+                })
+            };
+            if is_open(service, kind)
+                && let Some(other) = others.iter().find(holds)
+            {
+                let why = format!(
+                    "port {number} of the nodes is used by service {}/{}",
+                    other.namespace(),
+                    other.name()
+                );
+                return request.forbid(service, &why);
+            }
+            // Not an error, because the same deployment may remove the last route.
+            let mut of_proxy = system
+                .annotation(PROXY_PORTS)
+                .unwrap_or_default()
+                .split(',');
+            if protocol == "TCP" && of_proxy.any(|port| port.parse() == Ok(number)) {
+                request.warn(format!("port {number} of the nodes is used by the built-in proxy until its routes are removed: see `orc route ls`"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the nodes open a Service's ports of this kind now.
+fn is_open(service: &Object, kind: PortKind) -> bool {
+    let mut addresses = service.list(&["status", "loadBalancer", "ingress"]).iter();
+    kind != PortKind::LoadBalancer || addresses.any(|address| address["ipMode"] == "Proxy")
+}

@@ -1,0 +1,286 @@
+//! What an object refers to that all namespaces share. Pure.
+//!
+//! Controllers write without a user, so this includes all that they derive from the object: its templates, and the
+//! revisions that a rollback restores.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_host::container::{ContainerSpec, Mount};
+use orc_host::swarm::ServiceSpec;
+use orc_kube::Object;
+use orc_swarm::extras::Extras;
+use orc_swarm::keys::{ALIASES, INTERNAL, NETWORK_ALIASES, NETWORKS, SERVICE};
+use orc_swarm::{names, network, ownership};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::keys::{self, Refers, Setter};
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reference {
+    Stack(String),
+    /// A service, secret or config.
+    Name(String),
+    Volume(String),
+    ServiceId(String),
+    /// The name of a network that the object defines.
+    Definition(String),
+    /// Membership of a network, by name or ID.
+    Network(String),
+    /// A network that the object declares internal.
+    Internal(String),
+    /// A network, and a DNS name on it.
+    Alias(String, String),
+    /// A port of all nodes.
+    Port(PortKind, u16),
+    /// A key that only administrators may set, and its value.
+    Reserved(String, String),
+    /// A value that cannot be checked. Another release might still act on it.
+    Invalid(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PortKind {
+    NodePort,
+    /// A node port of a Swarm or Compose service.
+    Published,
+    LoadBalancer,
+}
+
+/// The references of an object, each with the key or field that has it.
+pub(super) fn of(object: &Object) -> BTreeMap<Reference, String> {
+    let mut collector = Collector::default();
+    collector.object(object);
+    collector.found
+}
+
+/// The ports that a Service opens on the nodes, with their protocols.
+pub(super) fn node_ports(service: &Object) -> BTreeSet<(PortKind, u16, &str)> {
+    let spec = service.get(&["spec"]);
+    let kind = if service.label(SERVICE).is_some() {
+        PortKind::Published
+    } else {
+        PortKind::NodePort
+    };
+    let mut all = vec![(PortKind::NodePort, &spec["healthCheckNodePort"], "TCP")];
+    for port in service.list(&["spec", "ports"]) {
+        let protocol = port["protocol"].as_str().unwrap_or("TCP");
+        all.push((kind, &port["nodePort"], protocol));
+        if spec["type"] == "LoadBalancer"
+            && spec["loadBalancerClass"].as_str().is_none_or(str::is_empty)
+        {
+            all.push((PortKind::LoadBalancer, &port["port"], protocol));
+        }
+    }
+    all.into_iter()
+        .filter_map(|(kind, number, protocol)| {
+            Some((kind, u16::deserialize(number).ok()?, protocol))
+        })
+        .filter(|(_, number, _)| *number != 0)
+        .collect()
+}
+
+#[derive(Default)]
+struct Collector {
+    found: BTreeMap<Reference, String>,
+    in_revision: bool,
+}
+
+#[derive(Deserialize)]
+struct Revision {
+    spec: ServiceSpec,
+    objects: Vec<Value>,
+}
+
+impl Collector {
+    fn add(&mut self, key: &str, reference: Reference) {
+        self.found
+            .entry(reference)
+            .or_insert_with(|| key.to_owned());
+    }
+
+    fn object(&mut self, object: &Object) {
+        for (key, value) in object.labels().into_iter().chain(object.annotations()) {
+            match keys::lookup(key).map(|(setter, _)| setter) {
+                Some(Setter::Owner(Refers::Networks)) => self.networks(object),
+                Some(Setter::Owner(Refers::Definition)) => self.definition(key, object),
+                Some(Setter::Owner(Refers::Extras)) => self.extras(key, value),
+                Some(Setter::Owner(Refers::Revision)) => self.revision(key, value, object),
+                Some(Setter::Owner(Refers::Project)) => {
+                    if ownership::is_stack_of(object.namespace(), value) {
+                        self.add(key, Reference::Name(names::of_workload(object)));
+                    }
+                }
+                _ => self.label(key, value),
+            }
+        }
+        if object.kind() == "Service" {
+            for (kind, number, _) in node_ports(object) {
+                self.add("spec", Reference::Port(kind, number));
+            }
+        }
+        let templates = ["template", "jobTemplate"].map(|field| object.get(&["spec", field]));
+        for template in templates
+            .into_iter()
+            .chain(object.list(&["spec", "volumeClaimTemplates"]))
+        {
+            if template.is_object()
+                && let Ok(template) = Object::from_value(template.clone())
+            {
+                self.object(&template);
+            }
+        }
+    }
+
+    fn label(&mut self, key: &str, value: &str) {
+        let reference = match keys::lookup(key).map(|(setter, _)| setter) {
+            Some(Setter::Owner(Refers::Stack | Refers::Project)) => Reference::Stack(value.into()),
+            Some(Setter::Owner(Refers::Name)) => Reference::Name(value.into()),
+            Some(Setter::Owner(Refers::ServiceId)) => Reference::ServiceId(value.into()),
+            Some(Setter::Owner(Refers::Slot)) if value.parse::<u64>().is_err() => {
+                Reference::Invalid(value.into())
+            }
+            Some(Setter::Administrator | Setter::Node) => {
+                Reference::Reserved(key.into(), value.into())
+            }
+            // The remaining keys of owners are read only from objects.
+            Some(Setter::Owner(_) | Setter::Writer) | None => return,
+        };
+        self.add(key, reference);
+    }
+
+    fn labels(&mut self, labels: &BTreeMap<String, String>) {
+        for (key, value) in labels {
+            self.label(key, value);
+        }
+    }
+
+    fn networks(&mut self, service: &Object) {
+        let listed = |key: &str| {
+            service
+                .annotation(key)
+                .unwrap_or_default()
+                .split(',')
+                .filter(|item| !item.is_empty())
+        };
+        for network in listed(NETWORKS) {
+            self.add(NETWORKS, Reference::Network(network.into()));
+        }
+        for network in listed(INTERNAL) {
+            self.add(INTERNAL, Reference::Internal(network.into()));
+        }
+        for (network, alias) in listed(NETWORK_ALIASES).filter_map(|pair| pair.rsplit_once('=')) {
+            self.add(
+                NETWORK_ALIASES,
+                Reference::Alias(network.into(), alias.into()),
+            );
+        }
+        if let (None, Some(aliases)) = (
+            service.annotation(NETWORK_ALIASES),
+            service.annotation(ALIASES),
+        ) {
+            // A digest, so that two long lists do not multiply.
+            let digest = format!(
+                "{:?}",
+                ring::digest::digest(&ring::digest::SHA256, aliases.as_bytes())
+            );
+            for network in listed(NETWORKS) {
+                self.add(ALIASES, Reference::Alias(network.into(), digest.clone()));
+            }
+        }
+    }
+
+    fn definition(&mut self, key: &str, map: &Object) {
+        if let Some(network) = network::read(map) {
+            self.labels(&network.spec.labels);
+            self.add(key, Reference::Definition(network.spec.name));
+        }
+    }
+
+    fn extras(&mut self, key: &str, text: &str) {
+        let Ok(main) = serde_json::from_str::<Extras>(text) else {
+            return self.add(key, Reference::Invalid(text.into()));
+        };
+        for extras in std::iter::once(&main).chain(&main.beside) {
+            self.container(key, &extras.container);
+            for (network, is_internal) in &extras.networks {
+                self.add(key, Reference::Network(network.clone()));
+                if *is_internal {
+                    self.add(key, Reference::Internal(network.clone()));
+                }
+            }
+            if let Some(service) = &extras.service {
+                self.add(key, Reference::Name(service.clone()));
+            }
+            if let Some(task) = &extras.compose {
+                self.add(key, Reference::Stack(task.project.clone()));
+            }
+            // These would replace the slot or the node in the name of a volume.
+            if extras
+                .variables
+                .keys()
+                .any(|name| name.starts_with(".Task.") || name.starts_with(".Node."))
+            {
+                self.add(key, Reference::Invalid(text.into()));
+            }
+        }
+    }
+
+    fn container(&mut self, key: &str, container: &ContainerSpec) {
+        self.labels(&container.labels);
+        for endpoint in &container.networks {
+            self.add(key, Reference::Network(endpoint.network.clone()));
+        }
+        for mount in &container.mounts {
+            if let Mount::Volume { name, labels, .. } = mount {
+                self.labels(labels);
+                if !name.is_empty() {
+                    self.add(key, Reference::Volume(name.clone()));
+                }
+            }
+        }
+    }
+
+    fn revision(&mut self, key: &str, text: &str, workload: &Object) {
+        let revision = serde_json::from_str::<Revision>(text).ok();
+        let is_valid = |revision: &Revision| {
+            !self.in_revision && ownership::is_revision_of(workload, &revision.objects)
+        };
+        let Some(Revision { spec, objects }) = revision.filter(is_valid) else {
+            return self.add(key, Reference::Invalid(text.into()));
+        };
+        self.in_revision = true;
+        for object in objects {
+            match Object::from_value(object) {
+                Ok(object) => self.object(&object),
+                Err(_) => self.add(key, Reference::Invalid(text.into())),
+            }
+        }
+        self.in_revision = false;
+        // An administrator's `service update` builds the objects from this spec again.
+        self.labels(&spec.labels);
+        for name in spec
+            .task
+            .beside
+            .iter()
+            .map(|sidecar| &sidecar.name)
+            .chain([&spec.name])
+        {
+            self.add(key, Reference::Name(name.clone()));
+        }
+        for task in spec.containers() {
+            self.container(key, &task.container);
+            for file in task.secrets.iter().chain(&task.configs) {
+                self.add(key, Reference::Name(file.source.clone()));
+            }
+        }
+        for number in spec
+            .ports
+            .iter()
+            .filter(|port| !port.on_host)
+            .filter_map(|port| port.published)
+        {
+            self.add(key, Reference::Port(PortKind::Published, number));
+        }
+    }
+}
