@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Result};
-use orc_cluster::network::{Networks, NodeAddressing, Update};
+use orc_cluster::network::{HealthChecks, Networks, NodeAddressing, Update};
 use orc_engine::Engine;
 use orc_host::cluster::ClusterNetwork;
 use orc_kube::Objects;
@@ -25,7 +25,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(400);
 /// Follows the cluster for good. What was made stays while nobody can be asked.
 pub(crate) async fn wire(engine: Arc<Engine>, objects: Arc<dyn Objects>, place: NodeAddressing) {
     let mut logged = String::new();
-    while let Err(error) = follow(&engine, &objects, &place, &mut logged).await {
+    let mut health = HealthChecks::default();
+    while let Err(error) = follow(&engine, &objects, &place, &mut logged, &mut health).await {
         tracing::debug!(%error, "sync the cluster network");
         tokio::time::sleep(AGAIN).await;
     }
@@ -37,6 +38,7 @@ async fn follow(
     objects: &Arc<dyn Objects>,
     place: &NodeAddressing,
     logged: &mut String,
+    health: &mut HealthChecks,
 ) -> Result<()> {
     let mut networks = Networks::open(objects.clone(), place.clone()).await?;
     let (mut refused, mut retry) = (BTreeSet::new(), Instant::now());
@@ -83,6 +85,7 @@ async fn follow(
                 (refused, retry) = (refusals, started + TAKEN);
             }
         }
+        networks.update_health(health);
         // Changes are gathered meanwhile, so that a stream of them takes a twentieth of the time.
         let size = network
             .as_ref()

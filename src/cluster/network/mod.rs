@@ -3,6 +3,7 @@
 //! Every node makes its own from the same objects, so nothing has to be told to anybody: an endpoint is gone
 //! everywhere as soon as its slice says so.
 
+mod health;
 pub(crate) mod overlays;
 pub(crate) mod policy;
 mod slices;
@@ -20,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::events::EventQueue;
 use crate::informer::{CacheUpdate, Followed, Informers};
+pub use crate::network::health::HealthChecks;
 pub use crate::network::table::NodeAddressing;
 use crate::network::tracker::Tracker;
 pub use crate::network::tracker::Update;
@@ -121,6 +123,11 @@ impl Networks {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Brings the health check node ports up to date with the last update.
+    pub fn update_health(&self, checks: &mut HealthChecks) {
+        checks.update(&self.tracker.cache, &self.tracker.place.node);
     }
 
     /// Tells with the node that a port of it is not a service's, and why.

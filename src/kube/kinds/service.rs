@@ -18,6 +18,7 @@ use crate::names::{self, NameRule};
 use crate::object::Object;
 
 const HEADLESS: &str = "None";
+const HEALTH_PORT: &[&str] = &["spec", "healthCheckNodePort"];
 
 /// `services`.
 pub static SERVICE: ObjectKind = ObjectKind {
@@ -163,6 +164,19 @@ fn keep_allocated(new: &mut Object, old: &Object) {
     }
     drop_foreign(new, old, (&kinds.0, &kinds.1));
     keep_node_ports(new, old, (&kinds.0, &kinds.1));
+    if let Some(port) = old.number(HEALTH_PORT) {
+        match new.number(HEALTH_PORT) {
+            None | Some(0) if needs_health_port(new) => new.set(HEALTH_PORT, port),
+            Some(own) if own == port && !needs_health_port(new) => drop(new.remove(HEALTH_PORT)),
+            _ => {}
+        }
+    }
+}
+
+/// An outside load balancer probes this port to find the nodes that have endpoints.
+fn needs_health_port(service: &Object) -> bool {
+    service.text(&["spec", "type"]) == "LoadBalancer"
+        && service.text(&["spec", "externalTrafficPolicy"]) == "Local"
 }
 
 fn is_on_nodes(kind: &str) -> bool {
@@ -174,7 +188,6 @@ fn drop_foreign(new: &mut Object, old: &Object, (kind, was): (&str, &str)) {
     let balanced = |kind: &str| kind == "LoadBalancer";
     for (field, has) in [
         ("externalTrafficPolicy", is_on_nodes as fn(&str) -> bool),
-        ("healthCheckNodePort", is_on_nodes),
         ("allocateLoadBalancerNodePorts", balanced),
         ("loadBalancerClass", balanced),
     ] {
@@ -248,6 +261,12 @@ fn wants(service: &Object) -> Vec<Want> {
             }
         }
     }
+    if needs_health_port(service) && service.number(HEALTH_PORT).unwrap_or(0) == 0 {
+        wants.push(Want {
+            pool: Pool::NodePorts,
+            pointers: vec!["/spec/healthCheckNodePort".to_owned()],
+        });
+    }
     wants
 }
 
@@ -288,6 +307,16 @@ fn claims(service: &Object) -> Vec<Claim> {
                 field: format!("spec.ports[{index}].nodePort"),
             });
         }
+    }
+    if let Some(number) = service
+        .number(HEALTH_PORT)
+        .filter(|number| *number != 0 && needs_health_port(service))
+    {
+        claims.push(Claim {
+            pool: Pool::NodePorts,
+            value: number.to_string(),
+            field: HEALTH_PORT.join("."),
+        });
     }
     claims
 }
