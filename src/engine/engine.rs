@@ -267,6 +267,11 @@ impl Engine {
         whole(async move { cluster::change_endpoints(&core, changes).await }).await
     }
 
+    /// Takes the cluster's own ports from any service of the restored network, and keeps them free.
+    pub async fn reserve_cluster_ports(&self, control: u16, data: Option<u16>) -> Result<()> {
+        self.core.net.reserve_cluster_ports(control, data).await
+    }
+
     /// Keeps pods that start before the encrypted overlay is set up from sending in plain text.
     pub async fn guard_pod_range(
         &self,

@@ -470,6 +470,14 @@ impl Net {
         self.set_dual_stack_services(services, Vec::new()).await
     }
 
+    /// Keeps services off the cluster's TCP port and the overlay's UDP port, also those that have them now.
+    pub async fn reserve_cluster_ports(&self, control: u16, data: Option<u16>) -> Result<()> {
+        let data = data.unwrap_or(crate::cluster::overlay::PORT);
+        self.worker
+            .run(move |runner| runner.reserve_cluster_ports(control, data))
+            .await
+    }
+
     /// [`Net::set_services`] for both families. The IPv6 addresses are given without the overlay's prefix.
     pub async fn set_dual_stack_services(
         &self,

@@ -83,6 +83,9 @@ impl Running {
         options: &crate::manager::ManagerOptions,
     ) -> Result<Self> {
         let record = identity.record();
+        engine
+            .reserve_cluster_ports(record.listen.port(), record.welcome.networks.data_port)
+            .await?;
         let listeners =
             Listeners::bind(record.listen, matches!(beginning, Beginning::Again)).await?;
         identity.set_local(listeners.local);

@@ -3,9 +3,12 @@
 //! The addresses have `ipMode: Proxy`. A Service with a class, or with an address of another mode, is left to
 //! another load balancer.
 
-use k8s_openapi::api::core::v1::{Node, Service, ServiceSpec};
+use k8s_openapi::api::core::v1::{
+    LoadBalancerIngress, Namespace, Node, Service, ServicePort, ServiceSpec,
+};
 use orc_base::Time;
 use orc_kube::node_keys::ADDRESS;
+use orc_swarm::keys::PROXY_PORTS;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};
@@ -16,26 +19,74 @@ use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
 
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+const SYSTEM: &str = "kube-system";
 const CONDITION: &str = "LoadBalancerReady";
 
 /// The controller.
 #[derive(Debug, Default)]
 pub struct LoadBalancers;
 
+fn addresses(service: &Service) -> impl Iterator<Item = &LoadBalancerIngress> {
+    let balancers = service
+        .status
+        .iter()
+        .flat_map(|status| &status.load_balancer);
+    balancers.flat_map(|balancer| &balancer.ingress).flatten()
+}
+
 /// The spec of a Service that orc balances.
 fn balanced(service: &Service) -> Option<&ServiceSpec> {
     let spec = service.spec.as_ref().filter(|spec| {
         spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none()
     })?;
-    let given = service
-        .status
-        .iter()
-        .flat_map(|status| &status.load_balancer)
-        .flat_map(|balancer| &balancer.ingress);
-    given
-        .flatten()
+    addresses(service)
         .all(|ingress| ingress.ip_mode.as_deref() == Some("Proxy"))
         .then_some(spec)
+}
+
+fn is_pending(service: &Service) -> bool {
+    let mut conditions = service
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .flatten();
+    conditions.any(|one| one.type_ == CONDITION && one.status == "False")
+}
+
+fn tcp_ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
+    let all = service.spec.iter().flat_map(|spec| &spec.ports).flatten();
+    all.filter(|port| matches!(port.protocol.as_deref(), None | Some("TCP")))
+}
+
+/// Whether a Service has a port of the nodes, or is about to get it.
+pub(crate) fn holds_tcp_port(service: &Service, number: u16) -> bool {
+    let (number, is_balanced) = (
+        i32::from(number),
+        balanced(service).is_some() && !is_pending(service),
+    );
+    tcp_ports(service)
+        .any(|port| port.node_port == Some(number) || is_balanced && port.port == number)
+}
+
+/// Who has a TCP port of the nodes, apart from Services.
+fn system_owner(cache: &Cache, number: i32) -> Option<&'static str> {
+    let is_same = |text: &str| text.parse() == Ok(number);
+    let mut addresses = cache
+        .nodes
+        .all()
+        .filter_map(|node| node.annotations().get(ADDRESS)?.rsplit_once(':'));
+    if addresses.any(|(_, port)| is_same(port)) {
+        return Some("the cluster");
+    }
+    let of_proxy = cache
+        .namespaces
+        .get("", SYSTEM)?
+        .annotations()
+        .get(PROXY_PORTS)?;
+    of_proxy
+        .split(',')
+        .any(is_same)
+        .then_some("the built-in proxy: see `orc route ls`")
 }
 
 impl Controller for LoadBalancers {
@@ -44,7 +95,9 @@ impl Controller for LoadBalancers {
     }
 
     fn concerns(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
-        if ![Kind::of::<Service>(), Kind::of::<Node>()].contains(&change.target.kind) {
+        if ![Kind::of::<Service>(), Kind::of::<Node>()].contains(&change.target.kind)
+            && change.target != Ref::to::<Namespace>("", SYSTEM)
+        {
             return Vec::new();
         }
         let all = cache
@@ -108,7 +161,7 @@ impl Controller for LoadBalancers {
     }
 }
 
-/// Why a Service gets no addresses. Of two that want a port, the older one has it.
+/// Why a Service gets no addresses. Of two that want a port, the one that has it keeps it, or else the older one wins.
 fn obstacle(cache: &Cache, service: &Service, spec: &ServiceSpec) -> Option<String> {
     if spec
         .load_balancer_source_ranges
@@ -117,8 +170,18 @@ fn obstacle(cache: &Cache, service: &Service, spec: &ServiceSpec) -> Option<Stri
     {
         return Some("spec.loadBalancerSourceRanges is not supported: use a NetworkPolicy with externalTrafficPolicy: Local".to_owned());
     }
-    let age = |service: &Service| {
+    for port in tcp_ports(service) {
+        if let Some(owner) = system_owner(cache, port.port) {
+            return Some(format!(
+                "port {} of the nodes is used by {owner}",
+                port.port
+            ));
+        }
+    }
+    let rank = |service: &Service| {
         (
+            is_pending(service),
+            addresses(service).next().is_none(),
             service.created(),
             service.namespace().to_owned(),
             service.name().to_owned(),
@@ -129,7 +192,7 @@ fn obstacle(cache: &Cache, service: &Service, spec: &ServiceSpec) -> Option<Stri
         .all()
         .filter(|other| other.uid() != service.uid())
     {
-        let is_older = balanced(other).is_some() && age(other) < age(service);
+        let is_ahead = balanced(other).is_some() && rank(other) < rank(service);
         for theirs in other.spec.iter().flat_map(|spec| &spec.ports).flatten() {
             let mut own = spec
                 .ports
@@ -137,7 +200,7 @@ fn obstacle(cache: &Cache, service: &Service, spec: &ServiceSpec) -> Option<Stri
                 .flatten()
                 .filter(|own| own.protocol == theirs.protocol);
             if let Some(port) = own.find(|own| {
-                theirs.node_port == Some(own.port) || is_older && theirs.port == own.port
+                theirs.node_port == Some(own.port) || is_ahead && theirs.port == own.port
             }) {
                 return Some(format!(
                     "port {} of the nodes is used by service {}/{}",

@@ -22,6 +22,7 @@ use crate::ingress::compile::{compile, sources};
 use crate::ingress::gateway::gateways;
 use crate::ingress::ingresses::route_name;
 use crate::ingress::nodes::{Connect, Nodes};
+use crate::ingress::ports::ProxyPorts;
 use crate::ingress::vault::Secrets;
 use crate::ingress::view::{View, upstream_prefix};
 use crate::ingress::workloads::{Patches, Workloads};
@@ -64,6 +65,7 @@ pub async fn run(
             let controller = Controller {
                 informers: Informers::open(&*objects, Vec::new(), |_, _| {}).await?,
                 objects: &*objects,
+                ports: ProxyPorts::load(&*objects).await?,
                 connect,
                 rates,
                 issuer: &mut issuer,
@@ -89,6 +91,7 @@ struct Controller<'a> {
     rates: &'a RequestRates,
     issuer: &'a mut Issuer,
     nodes: &'a mut Nodes,
+    ports: ProxyPorts,
     informers: Informers,
     view: View,
     workloads: Workloads,
@@ -178,6 +181,7 @@ impl Controller<'_> {
 
     async fn reconcile(&mut self, now: Time) -> Result<()> {
         let shared = self.nodes.shared.clone();
+        self.view.taken_ports = self.ports.taken(&self.view);
         let mut patches = self
             .workloads
             .judge(self.objects, &mut self.view, &shared, now)
@@ -200,6 +204,9 @@ impl Controller<'_> {
             .routes
             .iter_mut()
             .for_each(|route| route.cluster = true);
+        self.ports
+            .claim(self.objects, &view.taken_ports, &mut table, &mut report)
+            .await;
         patches.extend(self.workloads.scale(view, &table, &shared, now));
         for (object, status) in statuses {
             let target = self

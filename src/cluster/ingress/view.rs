@@ -24,6 +24,8 @@ pub(super) struct View {
     objects: BTreeMap<(&'static str, String, String), Object>,
     /// By the UID of their Deployment.
     pub(super) canaries: BTreeMap<String, Canaries>,
+    /// Why the proxy cannot have a port of the nodes.
+    pub(super) taken_ports: BTreeMap<u16, String>,
 }
 
 /// The pods of a Deployment that are not of its stable version, by UID.

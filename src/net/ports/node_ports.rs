@@ -14,9 +14,13 @@ use crate::model::{Protocol, PublishedPort};
 use crate::ports::port::{self, Reservation};
 use crate::ports::relay::Relays;
 
-/// The ports that are held now, and whether on 127.0.0.1 alone.
 #[derive(Default)]
-pub(crate) struct NodePorts(BTreeMap<(Protocol, u16, bool), Held>);
+pub(crate) struct NodePorts {
+    /// The ports that are held now, and whether on 127.0.0.1 alone.
+    held: BTreeMap<(Protocol, u16, bool), Held>,
+    /// The cluster's own ports. No service gets them, even while nothing listens there.
+    pub(crate) reserved: Vec<(Protocol, u16)>,
+}
 
 struct Held {
     port: PublishedPort,
@@ -26,7 +30,7 @@ struct Held {
 
 impl NodePorts {
     pub(crate) fn ports(&self) -> impl Iterator<Item = PublishedPort> {
-        self.0.values().map(|held| held.port)
+        self.held.values().map(|held| held.port)
     }
 
     /// Holds the ports of these services and no others. What somebody else has is taken out of the services; the
@@ -35,7 +39,7 @@ impl NodePorts {
         &mut self,
         services: impl IntoIterator<Item = &'s mut ServicePort>,
     ) -> Vec<Error> {
-        let mut before = std::mem::take(&mut self.0);
+        let mut before = std::mem::take(&mut self.held);
         let mut refusals = Vec::new();
         for service in services {
             let Some(number) = service.node_port else {
@@ -43,12 +47,15 @@ impl NodePorts {
             };
             let key = (service.protocol, number, service.loopback);
             // Both families of a service share the port.
-            if self.0.contains_key(&key) {
+            if self.held.contains_key(&key) {
                 continue;
             }
             // One that was held on other addresses before is in the way.
             drop(before.remove(&(service.protocol, number, !service.loopback)));
             let held = match before.remove(&key) {
+                _ if self.reserved.contains(&(service.protocol, number)) => Err(Error::conflict(
+                    format!("port {number} is reserved for the cluster"),
+                )),
                 Some(held) => Ok(held),
                 None => hold(PublishedPort {
                     host_ip: match service.loopback {
@@ -61,7 +68,7 @@ impl NodePorts {
                 }),
             };
             match held {
-                Ok(held) => drop(self.0.insert(key, held)),
+                Ok(held) => drop(self.held.insert(key, held)),
                 Err(refusal) => {
                     service.node_port = None;
                     refusals.push(refusal);
@@ -126,6 +133,9 @@ mod tests {
             drop(there);
             assert!(ports.hold(&mut [service(busy)]).is_empty());
             assert!(TcpListener::bind(("0.0.0.0", free)).is_ok(), "it is free");
+            ports.reserved = vec![(Protocol::Tcp, busy)];
+            assert_eq!(ports.hold(&mut [service(busy)]).len(), 1);
+            assert_eq!(ports.ports().count(), 0);
         });
     }
 }

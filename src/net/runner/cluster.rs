@@ -180,6 +180,19 @@ impl Runner {
         Ok(refusals)
     }
 
+    pub(crate) fn reserve_cluster_ports(&mut self, control: u16, data: u16) -> Result<()> {
+        use crate::model::Protocol::{Tcp, Udp};
+        self.node_ports.reserved = vec![(Tcp, control), (Udp, data)];
+        if let Some([ipv4, ipv6]) = self
+            .services
+            .as_ref()
+            .map(|services| services.families.clone())
+        {
+            self.set_services(ipv4, ipv6)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn forget_udp_endpoints(&self, before: &Services, after: &Services) -> Result<()> {
         let node_ports = |all: &[ServicePort]| -> BTreeSet<u16> {
             let served = all

@@ -1,0 +1,116 @@
+//! Decides whether the proxy or a Service has ports 80 and 443 of the nodes. The first to use a port keeps it.
+//!
+//! The proxy's ports are stored on the namespace `kube-system`, where the load balancer controller reads them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Service;
+use orc_base::Result;
+use orc_host::ingress::RouteReport;
+use orc_host::ingress::table::{Entry, Route, RouteTable};
+use orc_kube::kinds::NAMESPACE;
+use orc_kube::{Object, Objects, Patch, Target, WriteOptions};
+use orc_swarm::keys::PROXY_PORTS;
+use serde_json::json;
+
+use crate::control::load_balancer::holds_tcp_port;
+use crate::ingress::class::{MANAGER, is_served};
+use crate::ingress::gateway::gateways;
+use crate::ingress::view::View;
+
+const HTTP: u16 = 80;
+const HTTPS: u16 = 443;
+
+/// The ports that the proxy has. `None` after an upgrade from a release that did not store them.
+pub(super) struct ProxyPorts(Option<BTreeSet<u16>>);
+
+fn target() -> Target {
+    Target::new(&NAMESPACE, "", "kube-system")
+}
+
+fn port_of(route: &Route) -> Option<u16> {
+    match route.matcher.entry {
+        Entry::Http => Some(HTTP),
+        Entry::Https => Some(HTTPS),
+        Entry::Internal(_) => None,
+    }
+}
+
+impl ProxyPorts {
+    pub(super) async fn load(objects: &dyn Objects) -> Result<Self> {
+        let namespace = objects.get(&target(), "").await?;
+        let list = namespace.annotation(PROXY_PORTS);
+        Ok(Self(list.map(|list| {
+            list.split(',').flat_map(str::parse).collect()
+        })))
+    }
+
+    /// The ports that Services have, each with a message that says so.
+    pub(super) fn taken(&self, view: &View) -> BTreeMap<u16, String> {
+        let proxy_was_first = |port: u16, service: &Object| match &self.0 {
+            Some(own) => own.contains(&port),
+            None => view
+                .all("Ingress")
+                .filter(|ingress| is_served(view, ingress))
+                .chain(gateways(view))
+                .any(|route| route.creation_time() < service.creation_time()),
+        };
+        let mut taken = BTreeMap::new();
+        for service in view
+            .all("Service")
+            .filter(|one| one.text(&["spec", "type"]) != "ClusterIP")
+        {
+            let typed: Service = service.to().unwrap_or_default();
+            for port in [HTTP, HTTPS] {
+                if holds_tcp_port(&typed, port) && !proxy_was_first(port, service) {
+                    let (namespace, name) = (service.namespace(), service.name());
+                    taken.insert(
+                        port,
+                        format!("port {port} of the nodes is used by service {namespace}/{name}"),
+                    );
+                }
+            }
+        }
+        taken
+    }
+
+    /// Removes the routes on `taken` ports, reports them, and stores the ports of the rest.
+    pub(super) async fn claim(
+        &mut self,
+        objects: &dyn Objects,
+        taken: &BTreeMap<u16, String>,
+        table: &mut RouteTable,
+        report: &mut RouteReport,
+    ) {
+        for (port, why) in taken {
+            let lost = table
+                .routes
+                .extract_if(.., |route| port_of(route) == Some(*port));
+            let names: BTreeSet<String> = lost.map(|route| route.name).collect();
+            for status in report
+                .routes
+                .iter_mut()
+                .filter(|status| names.contains(&status.name))
+            {
+                status.errors.push(why.clone());
+            }
+        }
+        if taken.contains_key(&HTTP) {
+            table.challenges.clear();
+        }
+        let used: BTreeSet<u16> = table.routes.iter().filter_map(port_of).collect();
+        if self.0.as_ref() != Some(&used) {
+            let list = Vec::from_iter(used.iter().map(u16::to_string)).join(",");
+            let patch =
+                Patch::Merge(json!({ "metadata": { "annotations": { PROXY_PORTS: list } } }));
+            // A webhook that refuses this must not stop the routes.
+            match objects
+                .patch(&target(), &patch, &WriteOptions::by(MANAGER))
+                .await
+            {
+                Ok(_) => self.0 = Some(used),
+                Err(error) => tracing::debug!(%error, "store the proxy's ports"),
+            }
+        }
+    }
+}
