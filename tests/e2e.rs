@@ -32,6 +32,7 @@ mod kernel;
 mod lab;
 mod log_driver;
 mod mounts;
+mod namespaces;
 mod network;
 mod newcomer;
 mod operations;

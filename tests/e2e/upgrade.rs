@@ -175,6 +175,16 @@ fn an_upgrade_revives_an_expired_cluster() {
 }
 
 #[test]
+#[ignore = "run `make upgrade`"]
+fn shared_networks_and_ports_survive_an_upgrade() {
+    replay_upgrade(
+        &Lab::new("upgrade-namespaces"),
+        "work",
+        &["namespaces/upgrade"],
+    );
+}
+
+#[test]
 fn a_newer_format_is_refused_by_name_and_left_untouched() {
     let lab = Lab::with_busybox("newer");
     lab.script(
