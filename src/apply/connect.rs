@@ -159,16 +159,20 @@ pub async fn objects(access: &Access) -> Result<RemoteObjects> {
         name: Clone::clone(&name),
     };
     let members = addresses.map(member).collect();
+    let objects = RemoteObjects::new(members, tls_config(access, tls::API_PROTOCOLS)?);
+    match &access.identity {
+        Identity::Certificate(..) => Ok(objects),
+        Identity::Token(token) => objects.with_token(token),
+    }
+}
+
+/// The TLS settings of an access, with these ALPN protocols.
+pub fn tls_config(access: &Access, protocols: &[&str]) -> Result<rustls::ClientConfig> {
     let trust = Arc::new(Trust::new([access.roots.as_str()])?);
     let shown = match &access.identity {
         Identity::Certificate(certificate, key) => Some(Arc::new(Live::new(certificate, key)?)),
         Identity::Token(_) => None,
     };
     let clock = Arc::new(SystemClock);
-    let tls = tls::client(shown, trust, open_gate(), tls::API_PROTOCOLS, clock)?;
-    let objects = RemoteObjects::new(members, tls);
-    match &access.identity {
-        Identity::Certificate(..) => Ok(objects),
-        Identity::Token(token) => objects.with_token(token),
-    }
+    tls::client(shown, trust, open_gate(), protocols, clock)
 }

@@ -6,13 +6,15 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orc_base::{Context as _, Error, Result};
 use orc_kube::kinds::{
-    CERTIFICATE_REQUEST, CLIENT_SIGNER, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE_BINDING,
-    request_is,
+    CERTIFICATE_REQUEST, CLIENT_SIGNER, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, NAMESPACE,
+    ROLE_BINDING, request_is,
 };
 use orc_kube::pki::authority::user_request;
-use orc_kube::{Object, Objects, Patch, Scope, Subresource, Target, WriteOptions};
+use orc_kube::{Object, Objects, Patch, Reason, Scope, Subresource, Target, WriteOptions};
+use orc_ui::out;
 use serde_json::{Value, json};
 
+const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 const TIMEOUT: Duration = Duration::from_secs(30);
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -43,6 +45,9 @@ impl Grant<'_> {
         let certificate = certificate.map_err(|_| {
             Error::unavailable("the cluster did not issue the certificate within 30s")
         })??;
+        if let Some(namespace) = self.namespace {
+            self.prepare(objects, namespace).await?;
+        }
         let kind = if self.namespace.is_some() {
             &ROLE_BINDING
         } else {
@@ -73,6 +78,30 @@ impl Grant<'_> {
         bound.map_err(Error::from).context(|| "bind the role")?;
         let user = json!({ "client-certificate-data": certificate, "client-key-data": BASE64_STANDARD.encode(key) });
         Ok((user, format!("{} {name}", kind.singular)))
+    }
+
+    /// Without a Pod Security level, whoever may create pods can become root on a node. An existing namespace
+    /// keeps its labels, because its workloads may need those privileges.
+    async fn prepare(&self, objects: &dyn Objects, name: &str) -> Result<()> {
+        match objects.get(&Target::new(&NAMESPACE, "", name), "").await {
+            Err(status) if status.reason() == Reason::NotFound => {
+                let mut namespace = Object::new("v1", NAMESPACE.kind, "", name);
+                namespace.set(&["metadata", "labels", ENFORCE], "baseline");
+                objects
+                    .create(&Scope::all(&NAMESPACE), namespace, &WriteOptions::by("orc"))
+                    .await?;
+                out::note(&format!(
+                    "Created namespace {name} with the Pod Security level baseline"
+                ));
+            }
+            Ok(namespace) if namespace.label(ENFORCE).is_none() && self.role != "view" => {
+                out::warning(&format!(
+                    "namespace {name} has no Pod Security level, so whoever creates pods there with kubectl can become root on a node: run `orc kube label namespace {name} {ENFORCE}=baseline`"
+                ));
+            }
+            found => drop(found?),
+        }
+        Ok(())
     }
 
     async fn certificate(&self, objects: &dyn Objects, pem: &str) -> Result<String> {

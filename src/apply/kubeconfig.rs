@@ -124,7 +124,7 @@ fn take_in(entry: &mut Map<String, Value>, file: &str, data: &str, directory: &P
 }
 
 /// Reads a kubeconfig that names no files.
-pub(crate) fn parse(name: &str, text: &str) -> Result<Value> {
+pub fn parse(name: &str, text: &str) -> Result<Value> {
     let documents = documents::read(name, text)?;
     let config = documents.first().map(documents::Document::json);
     match config {

@@ -11,6 +11,14 @@ pub(crate) struct ClientFlags {
     /// Context to use; see `orc context` [ORC_CONTEXT]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) context: Option<String>,
+    /// Deploy and view the project of this kubeconfig's namespace over the cluster port, without a daemon
+    #[arg(
+        long,
+        env = "ORC_KUBECONFIG",
+        value_name = "FILE",
+        hide_env_values = true
+    )]
+    kubeconfig: Option<PathBuf>,
     /// Directory of Docker's config.json [DOCKER_CONFIG]
     #[arg(long, value_name = "DIR")]
     pub(crate) config: Option<PathBuf>,
@@ -35,6 +43,11 @@ pub(crate) struct ClientFlags {
 }
 
 impl ClientFlags {
+    /// The kubeconfig that takes the place of a daemon. `--context` overrides it.
+    pub(crate) fn kubeconfig(&self) -> Option<&PathBuf> {
+        self.kubeconfig.as_ref().filter(|_| self.context.is_none())
+    }
+
     /// Where contexts are stored. `None` if the environment names no home directory.
     pub(crate) fn directory(&self) -> Option<PathBuf> {
         if self.as_docker {

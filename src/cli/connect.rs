@@ -76,6 +76,9 @@ fn other_daemon(place: &DaemonEndpoint) -> Option<&'static str> {
 
 /// The daemon of `place` if one answers. It is an error if a remote one does not.
 pub(crate) async fn running(place: &DaemonEndpoint) -> Result<Option<Client>> {
+    if let Some(access) = place.access()? {
+        return orc_project::scoped::dial::connect(access).await.map(Some);
+    }
     let remote = place.remote()?;
     place.warn_of_docker_host(remote.as_ref());
     if let Some(endpoint) = remote {
@@ -101,6 +104,11 @@ fn denied(socket: &Path) -> Error {
 async fn start(place: &DaemonEndpoint, socket: &Path) -> Result<Client> {
     let is_user = !rustix::process::geteuid().is_root();
     if is_user {
+        if std::env::var_os("KUBECONFIG").is_some() {
+            out::note(
+                "orc: KUBECONFIG does not replace a daemon: to deploy a Compose project with it, set ORC_KUBECONFIG",
+            );
+        }
         place.prepare_rootless()?;
     }
     let dirs = place.config()?.engine.dirs;

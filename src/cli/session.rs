@@ -67,7 +67,10 @@ impl Session {
     pub(crate) async fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.get_or_try_init(|| async {
             let client = connect::connect(&self.place).await?;
-            let host = self.place.endpoint_of(&self.place.context_name())?.host;
+            let host = match self.place.access()? {
+                Some(access) => access.server,
+                None => self.place.endpoint_of(&self.place.context_name())?.host,
+            };
             let settings = UserSettings::new(host, client.is_remote());
             let client = client.with_settings(Arc::new(settings));
             Ok(Arc::new(client.with_build_hook(upload::build)))
@@ -97,6 +100,10 @@ impl Connection for Session {
 
     async fn credentials(&self, image: &str) -> Option<Credentials> {
         settings::credentials(image).await
+    }
+
+    fn namespace(&self) -> Result<Option<String>> {
+        Ok(self.place.access()?.map(|access| access.namespace))
     }
 
     fn now(&self) -> Time {

@@ -1,11 +1,13 @@
 //! Selects the daemon that a command talks to.
 //!
-//! The first that is set wins: `--context`; `--host` or `ORC_HOST`; `DOCKER_HOST` and `DOCKER_CONTEXT`
+//! The first that is set wins: `--context`; `--kubeconfig`; `--host` or `ORC_HOST`; `DOCKER_HOST` and `DOCKER_CONTEXT`
 //! when called as `docker`, and otherwise `ORC_CONTEXT`; `--data-root` or `--run-root`; the context of
 //! `context use`; the local daemon.
 
 use std::path::Path;
+use std::sync::OnceLock;
 
+use orc_apply::kubeconfig::{self, Access};
 use orc_base::{Error, Result};
 use orc_client::remote::address::{Address, DOCKER_SOCKET};
 use orc_client::remote::context::{DEFAULT, Store};
@@ -70,8 +72,30 @@ impl DaemonEndpoint {
         })
     }
 
+    /// The cluster and the user of `--kubeconfig`.
+    pub(crate) fn access(&self) -> Result<Option<Access>> {
+        let Some(file) = self.client.kubeconfig() else {
+            return Ok(None);
+        };
+        if self.given_host().is_some() {
+            return Err(Error::invalid(
+                "`--kubeconfig` (ORC_KUBECONFIG) conflicts with `--host` (ORC_HOST): remove one of them",
+            ));
+        }
+        // The file may be a pipe, which can be read only once.
+        static ACCESS: OnceLock<Result<Access>> = OnceLock::new();
+        let read = || kubeconfig::access(&kubeconfig::load(std::slice::from_ref(file))?, None);
+        ACCESS.get_or_init(read).clone().map(Some)
+    }
+
     /// The selected daemon, unless it is the local one, which a command may start.
     pub(crate) fn remote(&self) -> Result<Option<Endpoint>> {
+        if let Some(access) = self.access()? {
+            return Ok(Some(Endpoint {
+                host: access.server,
+                tls: None,
+            }));
+        }
         if self.client.context.is_some()
             && self.host.is_some()
             && self.host.as_deref() != std::env::var("ORC_HOST").ok().as_deref()

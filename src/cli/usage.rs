@@ -135,6 +135,10 @@ fn explain(error: &Error, command: &Command, words: &[OsString]) -> (String, Vec
     if let (None, Some(near)) = (similar.peek(), nearest_command(command, &path, error)) {
         line.push_str(&format!("; did you mean `{near}`?"));
     }
+    if matches!(error.get(ContextKind::InvalidArg), Some(ContextValue::String(flag)) if flag == "--kubeconfig")
+    {
+        line.push_str("; put it before the command");
+    }
     for tip in similar {
         line.push_str(&format!("; {}", tip.replace('\'', "`")));
     }
@@ -183,6 +187,12 @@ fn nearest_command(command: &Command, path: &[String], error: &Error) -> Option<
         .iter()
         .skip(1)
         .try_fold(command, |at, word| at.find_subcommand(word))?;
+    if group
+        .find_subcommand("compose")
+        .is_some_and(|compose| compose.find_subcommand(typed).is_some())
+    {
+        return Some(format!("compose {typed}"));
+    }
     let known = group.get_subcommands().map(Command::get_name);
     spelling::nearest(typed, known).map(str::to_owned)
 }

@@ -102,6 +102,12 @@ pub trait Membership: Send + Sync {
     /// The file by which kubectl reaches the cluster as its administrator: JSON, which is YAML.
     async fn kubeconfig(&self) -> Result<String>;
 
+    /// The same with a certificate that expires after `life`, instead of a year.
+    async fn expiring_kubeconfig(&self, life: Duration) -> Result<String> {
+        let _ = life;
+        no_store()
+    }
+
     /// An address at which this process reaches what the machine reaches at `address`, such as the
     /// server in its kubeconfig. `Unsupported` if there is none.
     async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {

@@ -49,6 +49,7 @@ mod record_file;
 mod recovery;
 mod renewal;
 mod running;
+mod session;
 mod settings;
 mod task_logs;
 mod telemetry;

@@ -125,6 +125,7 @@ impl Manager {
         identity: &Identity,
         calls: &NodeClient,
         keys: Keys,
+        socket: &Path,
     ) -> Result<Vec<AlpnHandler>> {
         let clock = identity.clock();
         let (objects, store) = (self.objects.clone(), self.store.clone());
@@ -155,6 +156,11 @@ impl Manager {
             }),
             max_watches: MAX_WATCHES,
         });
+        service.serve_sessions(crate::session::handler(
+            socket,
+            self.objects.clone(),
+            identity.clock(),
+        ));
         let porter = JoinServer {
             members: self.members.clone(),
             store: self.store.clone(),

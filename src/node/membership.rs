@@ -402,11 +402,15 @@ impl Membership for Member {
     }
 
     async fn kubeconfig(&self) -> Result<String> {
+        self.expiring_kubeconfig(ADMINISTRATOR).await
+    }
+
+    async fn expiring_kubeconfig(&self, life: Duration) -> Result<String> {
+        if !(Duration::from_secs(3600)..=ADMINISTRATOR).contains(&life) {
+            return Err(Error::invalid("--expires must be between 1h and 8760h"));
+        }
         let manager = self.manager().await?;
-        let issued = manager
-            .members
-            .administrator("orc-admin", ADMINISTRATOR)
-            .await?;
+        let issued = manager.members.administrator("orc-admin", life).await?;
         let roots = manager.members.known_roots().await?.trusted().concat();
         let identity = self.outreach().await?.identity;
         let record = identity.record();

@@ -149,7 +149,7 @@ impl Running {
         });
         let keys = Keys::default();
         let mut doors = match &manager {
-            Some(manager) => manager.doors(&identity, &calls, keys.clone())?,
+            Some(manager) => manager.doors(&identity, &calls, keys.clone(), socket)?,
             None => Vec::new(),
         };
         doors.push(own_door(

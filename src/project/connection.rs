@@ -24,6 +24,14 @@ pub trait Connection {
     /// The user's credentials for the registry of `image`.
     async fn credentials(&self, image: &str) -> Option<Credentials>;
 
+    /// The only namespace that the connection reaches, if it is made with a kubeconfig.
+    fn namespace(&self) -> Result<Option<String>>;
+
+    /// Whether it is limited to a namespace, and so has no access to the daemon's own containers and files.
+    fn is_scoped(&self) -> bool {
+        !matches!(self.namespace(), Ok(None))
+    }
+
     /// The wall clock.
     fn now(&self) -> Time;
 }

@@ -137,6 +137,12 @@ impl Work<'_> {
         let (false, Ok(name)) = (self.options.dry_run, project.parse()) else {
             return Ok(lock);
         };
+        if self.session.is_scoped() {
+            let request = self.services().await?.lock_in_cluster(project).await;
+            lock.acquire_in_cluster(project, request, self.expiry.clone())
+                .await?;
+            return Ok(lock);
+        }
         lock.acquire_on_host(
             project,
             self.session.storage().await?.lock_project(&name).await,

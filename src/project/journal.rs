@@ -14,7 +14,7 @@ const REPLICAS: &str = "replicas";
 
 /// Empty if there is none, or if the daemon cannot have one.
 pub(crate) async fn read(session: &dyn Connection, project: &str) -> Result<Replicas> {
-    let Ok(name) = project.parse() else {
+    let (Ok(name), false) = (project.parse(), session.is_scoped()) else {
         return Ok(Replicas::new());
     };
     match session.storage().await?.handover(&name).await {

@@ -39,6 +39,7 @@ pub mod remote;
 pub mod revisions;
 pub mod rollback;
 pub mod routes;
+pub mod scoped;
 pub mod stack;
 pub mod target;
 pub mod transfer;

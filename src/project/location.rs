@@ -76,6 +76,9 @@ pub async fn is_manager(session: &dyn Connection) -> Result<bool> {
 
 /// Looks for a project in both places.
 pub async fn find(session: &dyn Connection, project: &str) -> Result<Copies> {
+    if session.is_scoped() {
+        return Ok(Copies::Only(Location::Cluster));
+    }
     let filter = ContainerFilter::labelled(labels::PROJECT, project);
     let containers = session.host().await?.list_containers(&filter).await?;
     let on_host = containers

@@ -29,6 +29,9 @@ pub async fn read(work: &Work<'_>) -> Result<History> {
             .context(|| format!("read the history of project {project}"))?
             .unwrap_or_default())
     };
+    if work.session.is_scoped() {
+        return parse(work.services().await?.shared_history(project).await);
+    }
     let local = parse(
         work.session
             .storage()
@@ -86,9 +89,11 @@ pub async fn clear(work: &Work<'_>) -> Result<()> {
 
 async fn write(work: &Work<'_>, mut history: Option<History>) -> Result<()> {
     let (project, storage) = (&work.project.name, work.session.storage().await?);
-    storage
-        .set_history(&project.parse()?, serde_json::to_value(&history)?)
-        .await?;
+    if !work.session.is_scoped() {
+        storage
+            .set_history(&project.parse()?, serde_json::to_value(&history)?)
+            .await?;
+    }
     if !is_shared(work).await? {
         return Ok(());
     }

@@ -5,15 +5,27 @@ use orc_compose::model::Project;
 use orc_compose::plan::{Goal, Recreate, Up};
 use orc_compose::state::history::Revision;
 use orc_compose::state::observe::Observed;
+use orc_compose::state::replay;
 use orc_host::ingress::replacement;
 use orc_ui::out;
 
 use crate::execute::Work;
+use crate::location::Location;
 use crate::options::environment;
+use crate::scoped::confined::Confined;
 use crate::{providers, revisions};
 
 /// The project as it was at `revision`, with the images that ran then.
 pub(crate) async fn as_it_was(work: &Work<'_>, revision: &Revision) -> Result<Project> {
+    if work.session.is_scoped() {
+        let deployed = work.services().await?.list_services().await?;
+        return replay::project(
+            revision,
+            work.project,
+            &deployed,
+            &work.target.observe(work).await?,
+        );
+    }
     revision.project(
         &work.project.name,
         &environment(),
@@ -21,12 +33,31 @@ pub(crate) async fn as_it_was(work: &Work<'_>, revision: &Revision) -> Result<Pr
     )
 }
 
+/// `work` with no more rights than the author of `revision` had. `connection` keeps what it borrows.
+async fn with_rights_of<'a>(
+    work: &Work<'a>,
+    revision: &Revision,
+    connection: &'a mut Option<Confined>,
+) -> Result<Work<'a>> {
+    let mut work = work.clone();
+    if revision.author.is_some()
+        && !work.session.is_scoped()
+        && work.target.location() == Location::Cluster
+    {
+        work.session = &*connection.insert(Confined::open(work.session, &work.project.name).await?);
+        work.host = work.session.host().await?;
+    }
+    Ok(work)
+}
+
 /// Rolls a project back to a revision, by default the previous one, and returns its number.
 pub async fn roll_back(work: &Work<'_>, number: Option<u64>, wanted: Up) -> Result<u64> {
     let _lock = work.lock().await?;
     let history = revisions::read(work).await?;
     let revision = history.find(number)?;
-    let project = reach(
+    let mut connection = None;
+    let work = &with_rights_of(work, revision, &mut connection).await?;
+    let mut project = reach(
         work,
         revision,
         Up {
@@ -37,6 +68,8 @@ pub async fn roll_back(work: &Work<'_>, number: Option<u64>, wanted: Up) -> Resu
     )
     .await?;
     if !work.options.dry_run {
+        // The paths in the recorded file are still those of the revision.
+        project.working_dir.clone_from(&revision.working_dir);
         revisions::record(
             &work.with(&project),
             &format!("rollback to {}", revision.number),
@@ -64,6 +97,8 @@ pub async fn scale(work: &Work<'_>, service: &str, replicas: u64) -> Result<()> 
         recreate: Recreate::Never,
         ..Up::default()
     };
+    let mut connection = None;
+    let work = &with_rights_of(work, revision, &mut connection).await?;
     reach(work, revision, wanted, "scale").await.map(drop)
 }
 

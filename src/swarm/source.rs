@@ -188,5 +188,8 @@ pub fn copy(object: &Object, held: &SourceObject, namespace: &str) -> Object {
     copy.set(&["metadata", "name"], name_of_copy(held));
     copy.set(&["metadata", "namespace"], namespace);
     copy.set(&["metadata", "labels", PART], "copy");
+    if let Some(driver) = object.annotation(TEMPLATING) {
+        copy.set(&["metadata", "annotations", TEMPLATING], driver);
+    }
     copy
 }

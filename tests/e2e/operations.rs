@@ -46,6 +46,7 @@ transcripts! {
     worker_collection: cluster;
     memory_pressure: cluster;
     pull_credentials: host;
+    kubeconfig_deploy: host;
     prune_cluster: cluster;
     prune_host: host;
     restored_volumes: cluster;

@@ -1,5 +1,8 @@
 //! What is asked of the table of rights, and what it answers: plain data.
 
+/// The key in `User::extra` that marks the writes of a namespace's session.
+pub(crate) const SESSION: &str = "session.orc.dev";
+
 /// What somebody wants to do, as Kubernetes says it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attributes {

@@ -14,6 +14,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use orc_base::server::graceful;
 use orc_base::{Error, Result};
+use rustix::net::sockopt;
 
 use crate::port::{Answer, Client, Stop};
 use crate::server::service::Service;
@@ -25,6 +26,13 @@ const HEADERS: Duration = Duration::from_secs(10);
 /// Bytes of the headers of a request, at most.
 const MAX_HEADERS: usize = 64 << 10;
 
+/// HTTP/1.1 has no pings, and a client that vanished must not keep a stream or a project's lock.
+fn keep_alive(socket: &tokio::net::TcpStream) -> std::io::Result<()> {
+    sockopt::set_tcp_keepidle(socket, Duration::from_secs(30))?;
+    sockopt::set_tcp_keepintvl(socket, Duration::from_secs(5))?;
+    Ok(sockopt::set_socket_keepalive(socket, true)?)
+}
+
 /// The API behind a door.
 pub struct Api(pub Arc<Service>);
 
@@ -33,6 +41,9 @@ impl Answer for Api {
     async fn answer(&self, client: Client, mut stop: Stop) -> Result<()> {
         let Client { stream, peer } = client;
         let speaks_2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        if !speaks_2 {
+            keep_alive(stream.get_ref().0)?;
+        }
         let service = self.0.clone();
         let answer = service_fn(move |request: Request<Incoming>| {
             let (service, peer) = (service.clone(), peer.clone());

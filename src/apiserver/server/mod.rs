@@ -15,6 +15,7 @@ pub mod listen;
 mod negotiate;
 mod response;
 pub mod service;
+pub mod session;
 pub mod state;
 pub mod streams;
 mod watch;

@@ -1,6 +1,6 @@
 //! One request from its first line to its last: who asks, may they, what is the answer, what is told of it.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use hyper::body::Body;
@@ -19,6 +19,7 @@ use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::{self, Form};
 use crate::server::request::{self as asked, Query, RequestTarget, Resource};
 use crate::server::response::{self, Reply};
+use crate::server::session::{self, Handshake};
 use crate::server::state::{Call, Parts, State};
 use crate::server::{authorize, body, paths, proxy, reviews, upgrade, usage, verbs, watch};
 use orc_kube::pki::peer::Peer;
@@ -29,6 +30,7 @@ use orc_kube::{Object, Reason, Result, Status};
 /// The API, whatever carries it.
 pub struct Service {
     state: Arc<State>,
+    sessions: OnceLock<session::Handler>,
 }
 
 impl Service {
@@ -36,7 +38,13 @@ impl Service {
     pub fn new(parts: Parts) -> Arc<Self> {
         Arc::new(Self {
             state: State::new(parts),
+            sessions: OnceLock::new(),
         })
+    }
+
+    /// Enables the sessions of namespaces. Only the first call has an effect.
+    pub fn serve_sessions(&self, handler: session::Handler) {
+        self.sessions.get_or_init(|| handler);
     }
 
     /// Ends all watches and streams.
@@ -91,6 +99,20 @@ impl Service {
             }
             None => (sender.clone(), sender.name.clone()),
         };
+        if let Some((namespace, handler)) =
+            session::namespace(head.uri.path()).zip(self.sessions.get())
+        {
+            let handshake = Handshake {
+                sender,
+                user,
+                credential,
+                impersonation,
+                upgrade,
+            };
+            return handshake
+                .accept(&self.state, namespace, handler.clone())
+                .await;
+        }
         let resource = match place {
             RequestTarget::Other(parts) => {
                 return self.other(&head, &user, &parts, &query).await;

@@ -63,6 +63,18 @@ impl Logs {
         let mut prefixes = Prefixes::new(project.ansi.stdout(), false, self.logs.timestamps);
         let mut missing = None;
         if !self.all && query.selector.namespace.is_empty() {
+            if session.place.client.kubeconfig().is_some() && query.pattern.is_empty() {
+                let tasks = orc_project::target::select::all_containers(session, None).await?;
+                if let Some(task) = tasks
+                    .iter()
+                    .find(|one| one.name == name || name.len() >= 12 && one.id.starts_with(&name))
+                {
+                    return show(&*host, &task.id, &self.logs, "", session.now()).await;
+                }
+                return project_logs::Logs::of_service(self.logs, name)
+                    .run(session, &project)
+                    .await;
+            }
             match containers::find(&*host, &name, || project.load_or_name(&[])).await {
                 Ok(Target::Container(container)) if query.pattern.is_empty() => {
                     let mut details = String::new();

@@ -71,11 +71,19 @@ impl Ps {
         let wanted = self.wanted()?;
         let format = self.format.read_for(Listing::Containers)?;
         let further = Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
-        let containers = session
-            .client()
-            .await?
-            .find_containers(&wanted, &further)
-            .await?;
+        let containers = if session.place.client.kubeconfig().is_some() && further.is_empty() {
+            let mut tasks = orc_project::target::select::all_containers(session, None).await?;
+            tasks.retain(|task| wanted.matches(task));
+            tasks.sort_by_key(|task| std::cmp::Reverse(task.created));
+            tasks.truncate(wanted.limit.unwrap_or(usize::MAX));
+            tasks
+        } else {
+            session
+                .client()
+                .await?
+                .find_containers(&wanted, &further)
+                .await?
+        };
         if self.quiet {
             for container in &containers {
                 out::line(if self.no_trunc {

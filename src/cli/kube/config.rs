@@ -8,7 +8,7 @@ use clap::Args;
 use orc_apply::connect::nowhere;
 use orc_apply::grant::Grant;
 use orc_apply::{kubeconfig, kubeconfig_file};
-use orc_base::units;
+use orc_base::{Error, units};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_ui::out;
@@ -16,6 +16,8 @@ use orc_ui::views::info::lost_address;
 
 use crate::cli::kube::flags::ClusterFlags;
 use crate::cli::session::Session;
+
+const USER_LIFE: Duration = Duration::from_secs(720 * 3600);
 
 /// Print the cluster's kubeconfig, or merge it into your own
 #[derive(Debug, Args)]
@@ -33,12 +35,12 @@ pub(super) struct Config {
     /// ClusterRole to bind to the user, such as view, edit, admin or cluster-admin
     #[arg(long, value_name = "ROLE", default_value = "view", requires = "user")]
     role: String,
-    /// Bind the role in this namespace only [default: all namespaces]
+    /// Bind the role in this namespace only, which is created if needed [default: all namespaces]
     #[arg(long, value_name = "NAMESPACE", requires = "user")]
     scope: Option<String>,
-    /// Validity of the user's certificate, from 1h to 8760h
-    #[arg(long, value_name = "DURATION", default_value = "720h", value_parser = units::parse_duration, requires = "user")]
-    expires: Duration,
+    /// Validity of the certificate, from 1h to 8760h [default: 720h with --for, otherwise 8760h]
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    expires: Option<Duration>,
     // `orc kube config get-contexts` is kubectl's.
     #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<OsString>,
@@ -63,6 +65,25 @@ impl Config {
             lost_address(&state).inspect(|text| out::warning(text));
         }
         let mut own = found.config;
+        match (&self.user, self.expires) {
+            (None, Some(life)) if found.is_own => {
+                let text = session
+                    .membership()
+                    .await?
+                    .expiring_kubeconfig(life)
+                    .await?;
+                own = kubeconfig::parse("the daemon's kubeconfig", &text)?;
+            }
+            (None, Some(_)) => {
+                return Err(
+                    Error::invalid("`--expires` without `--for` works only on a manager").into(),
+                );
+            }
+            (None, None) if found.is_own && orc_ui::terminal::stderr_is_terminal() => out::note(
+                "This administrator's certificate lasts a year and cannot be revoked: shorten it with `--expires`, or use `--for USER`",
+            ),
+            _ => {}
+        }
         if let Some(context) = &flags.context {
             own["current-context"] = context.as_str().into();
         }
@@ -84,7 +105,7 @@ impl Config {
                     user,
                     role: &self.role,
                     namespace: self.scope.as_deref(),
-                    life: self.expires,
+                    life: self.expires.unwrap_or(USER_LIFE),
                 };
                 let (credentials, binding) =
                     grant.issue(&*flags.require(session).await?.objects).await?;

@@ -63,7 +63,11 @@ impl ClusterFlags {
 
     /// The kubeconfig that is meant, if there is one.
     pub(crate) async fn find(&self, session: &Session) -> Result<Option<Found>> {
-        if let Some(file) = &self.kubeconfig {
+        if let Some(file) = self
+            .kubeconfig
+            .as_ref()
+            .or(session.place.client.kubeconfig())
+        {
             return Ok(Some(Found {
                 config: kubeconfig::load(std::slice::from_ref(file))?,
                 is_own: false,

@@ -4,6 +4,7 @@
 //! call looks at the cluster once, decides (`lower`, `lift`, `turn`: pure) and writes all of it in one
 //! transaction; nothing is remembered.
 
+mod admission;
 pub(crate) mod applied;
 pub(crate) mod commit;
 mod find;
@@ -19,6 +20,7 @@ pub(crate) mod services;
 mod sources;
 mod task;
 mod tasks;
+mod tenant;
 pub(crate) mod turn;
 pub(crate) mod view;
 
@@ -40,6 +42,7 @@ use crate::swarm::logs::Reader;
 use crate::swarm::tasks::Pods;
 
 pub use crate::swarm::locate::node_of;
+pub use crate::swarm::tenant::{Authorize, Tenant};
 
 /// How often a change is decided anew when others change the same objects meanwhile: their status does so
 /// all the time.
@@ -50,6 +53,7 @@ pub struct Swarm {
     objects: Arc<dyn Objects>,
     streams: Arc<dyn NodeStreams>,
     clock: Arc<dyn Clock>,
+    tenant: Option<Tenant>,
 }
 
 impl Swarm {
@@ -63,7 +67,22 @@ impl Swarm {
             objects,
             streams,
             clock,
+            tenant: None,
         }
+    }
+
+    /// For objects that are limited to the tenant's namespace.
+    #[must_use]
+    pub fn for_tenant(self, tenant: Tenant) -> Self {
+        Self {
+            tenant: Some(tenant),
+            ..self
+        }
+    }
+
+    /// Fails if admission would refuse the service. It changes nothing.
+    pub async fn dry_run(&self, spec: &ServiceSpec) -> Result<()> {
+        insist(|| admission::dry_run(&*self.objects, spec, self.clock.now())).await
     }
 }
 
@@ -156,15 +175,24 @@ impl Services for Swarm {
     }
 
     async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
-        projects::history(&*self.objects, project).await
+        match &self.tenant {
+            Some(tenant) => tenant.history(project).await,
+            None => projects::history(&*self.objects, project).await,
+        }
     }
 
     async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
-        projects::set_history(&*self.objects, project, history).await
+        match &self.tenant {
+            Some(tenant) => tenant.set_history(project, history).await,
+            None => projects::set_history(&*self.objects, project, history).await,
+        }
     }
 
     async fn lock_in_cluster(&self, project: &str) -> Result<Stream<bool>> {
-        projects::lock(self.objects.clone(), self.clock.clone(), project).await
+        match &self.tenant {
+            Some(tenant) => tenant.lock(self.clock.clone(), project).await,
+            None => projects::lock(self.objects.clone(), self.clock.clone(), project).await,
+        }
     }
 
     async fn remove_network(&self, name: &str) -> Result<()> {

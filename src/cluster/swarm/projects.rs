@@ -31,7 +31,7 @@ const LEASE_DURATION: Duration = Duration::from_secs(20);
 const RENEW_INTERVAL: Duration = Duration::from_secs(4);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-fn name(project: &str) -> String {
+pub(super) fn name(project: &str) -> String {
     format!("compose-{}", id::of(project))
 }
 

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result, Time, random_name};
+use orc_host::container::Content;
 use orc_host::image::Credentials;
-use orc_host::swarm::{Made, ServiceMode, ServiceSpec, SourceKind, UpdateState, UpdateStatus};
+use orc_host::swarm::{
+    Made, ServiceMode, ServiceSpec, SourceKind, SourceSpec, UpdateState, UpdateStatus,
+};
 use orc_kube::kinds::SECRET;
 use orc_kube::{Object, Objects, Target};
 
@@ -15,13 +18,13 @@ use crate::swarm::find::find;
 use crate::swarm::revise::{create, delete};
 use crate::swarm::turn::{Turn, mark, paced};
 use crate::swarm::view::Group;
-use crate::swarm::{read, registry, room};
+use crate::swarm::{admission, read, registry, room};
 use orc_swarm::id;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
 use orc_swarm::lower::{self, Lowered, strategy};
 use orc_swarm::names::check_name;
-use orc_swarm::references::References;
+use orc_swarm::references::{References, SourceObject};
 use orc_swarm::source;
 
 /// Makes a service.
@@ -265,7 +268,8 @@ impl Needs {
         if let Some(credentials) = &spec.task.credentials {
             actions.push(admit(objects, spec, me, credentials).await?);
         }
-        let lowered = lower::lower(spec, me, &known)?;
+        let mut lowered = lower::lower(spec, me, &known)?;
+        admission::restrict(objects, &mut lowered.objects[0]).await?;
         Ok(Self { lowered, actions })
     }
 }
@@ -286,6 +290,11 @@ async fn bring(
         });
         let names: BTreeSet<&String> = files.map(|file| &file.source).collect();
         for name in names {
+            if !known.sources.contains_key(&(kind, name.clone()))
+                && let Some(copy) = existing_copy(objects, kind, name, namespace).await
+            {
+                known.sources.insert((kind, name.clone()), copy);
+            }
             let held = known.source(kind, name)?.clone();
             if held.namespace == *namespace {
                 continue;
@@ -308,6 +317,33 @@ async fn bring(
         }
     }
     Ok(actions)
+}
+
+/// The namespace's copy of a secret or config that belongs to no stack. Its editor cannot see the original.
+async fn existing_copy(
+    objects: &dyn Objects,
+    kind: SourceKind,
+    name: &str,
+    namespace: &str,
+) -> Option<SourceObject> {
+    let spec = SourceSpec {
+        name: name.to_owned(),
+        data: Content(vec![0]),
+        ..SourceSpec::default()
+    };
+    let describe = |object: &Object| SourceObject {
+        namespace: object.namespace().to_owned(),
+        name: object.name().to_owned(),
+        keys: source::keys(object),
+        is_template: source::is_template(object),
+    };
+    let copy = source::name_of_copy(&describe(&source::object(kind, &spec).ok()?));
+    Some(describe(
+        &objects
+            .get(&Target::new(source::row(kind), namespace, &copy), "")
+            .await
+            .ok()?,
+    ))
 }
 
 /// Keeps who asks the registry: for the nodes, which fetch the image.

@@ -33,7 +33,7 @@ pub(crate) fn read(project: &mut Project, files: &dyn Files) {
 }
 
 /// The file that a service names; the last one counts.
-fn named(service: &Service) -> Option<&str> {
+pub(crate) fn named(service: &Service) -> Option<&str> {
     let options = service.security_opt.iter().rev();
     let mut profiles = options.filter_map(|option| {
         let path = option.strip_prefix("seccomp")?;

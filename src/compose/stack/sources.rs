@@ -87,7 +87,7 @@ pub async fn resolve(stack: &mut Stack, cluster: &dyn Services, relabel: bool) -
 }
 
 /// Which version of `first` a name is, if any.
-pub(super) fn version(first: &str, name: &str) -> Option<u32> {
+pub(crate) fn version(first: &str, name: &str) -> Option<u32> {
     match name.strip_prefix(first)? {
         "" => Some(1),
         suffix => suffix

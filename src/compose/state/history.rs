@@ -13,7 +13,8 @@ use std::path::PathBuf;
 use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
 
-use crate::load::{LoadOptions, load};
+use crate::load::files::{Disk, Files};
+use crate::load::{LoadOptions, load_from};
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::output::render::{Format, render};
@@ -41,6 +42,9 @@ pub struct Revision {
     pub time: Time,
     /// What reached it: `up`, `rollback to 3`.
     pub by: String,
+    /// The user who deployed it with a kubeconfig. The manager sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     /// The project directory.
     pub working_dir: PathBuf,
     /// The files it was loaded from.
@@ -92,6 +96,7 @@ impl Revision {
             number: 0,
             time,
             by: by.to_owned(),
+            author: None,
             working_dir: project.working_dir.clone(),
             files: project.files.clone(),
             relative_binds: Some(project.relative_binds.clone()),
@@ -110,6 +115,22 @@ impl Revision {
         environment: &BTreeMap<String, String>,
         observed: &Observed,
     ) -> Result<Project> {
+        if let Some(author) = &self.author {
+            return Err(Error::denied(format!(
+                "revision {} was deployed by {author} with a kubeconfig, so it can run only on the cluster",
+                self.number
+            )));
+        }
+        self.load(name, environment, observed, &Disk)
+    }
+
+    pub(super) fn load(
+        &self,
+        name: &str,
+        environment: &BTreeMap<String, String>,
+        observed: &Observed,
+        files: &dyn Files,
+    ) -> Result<Project> {
         let options = LoadOptions {
             files: vec!["-".into()],
             stdin: Some(self.text.clone()),
@@ -121,7 +142,7 @@ impl Revision {
             defer_checks: true,
             ..LoadOptions::default()
         };
-        let mut project = load(&options)
+        let mut project = load_from(&options, files)
             .map_err(|error| error.within(format!("load revision {}", self.number)))?
             .project;
         project.files.clone_from(&self.files);

@@ -6,5 +6,6 @@ pub(crate) mod digest;
 pub mod history;
 pub mod labels;
 pub mod observe;
+pub mod replay;
 pub mod replicas;
 pub mod task_containers;

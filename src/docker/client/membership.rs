@@ -164,6 +164,16 @@ impl Membership for Client {
             .map_err(|_| Error::internal("the kubeconfig from the daemon is not valid UTF-8"))
     }
 
+    async fn expiring_kubeconfig(&self, life: Duration) -> Result<String> {
+        let address =
+            Address::new("/orc/v1/cluster/kubeconfig").with("seconds", &life.as_secs().to_string());
+        let config: Value = Ask::post(address)
+            .read(&self.connections)
+            .await
+            .map_err(outdated)?;
+        Ok(config.to_string())
+    }
+
     async fn volumes(&self) -> Result<Arc<dyn swarm::volumes::ClusterVolumes>> {
         Ok(Arc::new(self.clone()))
     }

@@ -68,6 +68,24 @@ impl References {
         Ok(())
     }
 
+    /// Leaves the names of secrets and configs to the cluster: a namespace may have a copy of one that it cannot list.
+    pub(crate) fn assume_sources(&mut self, spec: &ServiceSpec) {
+        let Some(container) = &spec.task_template.container_spec else {
+            return;
+        };
+        let assume = |known: &mut Vec<Named>, name: &String| {
+            if known.iter().all(|(_, other)| other != name) {
+                known.push((name.clone(), name.clone()));
+            }
+        };
+        for secret in &container.secrets {
+            assume(&mut self.secrets, &secret.secret_name);
+        }
+        for config in &container.configs {
+            assume(&mut self.configs, &config.config_name);
+        }
+    }
+
     fn network(&self, wanted: &str) -> Result<String> {
         // One search, so that an overlay's name goes before the ID prefix of a predefined network.
         let predefined = self.predefined.iter().map(|one| (one, &one.1));

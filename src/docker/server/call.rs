@@ -57,6 +57,8 @@ pub(crate) struct Call {
     pub(crate) clock: Arc<dyn Clock>,
     /// The part of the address that names something; empty when the row has none.
     pub(crate) name: String,
+    /// The user is limited to one namespace.
+    pub(crate) is_scoped: bool,
     /// The API version in the path, or the newest.
     pub(crate) api_version: (u32, u32),
     /// What stands after the question mark.

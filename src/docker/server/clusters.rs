@@ -96,6 +96,15 @@ pub(crate) async fn kubeconfig(call: Call) -> Result<Reply> {
     ))
 }
 
+/// `POST /orc/v1/cluster/kubeconfig?seconds=`
+pub(crate) async fn expiring_kubeconfig(call: Call) -> Result<Reply> {
+    let life = std::time::Duration::from_secs(call.query.number("seconds")?.unwrap_or(0));
+    Ok(reply::file(
+        "application/json",
+        call.membership.expiring_kubeconfig(life).await?,
+    ))
+}
+
 /// `POST /orc/cluster/invite`
 pub(crate) async fn invite(mut call: Call) -> Result<Reply> {
     let invitation: Invitation = call.json().await?;

@@ -28,6 +28,7 @@ use crate::server::query::Query;
 use crate::server::reply::{self, Reply};
 use crate::server::route::{self, Found, Route};
 use crate::server::routes::ROUTES;
+use crate::server::scoped;
 use crate::storage::Storage;
 
 /// What all requests share.
@@ -42,6 +43,8 @@ pub(crate) struct Shared {
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) audit: Option<audit::Sink>,
+    /// Only the routes of [`scoped`] are served.
+    pub(crate) is_scoped: bool,
     /// The header `Server`.
     pub(crate) server: HeaderValue,
 }
@@ -96,6 +99,9 @@ async fn route(
         }
         Found::Nothing => return Err(Error::not_found("page not found")),
     };
+    if shared.is_scoped && !scoped::allows(route.method, route.pattern) {
+        return Err(scoped::denied());
+    }
     let query = Query::parse(request.uri().query().unwrap_or_default())?;
     // `h2c` and the like are offers that may be ignored.
     let wants_connection = request
@@ -118,6 +124,7 @@ async fn route(
         ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),
         name,
+        is_scoped: shared.is_scoped,
         api_version: version.unwrap_or(API_VERSION),
         query,
         headers: parts.headers,

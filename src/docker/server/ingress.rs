@@ -40,6 +40,9 @@ pub(crate) async fn set(mut call: Call) -> Result<Reply> {
 
 /// `GET /orc/v1/routes`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
+    if call.is_scoped {
+        return reply::ok(&ingress(&call)?.routes(call.query.flag("local")).await?);
+    }
     let mut report = ingress(&call)?.routes(true).await?;
     if !call.query.flag("local") && report.routes.iter().any(|route| route.cluster) {
         let peers = call.membership.telemetry().await?.routes_of_peers().await?;

@@ -6,12 +6,14 @@ use std::io::{self, Cursor};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
 use hyper::header::HeaderValue;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::clock::SystemClock;
-use orc_base::{Clock, Result, server};
+use orc_base::{Clock, Error, Result, server};
 use orc_host::Host;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
@@ -89,9 +91,40 @@ pub async fn serve(
     options: Options,
     end: impl Future<Output = ()>,
 ) -> Result<()> {
+    let shared = shared(host, membership, options.clone(), false);
+    let stop = CancellationToken::new();
+    let handle = |stream| connection(stream, shared.clone(), stop.clone());
+    let connections = server::serve("Docker API", listener, MAX_CONNECTIONS, end, handle).await;
+    stop.cancel();
+    server::drain(connections, options.grace).await;
+    Ok(())
+}
+
+/// Serves one connection of a user who is limited to a namespace, with the routes of [`super::scoped`].
+pub fn serve_scoped(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    host: Arc<dyn Host>,
+    membership: Arc<dyn Membership>,
+    options: Options,
+) -> BoxFuture<'static, Result<()>> {
+    let served = serve_http(
+        stream,
+        None,
+        shared(host, membership, options, true),
+        CancellationToken::new(),
+    );
+    Box::pin(served.map_err(|error| Error::unavailable(error.to_string())))
+}
+
+fn shared(
+    host: Arc<dyn Host>,
+    membership: Arc<dyn Membership>,
+    options: Options,
+    is_scoped: bool,
+) -> Arc<Shared> {
     let server = HeaderValue::from_str(&format!("orc/{} (linux)", options.version))
         .unwrap_or(HeaderValue::from_static("orc"));
-    let shared = Arc::new(Shared {
+    Arc::new(Shared {
         elsewhere: Arc::new(Elsewhere::new(host, membership.clone())),
         membership,
         clock: options.clock,
@@ -101,14 +134,9 @@ pub async fn serve(
         volume_data: options.volume_data,
         ingress: options.ingress,
         audit: options.audit,
+        is_scoped,
         server,
-    });
-    let stop = CancellationToken::new();
-    let handle = |stream| connection(stream, shared.clone(), stop.clone());
-    let connections = server::serve("Docker API", listener, MAX_CONNECTIONS, end, handle).await;
-    stop.cancel();
-    server::drain(connections, options.grace).await;
-    Ok(())
+    })
 }
 
 async fn connection(

@@ -33,6 +33,7 @@ pub(crate) mod registries;
 pub(crate) mod reply;
 pub(crate) mod route;
 pub(crate) mod routes;
+pub mod scoped;
 pub(crate) mod services;
 pub(crate) mod sources;
 pub(crate) mod stats;

@@ -167,6 +167,7 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/swarm/unlockkey" clusters::unlock_key;
     GET "/orc/cluster" clusters::state;
     GET "/orc/cluster/kubeconfig" clusters::kubeconfig;
+    POST "/orc/v1/cluster/kubeconfig" clusters::expiring_kubeconfig;
     POST "/orc/v1/cluster/address" clusters::set_address;
     POST "/orc/cluster/invite" clusters::invite;
     POST "/orc/cluster/backup" clusters::back_up;

@@ -56,7 +56,11 @@ async fn shown(
 /// All that services can refer to.
 pub(crate) async fn references(call: &Call, services: &Arc<dyn Services>) -> Result<References> {
     let sources = |kind| async move {
-        let found = services.list_sources(kind).await?;
+        let found = match services.list_sources(kind).await {
+            // The role `view` sees services, but not the IDs of their secrets.
+            Err(error) if error.kind() == orc_base::Kind::Denied => Vec::new(),
+            found => found?,
+        };
         let named = found.into_iter().map(|one| (one.id, one.spec.name));
         Ok::<Vec<Named>, orc_base::Error>(named.collect())
     };
@@ -152,7 +156,10 @@ async fn asked(
         current = Some((service::body(&spec)?, spec));
     }
     if reference::refers(&body) {
-        let references = references(call, services).await?;
+        let mut references = references(call, services).await?;
+        if call.is_scoped {
+            references.assume_sources(&body);
+        }
         references.resolve(&mut body)?;
         if let Some((view, _)) = &mut current {
             // A dangling reference must not block the update that removes it.

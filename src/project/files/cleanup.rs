@@ -55,10 +55,11 @@ async fn release(server: &Server, node: &str, name: &str) -> Result<()> {
 /// Runs after `up` and `down`, under the project's lock. They have succeeded, so a failure is only a warning.
 pub async fn collect(work: &Work<'_>) {
     let (session, cluster) = (work.session, work.target.location() == Location::Cluster);
-    if !cluster
-        && work.project.relative_binds.is_empty()
-        && !work.project.files.is_empty()
-        && !grants::exist(work.project)
+    if session.is_scoped()
+        || !cluster
+            && work.project.relative_binds.is_empty()
+            && !work.project.files.is_empty()
+            && !grants::exist(work.project)
     {
         return;
     }

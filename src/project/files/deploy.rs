@@ -60,7 +60,7 @@ async fn fetch_from_cluster(work: &Work<'_>) -> Result<()> {
 /// Records where tasks of an earlier release write project directories, before those tasks are removed.
 pub(crate) async fn record_locations(work: &Work<'_>) -> Result<()> {
     let roots = mounts::written_roots(work.project, [].into());
-    if roots.is_empty() || work.options.dry_run {
+    if roots.is_empty() || work.options.dry_run || work.session.is_scoped() {
         return Ok(());
     }
     let server = Server::observe(work.session, work.project, Options::CLUSTER).await?;

@@ -39,6 +39,11 @@ pub async fn prepare(
     if project.relative_binds.is_empty() && !grants::exist(project) {
         return Ok(Transfer::default());
     }
+    // Small read-only files become configs, and Pod Security judges the other bind mounts.
+    if session.is_scoped() {
+        grants::replace_empty_secrets(project);
+        return Ok(Transfer::default());
+    }
     let server = Server::observe(session, project, options).await?;
     let volumes = server.volume_names();
     let is_in_place = server.is_local && !options.cluster;

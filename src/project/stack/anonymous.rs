@@ -65,6 +65,9 @@ pub(crate) async fn amend(
         Goal::Remove(options) => options.volumes,
         _ => false,
     };
+    if removes_volumes {
+        crate::scoped::check::needs_socket(work.session, "removing volumes")?;
+    }
     for action in plan.cluster_actions() {
         let stops = matches!(action, ClusterAction::Stop { .. });
         let (ClusterAction::Update(spec)

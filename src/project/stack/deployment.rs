@@ -11,6 +11,7 @@ use orc_compose::stack::lower::{Given, lower};
 use orc_compose::stack::model::{Semantics, Stack};
 use orc_compose::stack::pins;
 use orc_compose::stack::settle::{Until, settle};
+use orc_host::swarm::volumes::Prepare;
 use orc_host::swarm::{LocalState, Service, ServiceSpec};
 use orc_ui::out;
 use orc_ui::progress::Progress;
@@ -152,7 +153,21 @@ pub(super) async fn provision(
     running: &[Service],
 ) -> Result<()> {
     let membership = work.session.membership().await?;
-    if volumes::prepare(&*membership, &stack.services, request.allow_empty_volumes).await?
+    if work.session.is_scoped() {
+        // With this request, the manager checks all services before the first one changes.
+        let all = Prepare {
+            services: stack.services.clone(),
+            allow_empty: request.allow_empty_volumes,
+        };
+        out::warnings(
+            &membership
+                .volumes()
+                .await?
+                .prepare_volumes(&all)
+                .await?
+                .warnings,
+        );
+    } else if volumes::prepare(&*membership, &stack.services, request.allow_empty_volumes).await?
         && let LocalState::Active(own) = membership.state().await?
     {
         pins::add(

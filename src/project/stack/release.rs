@@ -24,6 +24,7 @@ use orc_ui::out;
 
 use crate::execute::Work;
 use crate::files;
+use crate::scoped::check::without_builds;
 use crate::stack::deployment::{self, DeployRequest};
 use crate::stack::images::{self, Resolve};
 use crate::stack::{anonymous, check, routes, volumes};
@@ -57,6 +58,14 @@ pub(crate) async fn plan_images(work: &Work<'_>, wanted: &Up, seen: &Observed) -
         wanted.services = with_company(project, &wanted.services)?
             .into_iter()
             .collect();
+    }
+    if work.session.is_scoped() {
+        return plan::images(
+            &without_builds(project, &wanted)?,
+            seen,
+            &wanted,
+            &BTreeSet::new(),
+        );
     }
     let mut pulled = project
         .services

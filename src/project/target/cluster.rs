@@ -40,6 +40,16 @@ impl Target for ClusterTarget {
 
     /// Of the daemon's own objects, only the images belong to a project on the cluster.
     async fn observe(&self, work: &Work<'_>) -> Result<Observed> {
+        if work.session.is_scoped() {
+            let mut seen = Observed::new(
+                Vec::new(),
+                Vec::new(),
+                Vec::new(),
+                work.host.list_images().await?,
+            );
+            seen.at = work.session.now();
+            return Ok(seen);
+        }
         let mut seen = observe(&*work.host, &work.project.name).await?;
         seen.containers.clear();
         seen.networks.clear();

@@ -11,6 +11,7 @@ use orc_compose::plan::{Down, Goal, Up};
 use crate::execute::Work;
 use crate::location::{self, Copies, Location};
 use crate::lock::ProjectLock;
+use crate::scoped::check::needs_socket;
 use crate::target::attached::Attachment;
 use crate::target::select::implementation;
 use crate::watch::runner::Watch;
@@ -103,6 +104,7 @@ pub async fn watch(
     mut watch: Watch,
     rebuilds: Rebuilds,
 ) -> Outcome {
+    needs_socket(work.session, "`watch`")?;
     let (project, lock, _) = acquire(work, requested.filter(|_| !no_up), &mut wanted, true).await?;
     let work = work.with(&project);
     watch.add_sent_files(&work, &wanted).await?;
@@ -129,6 +131,7 @@ pub async fn run(
     detach: bool,
     quiet_pull: bool,
 ) -> Outcome {
+    needs_socket(work.session, "`run`")?;
     work.check_location().await?;
     let needed = Up {
         services: vec![service.to_owned()],
@@ -143,6 +146,9 @@ pub async fn run(
 
 /// `down`. The volumes of a cluster are removed only if that target was `requested`.
 pub async fn down(work: &Work<'_>, requested: Option<Location>, options: Down) -> Outcome {
+    if options.volumes || options.images.is_some() {
+        needs_socket(work.session, "removing volumes or images")?;
+    }
     if options.volumes && work.target.location() == Location::Cluster && requested.is_none() {
         let name = &work.project.name;
         return Err(Error::invalid(format!(

@@ -14,6 +14,7 @@ use crate::execute::Work;
 use crate::location::{self, Copies, Location};
 use crate::lock::Expiry;
 use crate::options::RunOptions;
+use crate::scoped::check;
 use crate::target::attached::Attached;
 use crate::target::cluster::ClusterTarget;
 use crate::target::host::HostTarget;
@@ -32,6 +33,9 @@ pub async fn at<'a>(
     project: &'a Project,
     location: Location,
 ) -> Result<Work<'a>> {
+    if let Some(namespace) = session.namespace()? {
+        check::project_name(&project.name, &namespace)?;
+    }
     Ok(Work {
         options,
         project,
@@ -49,6 +53,12 @@ pub async fn open<'a>(
     project: &'a Project,
     requested: Option<Location>,
 ) -> Result<Work<'a>> {
+    if requested == Some(Location::Host) {
+        check::needs_socket(session, "`--no-cluster`")?;
+    }
+    if session.is_scoped() {
+        return at(session, options, project, Location::Cluster).await;
+    }
     let name = &project.name;
     let location = match location::find(session, name).await? {
         Copies::None => {
@@ -79,7 +89,7 @@ pub async fn all_containers(
     only: Option<Location>,
 ) -> Result<Vec<Container>> {
     let mut all = Vec::new();
-    if only != Some(Location::Cluster) {
+    if only != Some(Location::Cluster) && !session.is_scoped() {
         let filter = ContainerFilter {
             labels: vec![(labels::PROJECT.into(), None)],
             ..ContainerFilter::everything()
@@ -93,7 +103,7 @@ pub async fn all_containers(
     }
     if only != Some(Location::Host) && location::is_manager(session).await? {
         match task_containers_of_all_projects(session).await {
-            Err(error) if only.is_none() => {
+            Err(error) if only.is_none() && !session.is_scoped() => {
                 out::warning(&format!("cannot list the cluster's projects: {error}"));
             }
             found => all.extend(found?),

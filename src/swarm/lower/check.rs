@@ -40,7 +40,8 @@ pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
     )
 }
 
-fn placeholders(spec: &ServiceSpec) -> References {
+/// Stand-ins for the networks, secrets and configs of a service.
+pub fn placeholders(spec: &ServiceSpec) -> References {
     let mut known = References::default();
     for endpoint in &spec.task.container.networks {
         let name = endpoint.network.clone();

@@ -17,10 +17,11 @@ pub const COLUMNS: &[Column] = &[
 
 /// A revision and its changes since the `earlier` one.
 pub fn row(revision: &Revision, earlier: Option<&Revision>, now: Time) -> Row {
+    let author = revision.author.as_ref().map(|name| format!(" ({name})"));
     Row::default()
         .with("Revision", revision.number)
         .with("RunningSince", describe::ago(revision.time, now))
-        .with("By", revision.by.clone())
+        .with("By", revision.by.clone() + &author.unwrap_or_default())
         .with("Changes", changes(revision, earlier))
         .with("Time", revision.time.to_string())
         .with("Services", images(revision))

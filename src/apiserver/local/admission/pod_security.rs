@@ -150,6 +150,17 @@ impl Plugin for TemplateSecurity {
             .get(&Target::new(&NAMESPACE, "", workload.namespace()), "")
             .await
             .unwrap_or_default();
+        // `orc up` would otherwise stop tasks for pods that are never created.
+        if request
+            .user
+            .is_some_and(|user| user.extra.contains_key(crate::auth::decision::SESSION))
+            && request
+                .old
+                .is_none_or(|old| old.at(&["spec", "template"]) != template)
+            && let Some(fault) = violation(namespace.label(ENFORCE).or(Some("baseline")), &pod)
+        {
+            return request.forbid(workload, &format!("violates {fault}"));
+        }
         if let Some(fault) = violation(namespace.label(WARN).or(namespace.label(ENFORCE)), &pod) {
             request.warn(format!("would violate {fault}"));
         }

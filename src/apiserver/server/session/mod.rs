@@ -1,0 +1,103 @@
+//! `GET /orc/v1/namespaces/NAME/session`: upgrades a connection to the Docker API of one namespace.
+//!
+//! This crate authenticates the user and gives a [`Session`] to the [`Handler`] that serves the connection.
+//! Each operation of the session is authorized, admitted and audited like a request of that user.
+
+mod objects;
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use hyper::header::{CONNECTION, HeaderValue, UPGRADE};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use orc_kube::kinds::{NAMESPACE, POD};
+use orc_kube::streams::Connection;
+use orc_kube::user::User;
+use orc_kube::{Result, Status, Target};
+
+use crate::auth::authenticator::Credential;
+use crate::server::impersonation::Impersonation;
+use crate::server::negotiate::Form;
+use crate::server::request::{Query, Resource};
+use crate::server::response::{self, Reply};
+use crate::server::state::{Call, State};
+pub use objects::Session;
+
+/// Serves a connection. It is cancelled when the user loses access.
+pub type Handler =
+    Arc<dyn Fn(Arc<Session>, Box<dyn Connection>) -> BoxFuture<'static, ()> + Send + Sync>;
+
+/// An authenticated request for a session.
+pub(super) struct Handshake {
+    pub(super) sender: User,
+    pub(super) user: User,
+    pub(super) credential: Credential,
+    pub(super) impersonation: Option<Impersonation>,
+    pub(super) upgrade: Option<OnUpgrade>,
+}
+
+/// The namespace, if this is the path of a session.
+pub(super) fn namespace(path: &str) -> Option<&str> {
+    let name = path
+        .strip_prefix("/orc/v1/namespaces/")?
+        .strip_suffix("/session")?;
+    orc_kube::names::label(name).is_empty().then_some(name)
+}
+
+impl Handshake {
+    pub(super) async fn accept(
+        self,
+        state: &Arc<State>,
+        namespace: &str,
+        handler: Handler,
+    ) -> Result<Reply> {
+        let session = Session {
+            state: state.clone(),
+            sender: self.sender,
+            user: self.user.clone(),
+            namespace: namespace.to_owned(),
+        };
+        let pods = Target::new(&POD, namespace, "");
+        // The details tell a client that this manager knows the path.
+        let allowed = session.authorize("list", &pods, "").await;
+        allowed.map_err(|status| status.about(&NAMESPACE, namespace))?;
+        let upgrade = self
+            .upgrade
+            .ok_or_else(|| Status::bad_request("Upgrade request required"))?;
+        let call = Call {
+            user: self.user,
+            credential: self.credential,
+            impersonation: self.impersonation,
+            wanted: objects::attributes("list", &pods, ""),
+            resource: Resource::default(),
+            verb: "list",
+            query: Query::default(),
+            form: Form::Plain,
+            accepts_json: false,
+            agent: String::new(),
+            content_type: String::new(),
+            now: state.now(),
+            custom: None,
+        };
+        let (permit, state) = (state.stream_permit()?, state.clone());
+        tokio::spawn(async move {
+            let Ok(connection) = upgrade.await else {
+                return;
+            };
+            tokio::select! {
+                () = handler(Arc::new(session), Box::new(TokioIo::new(connection))) => {}
+                () = state.until_refused(&call) => {}
+            }
+            drop(permit);
+        });
+        let mut reply = response::text(101, "");
+        reply
+            .headers_mut()
+            .insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        reply
+            .headers_mut()
+            .insert(UPGRADE, HeaderValue::from_static("tcp"));
+        Ok(reply)
+    }
+}

@@ -1,0 +1,351 @@
+//! The objects and logs of one namespace, with the rights of one user.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use orc_base::Error;
+use orc_kube::kinds::{CONFIG_MAP, NAMESPACE, NODE, POD};
+use orc_kube::pki::identity::ADMINISTRATORS;
+use orc_kube::streams::{Connection, ContainerTarget, Log, LogOptions, NodeStreams, Terminal};
+use orc_kube::user::User;
+use orc_kube::{
+    DeleteOptions, Deleted, List, ListOptions, Object, Objects, Patch, Reason, Refused, Result,
+    Scope, Status, Target, Watch, WatchOptions, Write, WriteOptions, Written,
+};
+
+use crate::auth::decision::{Attributes, SESSION};
+use crate::server::audit::Line;
+use crate::server::audit_log::Entry;
+use crate::server::authorize;
+use crate::server::state::State;
+
+/// A user in a namespace. A list of all namespaces returns the objects of this one.
+pub struct Session {
+    pub(super) state: Arc<State>,
+    pub(super) sender: User,
+    pub(super) user: User,
+    pub(super) namespace: String,
+}
+
+pub(super) fn attributes(verb: &str, target: &Target, subresource: &str) -> Attributes {
+    let is_own_namespace = target.kind == &NAMESPACE && verb == "get";
+    Attributes {
+        verb: verb.to_owned(),
+        group: target.kind.group.to_owned(),
+        resource: target.kind.plural.to_owned(),
+        subresource: target
+            .subresource
+            .map_or(subresource, |one| one.name())
+            .to_owned(),
+        namespace: if is_own_namespace {
+            &target.name
+        } else {
+            &target.namespace
+        }
+        .clone(),
+        name: target.name.clone(),
+        ..Attributes::default()
+    }
+}
+
+impl Session {
+    /// The only namespace that it reaches.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// The user's name.
+    pub fn user(&self) -> &str {
+        &self.user.name
+    }
+
+    /// Checks and audits the right that stands for something that the caller does on the user's behalf.
+    pub async fn authorize(&self, verb: &str, target: &Target, subresource: &str) -> Result<()> {
+        self.perform(attributes(verb, target, subresource), async { Ok(()) })
+            .await
+    }
+
+    /// Checks a right that is only a precondition, so only a refusal is audited.
+    pub async fn require(&self, verb: &str, target: &Target) -> Result<()> {
+        let wanted = attributes(verb, target, "");
+        self.check(&wanted)
+            .await
+            .inspect_err(|status| self.audit(&wanted, Some(status), false))
+    }
+
+    /// Audits a change that has no Kubernetes object, as for the daemon's socket.
+    pub fn audit_docker(&self, resource: &str, name: &str, subresource: &str) {
+        let wanted = Attributes {
+            verb: "create".into(),
+            group: "docker".into(),
+            resource: resource.to_owned(),
+            subresource: subresource.to_owned(),
+            namespace: self.namespace.clone(),
+            name: name.to_owned(),
+            ..Attributes::default()
+        };
+        self.audit(&wanted, None, false);
+    }
+
+    async fn check(&self, wanted: &Attributes) -> Result<()> {
+        // What a node may write depends on checks that only the HTTP API makes.
+        if wanted.namespace != self.namespace || self.user.node().is_some() {
+            let why = format!("this connection is limited to namespace {}", self.namespace);
+            return Err(authorize::forbidden(wanted, &why));
+        }
+        authorize::check(self.state.objects(), &self.user, wanted)
+            .await
+            .map(drop)
+    }
+
+    async fn perform<T>(
+        &self,
+        wanted: Attributes,
+        operation: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let result = match self.check(&wanted).await {
+            Ok(()) => operation.await,
+            Err(status) => Err(status),
+        };
+        self.audit(&wanted, result.as_ref().err(), false);
+        result
+    }
+
+    fn audit(&self, wanted: &Attributes, failure: Option<&Status>, dry_run: bool) {
+        let code = failure.map_or(200, Status::code);
+        if code == 403 || !dry_run && !matches!(wanted.verb.as_str(), "get" | "list" | "watch") {
+            self.state.audit(&Line {
+                user: self.user.name.clone(),
+                verb: wanted.verb.clone(),
+                resource: wanted.resource.clone(),
+                namespace: wanted.namespace.clone(),
+                name: wanted.name.clone(),
+                code,
+            });
+        }
+        let query = if dry_run { "?dryRun=All" } else { "" };
+        self.state.record(&Entry {
+            sender: &self.sender,
+            user: &self.user,
+            wanted,
+            uri: Some(&format!(
+                "/orc/v1/namespaces/{}/session{query}",
+                self.namespace
+            )),
+            agent: None,
+            received: self.state.now(),
+            code,
+        });
+    }
+
+    /// The user as admission sees them. An administrator opens a session to replay what an editor wrote, and so
+    /// must not be exempt from anything.
+    fn writer(&self) -> User {
+        let mut user = self.user.clone();
+        user.groups.retain(|group| group != ADMINISTRATORS);
+        user.extra
+            .insert(SESSION.to_owned(), vec![self.namespace.clone()]);
+        user
+    }
+
+    fn narrow(&self, verb: &str, scope: &Scope) -> (Scope, Attributes) {
+        let mut scope = scope.clone();
+        if scope.kind.namespaced && scope.namespace.is_empty() {
+            scope.namespace.clone_from(&self.namespace);
+        }
+        let wanted = attributes(verb, &Target::new(scope.kind, &scope.namespace, ""), "");
+        (scope, wanted)
+    }
+
+    /// The definitions of the other namespaces' networks that an administrator has opened to this one.
+    async fn allowed_networks(&self) -> Result<Vec<Object>> {
+        let objects = self.state.objects();
+        let namespace = objects
+            .get(&Target::new(&NAMESPACE, "", &self.namespace), "")
+            .await?;
+        let Some(allowed) = namespace.annotation("orc.dev/allowed-networks") else {
+            return Ok(Vec::new());
+        };
+        let mut all = objects
+            .list(&Scope::all(&CONFIG_MAP), &ListOptions::default())
+            .await?
+            .items;
+        all.retain(|map| {
+            map.namespace() != self.namespace
+                && map.label("orc.dev/part-of") == Some("network")
+                && allowed
+                    .split(',')
+                    .any(|name| map.annotation("orc.dev/name") == Some(name.trim()))
+        });
+        Ok(all)
+    }
+
+    async fn write(&self, write: Write, options: &WriteOptions) -> Result<Written> {
+        let written = self.transact(vec![write], options).await;
+        Ok(written.map_err(|refused| refused.status)?.remove(0))
+    }
+}
+
+fn unavailable() -> Status {
+    Status::new(
+        Reason::Forbidden,
+        "this operation is not available in a session",
+    )
+}
+
+#[async_trait]
+impl Objects for Session {
+    async fn get(&self, target: &Target, version: &str) -> Result<Object> {
+        self.perform(
+            attributes("get", target, ""),
+            self.state.objects().get(target, version),
+        )
+        .await
+    }
+
+    async fn list(&self, scope: &Scope, options: &ListOptions) -> Result<List> {
+        let objects = self.state.objects();
+        // Tasks and constraints refer to nodes by an ID that is derived from the name.
+        if scope.kind == &NODE {
+            let nodes = objects.list(scope, &ListOptions::default()).await?;
+            let names = nodes
+                .items
+                .iter()
+                .map(|node| Object::new("v1", NODE.kind, "", node.name()));
+            return Ok(List {
+                items: names.collect(),
+                ..List::default()
+            });
+        }
+        let (scope, wanted) = self.narrow("list", scope);
+        let mut list = self.perform(wanted, objects.list(&scope, options)).await?;
+        if scope.kind == &CONFIG_MAP {
+            list.items.extend(self.allowed_networks().await?);
+        }
+        Ok(list)
+    }
+
+    async fn watch(&self, scope: &Scope, options: &WatchOptions) -> Result<Watch> {
+        let (scope, wanted) = self.narrow("watch", scope);
+        self.perform(wanted, self.state.objects().watch(&scope, options))
+            .await
+    }
+
+    async fn create(
+        &self,
+        scope: &Scope,
+        object: Object,
+        options: &WriteOptions,
+    ) -> Result<Written> {
+        self.write(
+            Write::Create {
+                scope: scope.clone(),
+                object,
+            },
+            options,
+        )
+        .await
+    }
+
+    async fn update(&self, _: &Target, _: Object, _: &WriteOptions) -> Result<Written> {
+        Err(unavailable())
+    }
+
+    async fn patch(
+        &self,
+        target: &Target,
+        patch: &Patch,
+        options: &WriteOptions,
+    ) -> Result<Written> {
+        self.write(
+            Write::Patch {
+                target: target.clone(),
+                patch: patch.clone(),
+            },
+            options,
+        )
+        .await
+    }
+
+    async fn delete(&self, _: &Target, _: &DeleteOptions) -> Result<Deleted> {
+        Err(unavailable())
+    }
+
+    async fn delete_collection(
+        &self,
+        _: &Scope,
+        _: &ListOptions,
+        _: &DeleteOptions,
+    ) -> Result<List> {
+        Err(unavailable())
+    }
+
+    async fn transact(
+        &self,
+        mut writes: Vec<Write>,
+        options: &WriteOptions,
+    ) -> std::result::Result<Vec<Written>, Refused> {
+        let mut all = Vec::new();
+        for (index, write) in writes.iter_mut().enumerate() {
+            let refused = |status| Refused {
+                index: Some(index),
+                status,
+            };
+            let wanted = match write {
+                Write::Create { scope, object } => attributes(
+                    "create",
+                    &Target::new(scope.kind, &scope.namespace, object.name()),
+                    "",
+                ),
+                Write::Patch {
+                    target,
+                    patch: Patch::Merge(_),
+                } => attributes("patch", target, ""),
+                Write::Delete { target, options } => {
+                    options.user = Some(self.writer());
+                    attributes("delete", target, "")
+                }
+                _ => return Err(refused(unavailable())),
+            };
+            if let Err(status) = self.check(&wanted).await {
+                self.audit(&wanted, Some(&status), options.dry_run);
+                return Err(refused(status));
+            }
+            all.push(wanted);
+        }
+        let options = WriteOptions {
+            user: Some(self.writer()),
+            ..options.clone()
+        };
+        let written = self.state.objects().transact(writes, &options).await;
+        for wanted in &all {
+            self.audit(
+                wanted,
+                written.as_ref().err().map(|refused| &refused.status),
+                options.dry_run,
+            );
+        }
+        written
+    }
+}
+
+#[async_trait]
+impl NodeStreams for Session {
+    async fn logs(&self, target: &ContainerTarget, options: &LogOptions) -> orc_base::Result<Log> {
+        self.authorize("get", &Target::of(&POD, &target.pod), "log")
+            .await?;
+        self.state.node_streams().logs(target, options).await
+    }
+
+    async fn exec(&self, _: &ContainerTarget, _: &[String], _: Terminal) -> orc_base::Result<i32> {
+        Err(Error::from(unavailable()))
+    }
+
+    async fn attach(&self, _: &ContainerTarget, _: Terminal) -> orc_base::Result<i32> {
+        Err(Error::from(unavailable()))
+    }
+
+    async fn forward(&self, _: &Object, _: u16) -> orc_base::Result<Box<dyn Connection>> {
+        Err(Error::from(unavailable()))
+    }
+}

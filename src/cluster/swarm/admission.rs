@@ -1,0 +1,98 @@
+//! Fits a service to its namespace's Pod Security level, and asks admission about it before a deployment begins.
+
+use orc_base::{Error, Kind, Result, Time};
+use orc_host::ingress::settings::ROUTE;
+use orc_host::swarm::ServiceSpec;
+use orc_kube::kinds::NAMESPACE;
+use orc_kube::{Object, Objects, Reason, Target, WriteOptions};
+use orc_swarm::identity::Identity;
+use orc_swarm::lower::check::placeholders;
+use orc_swarm::lower::lower;
+use serde_json::json;
+
+use crate::swarm::applied::Applied;
+use crate::swarm::commit::BY;
+use crate::swarm::read;
+use crate::swarm::revise::revise;
+use crate::write::write;
+
+/// Adds the two fields that `restricted` requires and that a service cannot express.
+pub(super) async fn restrict(objects: &dyn Objects, workload: &mut Object) -> Result<()> {
+    let namespace = match objects
+        .get(&Target::new(&NAMESPACE, "", workload.namespace()), "")
+        .await
+    {
+        Err(status) if status.reason() == Reason::NotFound => return Ok(()),
+        found => found?,
+    };
+    if namespace.label("pod-security.kubernetes.io/enforce") == Some("restricted") {
+        for (field, value) in [
+            ("runAsNonRoot", json!(true)),
+            ("seccompProfile", json!({ "type": "RuntimeDefault" })),
+        ] {
+            workload.set(
+                &["spec", "template", "spec", "securityContext", field],
+                value,
+            );
+        }
+    }
+    Ok(())
+}
+
+/// A dry run of the service's creation or update. Its networks, secrets and configs need not exist yet.
+pub(super) async fn dry_run(objects: &dyn Objects, spec: &ServiceSpec, now: Time) -> Result<()> {
+    let groups = read::groups(objects).await?;
+    let group = groups
+        .iter()
+        .find(|one| one.service.spec.name == spec.name && one.container.is_none());
+    let mut me = match group {
+        Some(group) => Identity::of(&group.workload),
+        None => Identity::new(spec, orc_swarm::id::random())?,
+    };
+    me.iteration += u64::from(spec.mode.is_job());
+    let (mut spec, mut known) = (spec.clone(), placeholders(spec));
+    spec.labels.remove(ROUTE);
+    let existing = read::known(objects).await?;
+    known
+        .networks
+        .retain(|name, _| existing.network(name).is_err());
+    known.networks.extend(existing.networks);
+    let mut wanted = lower(&spec, &me, &known)?.objects;
+    restrict(objects, &mut wanted[0]).await?;
+    let live = Vec::from_iter(
+        group
+            .into_iter()
+            .flat_map(|group| group.fronts.iter().chain([&group.workload])),
+    );
+    let mut before = group
+        .and_then(|group| group.applied())
+        .map(|applied| applied.objects)
+        .unwrap_or_default();
+    // `revise` would skip an object that has not changed since it was deleted.
+    before.retain(|old| {
+        live.iter()
+            .any(|one| old["kind"] == one.kind() && old["metadata"]["name"] == one.name())
+    });
+    let options = WriteOptions {
+        dry_run: true,
+        ..WriteOptions::by(BY)
+    };
+    for action in revise(
+        &live,
+        &before,
+        &Applied::new(0, now, &spec, &wanted).objects,
+    )? {
+        let write = write(&action).filter(|write| !matches!(write, orc_kube::Write::Delete { .. }));
+        let Some(write) = write else { continue };
+        if let Err(refused) = objects.transact(vec![write], &options).await {
+            let error = Error::from(refused.status);
+            // Another service may release a port during the deployment.
+            let is_service =
+                action.target().kind == crate::informer::kind_of(&orc_kube::kinds::SERVICE);
+            if !is_service || error.kind() == Kind::Denied {
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
+}

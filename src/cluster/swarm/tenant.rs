@@ -1,0 +1,132 @@
+//! A project's lock and history for the user of one namespace.
+//!
+//! Both are in `kube-system`, so the manager writes them for a user who has the same right in the project's
+//! namespace. It marks every revision that it gets from such a user, and no client trusts a marked revision.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use orc_base::{Clock, Error, Result};
+use orc_host::stream::Stream;
+use orc_kube::kinds::{LEASE, SECRET};
+use orc_kube::{ObjectKind, Objects, Target};
+use orc_swarm::names::label;
+use serde_json::{Value, json};
+
+use crate::swarm::projects;
+
+/// Checks the user's right to a verb.
+pub type Authorize =
+    Box<dyn Fn(&'static str, Target) -> BoxFuture<'static, Result<()>> + Send + Sync>;
+
+/// The user of one namespace.
+pub struct Tenant {
+    /// The user's name.
+    pub user: String,
+    /// The namespace.
+    pub namespace: String,
+    /// The user's rights.
+    pub authorize: Authorize,
+    /// The objects with the manager's own rights.
+    pub cluster: Arc<dyn Objects>,
+}
+
+impl Tenant {
+    async fn check(
+        &self,
+        verb: &'static str,
+        kind: &'static ObjectKind,
+        project: &str,
+    ) -> Result<()> {
+        // `shop.handover` is not a project of `shop-handover`, and `shop_`, `shop__`, … would fill the store.
+        let is_plain = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-' | '_');
+        if label(project) != self.namespace
+            || project.len() > self.namespace.len()
+            || !project.chars().all(is_plain)
+        {
+            return Err(Error::denied(format!(
+                "project {project} is not in namespace {}",
+                self.namespace
+            )));
+        }
+        (self.authorize)(
+            verb,
+            Target::new(kind, &self.namespace, &projects::name(project)),
+        )
+        .await
+    }
+
+    pub(super) async fn history(&self, project: &str) -> Result<Value> {
+        self.check("get", &SECRET, project).await?;
+        projects::history(&*self.cluster, project).await
+    }
+
+    pub(super) async fn set_history(&self, project: &str, history: &Value) -> Result<()> {
+        self.check("update", &SECRET, project).await?;
+        let stored = projects::history(&*self.cluster, project).await?;
+        projects::set_history(
+            &*self.cluster,
+            project,
+            &attribute(history, &stored, &self.user)?,
+        )
+        .await
+    }
+
+    pub(super) async fn lock(&self, clock: Arc<dyn Clock>, project: &str) -> Result<Stream<bool>> {
+        self.check("create", &LEASE, project).await?;
+        if !projects::history(&*self.cluster, &format!("{project}.handover"))
+            .await?
+            .is_null()
+        {
+            return Err(Error::conflict(format!(
+                "project {project} is moving between a host and the cluster: an administrator must finish that with `orc up --cluster`"
+            )));
+        }
+        projects::lock(self.cluster.clone(), clock, project).await
+    }
+}
+
+/// Makes `user` the author of each revision that is not already stored.
+fn attribute(history: &Value, stored: &Value, user: &str) -> Result<Value> {
+    if history.is_null() {
+        return Ok(Value::Null);
+    }
+    // Serde would also read a revision from an array, which cannot be marked.
+    let revisions = history["revisions"]
+        .as_array()
+        .filter(|all| all.iter().all(Value::is_object));
+    let mut revisions = revisions
+        .cloned()
+        .ok_or_else(|| Error::invalid("`revisions` must be a list of objects"))?;
+    for revision in &mut revisions {
+        if !stored["revisions"]
+            .as_array()
+            .is_some_and(|all| all.contains(revision))
+        {
+            revision["author"] = user.into();
+        }
+    }
+    Ok(json!({ "revisions": revisions }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unchanged_revisions_keep_their_author() {
+        let stored = json!({ "revisions": [{ "text": "a" }, { "text": "b", "author": "ann" }] });
+        assert_eq!(attribute(&stored, &stored, "ci").unwrap(), stored);
+        for revision in [
+            json!({ "text": "b" }),
+            json!({ "text": "c", "author": null }),
+            json!({ "text": "a", "author": "ann" }),
+        ] {
+            let marked = attribute(&json!({ "revisions": [revision] }), &stored, "ci").unwrap();
+            assert_eq!(marked["revisions"][0]["author"], "ci");
+        }
+        for history in [json!([[]]), json!({ "revisions": [[1]] })] {
+            assert!(attribute(&history, &stored, "ci").is_err());
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Loads a revision that was written on another machine, possibly by a user with fewer rights.
+//!
+//! It runs no program here, and gets only those files and variables that the user's own copy of the project
+//! would deploy too.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use orc_base::{Error, Result};
+use orc_host::swarm::{Service, SourceKind};
+
+use crate::load::files::{Files, Found};
+use crate::load::seccomp;
+use crate::model::resources::FileSource;
+use crate::model::service::ServiceVolume;
+use crate::model::{Project, Severity};
+use crate::state::history::Revision;
+use crate::state::observe::Observed;
+
+struct NoFiles;
+
+impl Files for NoFiles {
+    fn read(&self, path: &Path) -> Result<String> {
+        Err(Error::denied(format!(
+            "a revision from another user cannot read {}",
+            path.display()
+        )))
+    }
+
+    fn look(&self, _: &Path) -> Found {
+        Found::Nothing
+    }
+}
+
+/// The project at `revision`. `own` is the user's copy, which may be only a name.
+pub fn project(
+    revision: &Revision,
+    own: &Project,
+    deployed: &[Service],
+    observed: &Observed,
+) -> Result<Project> {
+    let mut project = revision.load(&own.name, &BTreeMap::new(), observed, &NoFiles)?;
+    let missing = |what: String| {
+        Error::denied(format!(
+            "revision {} needs {what}: run the command with a Compose file that has it",
+            revision.number
+        ))
+    };
+    project.disabled.clear();
+    // Each file that it did not find is replaced or refused below.
+    project
+        .findings
+        .retain(|one| !matches!(one.severity, Severity::Missing | Severity::MissingAtStart));
+    for service in project.services.values_mut() {
+        if service.provider.is_some() || !service.models.is_empty() {
+            return Err(Error::denied(format!(
+                "service {} of revision {} would run a program on this machine: deploy it with `orc up`",
+                service.name, revision.number
+            )));
+        }
+        if let Some(profile) = seccomp::named(service) {
+            NoFiles.read(Path::new(profile))?;
+        }
+        for mount in service
+            .volumes
+            .iter_mut()
+            .filter(|mount| mount.kind == "bind")
+        {
+            let source = PathBuf::from(mount.source.take().unwrap_or_default());
+            let path = source
+                .strip_prefix(&revision.working_dir)
+                .map_or(source.clone(), |rest| own.working_dir.join(rest));
+            let is_same = |one: &ServiceVolume| {
+                one.kind == "bind"
+                    && one.read_only == mount.read_only
+                    && one.source.as_deref().map(Path::new) == Some(&path)
+            };
+            if !own
+                .services
+                .values()
+                .flat_map(|one| &one.volumes)
+                .any(is_same)
+            {
+                return Err(missing(format!("the bind mount {}", source.display())));
+            }
+            mount.source = Some(path.display().to_string());
+        }
+    }
+    for (kind, word, sources, local) in [
+        (
+            SourceKind::Secret,
+            "secret",
+            &mut project.secrets,
+            &own.secrets,
+        ),
+        (
+            SourceKind::Config,
+            "config",
+            &mut project.configs,
+            &own.configs,
+        ),
+    ] {
+        for (key, source) in sources {
+            if source.file.is_none() && source.environment.is_none() {
+                continue;
+            }
+            let name = source
+                .name
+                .clone()
+                .unwrap_or_else(|| format!("{}_{key}", own.name));
+            let found = local
+                .get(key)
+                .cloned()
+                .or_else(|| in_use(deployed, kind, &name));
+            *source = found.ok_or_else(|| missing(format!("the {word} {key}")))?;
+            let variable = source
+                .environment
+                .as_ref()
+                .and_then(|name| own.environment.get(name));
+            source.content = source.content.take().or(variable.cloned());
+        }
+    }
+    project.working_dir.clone_from(&own.working_dir);
+    project.relative_binds.clear();
+    Ok(project)
+}
+
+/// The version of a secret or config that services mount now.
+fn in_use(deployed: &[Service], kind: SourceKind, name: &str) -> Option<FileSource> {
+    let tasks = deployed
+        .iter()
+        .flat_map(|service| service.spec.containers());
+    let mut files = tasks.flat_map(|task| match kind {
+        SourceKind::Secret => &task.secrets,
+        SourceKind::Config => &task.configs,
+    });
+    let file = files.find(|file| crate::stack::sources::version(name, &file.source).is_some())?;
+    Some(FileSource {
+        external: true,
+        name: Some(file.source.clone()),
+        ..FileSource::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replay(text: &str) -> Result<Project> {
+        let stored = include_str!("../../../tests/fixtures/optional-members/revision-author.json");
+        let revision = Revision {
+            text: text.to_owned(),
+            ..serde_json::from_str(stored).unwrap()
+        };
+        assert!(
+            revision
+                .project("shop", &BTreeMap::new(), &Observed::default())
+                .is_err()
+        );
+        let own = Project {
+            name: "shop".into(),
+            environment: [("TOKEN".into(), "private".into())].into(),
+            ..Project::default()
+        };
+        project(&revision, &own, &[], &Observed::default())
+    }
+
+    #[test]
+    fn a_revision_gets_no_variable() {
+        let project = replay("services: {a: {image: 'a${TOKEN}', environment: [TOKEN]}}").unwrap();
+        assert!(!format!("{project:?}").contains("private"));
+    }
+
+    #[test]
+    fn a_revision_reads_no_file_and_runs_no_program() {
+        for (text, error) in [
+            (
+                "services: {a: {image: a, volumes: ['./.env:/e:ro']}}",
+                "the bind mount",
+            ),
+            (
+                "services: {a: {provider: {type: sh}}}",
+                "would run a program",
+            ),
+            (
+                "{services: {a: {image: a}}, secrets: {s: {file: /key}}}",
+                "the secret s",
+            ),
+            (
+                "{services: {a: {image: a}}, configs: {c: {environment: TOKEN}}}",
+                "the config c",
+            ),
+            (
+                "services: {a: {image: a, security_opt: [seccomp=/key]}}",
+                "cannot read /key",
+            ),
+            ("include: [/other.yaml]", "other.yaml"),
+        ] {
+            let found = replay(text).unwrap_err().to_string();
+            assert!(found.contains(error), "{text}: {found}");
+        }
+    }
+}

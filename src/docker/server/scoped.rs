@@ -1,0 +1,56 @@
+//! The routes that are served to the user of one namespace. A route that is not listed is refused.
+
+use orc_base::Error;
+
+/// Each pattern with its methods.
+const ALLOWED: &[(&str, &str)] = &[
+    ("/_ping", "GET"),
+    ("/version", "GET"),
+    ("/info", "GET"),
+    ("/auth", "POST"),
+    ("/orc/cluster", "GET"),
+    ("/orc/v1/cluster/projects/{}/history", "GET PUT"),
+    ("/orc/v1/cluster/projects/{}/lock", "POST"),
+    ("/orc/v1/cluster/volumes", "GET"),
+    ("/orc/v1/cluster/volumes/prepare", "POST"),
+    ("/orc/v1/routes", "GET"),
+    ("/containers/{}/json", "GET"),
+    ("/containers/{}/logs", "GET"),
+    ("/containers/{}/stop", "POST"),
+    ("/distribution/{..}/json", "GET"),
+    ("/images/json", "GET"),
+    ("/images/create", "POST"),
+    ("/images/{..}/json", "GET"),
+    ("/networks", "GET"),
+    ("/networks/create", "POST"),
+    ("/networks/{}", "GET DELETE"),
+    ("/nodes", "GET"),
+    ("/services", "GET"),
+    ("/services/create", "POST"),
+    ("/services/{}", "GET DELETE"),
+    ("/services/{}/update", "POST"),
+    ("/services/{}/logs", "GET"),
+    ("/tasks", "GET"),
+    ("/tasks/{}/logs", "GET"),
+    ("/secrets", "GET"),
+    ("/secrets/create", "POST"),
+    ("/secrets/{}", "DELETE"),
+    ("/secrets/{}/update", "POST"),
+    ("/configs", "GET"),
+    ("/configs/create", "POST"),
+    ("/configs/{}", "DELETE"),
+    ("/configs/{}/update", "POST"),
+];
+
+pub(crate) fn allows(method: &str, pattern: &str) -> bool {
+    ALLOWED.iter().any(|(allowed, methods)| {
+        *allowed == pattern && methods.split(' ').any(|one| one == method)
+    })
+}
+
+/// The error for everything else.
+pub fn denied() -> Error {
+    Error::denied(
+        "permission denied: a kubeconfig can only deploy and view the project of its namespace; this needs the daemon's socket",
+    )
+}

@@ -1,0 +1,158 @@
+//! The nodes, volumes and routes of a session.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use orc_base::{Context as _, Error, Result};
+use orc_host::Containers as _;
+use orc_host::container::ContainerFilter;
+use orc_host::ingress::{
+    Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
+};
+use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::volumes::{ClusterVolume, ClusterVolumes, MoveEvent, Prepare, Prepared};
+use orc_host::swarm::{
+    Cluster, InitSpec, JoinSpec, LocalState, Membership, Node, NodeSpec, Rotate, STACK, Services,
+};
+use orc_kube::kinds::{DEPLOYMENT, POD, SERVICE};
+use orc_swarm::names::label;
+
+use crate::session::view::{View, restricted};
+
+impl View {
+    /// Admission decides which volumes a service may name, so it comes before any is assigned to a node.
+    async fn admit(&self, request: &Prepare) -> Result<()> {
+        self.require("create", &DEPLOYMENT).await?;
+        if request.allow_empty {
+            return Err(Error::denied(
+                "only an administrator can use `--allow-empty-volumes`",
+            ));
+        }
+        let mut errors = Vec::new();
+        for spec in &request.services {
+            errors.extend(
+                self.swarm
+                    .dry_run(spec)
+                    .await
+                    .context(|| format!("service {}", spec.name))
+                    .err(),
+            );
+        }
+        Error::all(errors)?;
+        let projects = BTreeSet::from_iter(
+            request
+                .services
+                .iter()
+                .filter_map(|spec| spec.labels.get(STACK)),
+        );
+        for project in projects {
+            let filter = ContainerFilter::labelled("com.docker.compose.project", project);
+            let containers = self.daemon.list_containers(&filter).await?;
+            if containers.iter().any(|one| one.spec.sandbox.is_none()) {
+                return Err(Error::conflict(format!(
+                    "project {project} runs on the manager, outside the cluster: an administrator must move it with `orc up --cluster`"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
+restricted! {
+    Membership deny {
+        init(&InitSpec) -> String;
+        join(&JoinSpec) -> ();
+        leave(bool) -> ();
+        rotate(Rotate) -> ();
+        set_heartbeat(Duration) -> ();
+        update_node(&str, &NodeSpec) -> ();
+        remove_node(&str, bool) -> ();
+        kubeconfig() -> String;
+    }
+
+    async fn state(&self) -> Result<LocalState> {
+        self.daemon.state().await
+    }
+
+    async fn cluster(&self) -> Result<Cluster> {
+        Ok(Cluster {
+            worker_token: String::new(),
+            manager_token: String::new(),
+            recorded: BTreeMap::new(),
+            ..self.daemon.cluster().await?
+        })
+    }
+
+    // A deployment depends on their names and releases.
+    async fn nodes(&self) -> Result<Vec<Node>> {
+        self.require("create", &DEPLOYMENT).await?;
+        let nodes = self.daemon.nodes().await?.into_iter().map(|mut node| {
+            node.spec.labels.clear();
+            Node { message: String::new(), address: None, manager: None, ..node }
+        });
+        Ok(nodes.collect())
+    }
+
+    async fn services(&self) -> Result<Arc<dyn Services>> {
+        Ok(self.swarm.clone())
+    }
+
+    async fn volumes(&self) -> Result<Arc<dyn ClusterVolumes>> {
+        Ok(Arc::new(self.clone()))
+    }
+}
+
+restricted! {
+    ClusterVolumes deny {
+        remove_cluster_volume(&str, bool) -> Vec<String>;
+        move_volume(&str, &str) -> Stream<MoveEvent>;
+        export_from(&str, &str) -> Stream<Bytes>;
+        import_into(&str, &str, Stream<Bytes>, bool) -> ();
+    }
+
+    async fn cluster_volumes(&self) -> Result<Vec<ClusterVolume>> {
+        self.require("list", &POD).await?;
+        let mut copies = self.daemon.cluster_volumes().await?;
+        copies.retain(|copy| label(&copy.project) == self.session.namespace());
+        Ok(copies)
+    }
+
+    async fn prepare_volumes(&self, request: &Prepare) -> Result<Prepared> {
+        self.admit(request).await?;
+        self.daemon.prepare_volumes(request).await
+    }
+}
+
+restricted! {
+    Ingress deny {
+        project_routes(&str) -> BTreeMap<String, RoutedService>;
+        set_routes(&str, &RouteChanges) -> ();
+        sync(&SyncRequest) -> SyncReply;
+    }
+
+    async fn routes(&self, local: bool) -> Result<RouteReport> {
+        self.require("list", &SERVICE).await?;
+        let mut report = self.daemon.routes(local).await?;
+        let own = Some(self.session.namespace());
+        report.routes.retain(|route| route.cluster && route.name.split('/').nth(1) == own);
+        report.warnings.clear();
+        Ok(report)
+    }
+}
+
+restricted! {
+    LocalIngress deny {
+        blocked_ports() -> Vec<u16>;
+    }
+
+    // The daemon drains the container when it stops it.
+    async fn draining(&self, _: &str, stop: BoxFuture<'_, Result<()>>) -> Result<()> {
+        stop.await
+    }
+
+    async fn metrics(&self) -> String {
+        String::new()
+    }
+}

@@ -1,0 +1,63 @@
+//! The Docker API for the user of one namespace, on the cluster port.
+//!
+//! Services, networks, secrets and configs are objects, which the API server's session guards. For containers,
+//! images, volumes and routes, a [`View`] checks the corresponding right, asks this daemon, and filters its response.
+
+mod cluster;
+mod host;
+mod view;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use orc_apiserver::server::session::{Handler, Session};
+use orc_base::{Clock, Result};
+use orc_cluster::swarm::{Swarm, Tenant};
+use orc_docker::Client;
+use orc_docker::server::listen::{Options, serve_scoped};
+use orc_kube::Objects;
+use orc_kube::streams::Connection;
+
+use view::View;
+
+/// Serves sessions with the daemon at `socket`.
+pub(crate) fn handler(socket: &Path, objects: Arc<dyn Objects>, clock: Arc<dyn Clock>) -> Handler {
+    let socket = socket.to_owned();
+    Arc::new(move |session, connection| {
+        let (socket, objects, clock) = (socket.clone(), objects.clone(), clock.clone());
+        Box::pin(async move {
+            if let Err(error) = serve(session, connection, &socket, objects, clock).await {
+                tracing::debug!(%error, "serve a namespace's session");
+            }
+        })
+    })
+}
+
+async fn serve(
+    session: Arc<Session>,
+    connection: Box<dyn Connection>,
+    socket: &Path,
+    cluster: Arc<dyn Objects>,
+    clock: Arc<dyn Clock>,
+) -> Result<()> {
+    let rights = session.clone();
+    let tenant = Tenant {
+        user: session.user().to_owned(),
+        namespace: session.namespace().to_owned(),
+        authorize: Box::new(move |verb, target| {
+            let rights = rights.clone();
+            Box::pin(async move { Ok(rights.authorize(verb, &target, "").await?) })
+        }),
+        cluster,
+    };
+    let view = Arc::new(View {
+        daemon: Client::connect(socket).await?,
+        swarm: Arc::new(Swarm::new(session.clone(), session.clone(), clock).for_tenant(tenant)),
+        session,
+    });
+    let options = Options {
+        ingress: Some(view.clone()),
+        ..Options::default()
+    };
+    serve_scoped(connection, view.clone(), view, options).await
+}

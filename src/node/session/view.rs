@@ -1,0 +1,40 @@
+//! What a session's user sees of the daemon.
+
+use std::sync::Arc;
+
+use orc_apiserver::server::session::Session;
+use orc_base::Result;
+use orc_cluster::swarm::Swarm;
+use orc_docker::Client;
+use orc_kube::{ObjectKind, Target};
+
+#[derive(Clone)]
+pub(super) struct View {
+    pub(super) session: Arc<Session>,
+    /// Has the user's rights.
+    pub(super) swarm: Arc<Swarm>,
+    /// Has all rights.
+    pub(super) daemon: Client,
+}
+
+impl View {
+    /// Requires a right to all objects of a kind in the namespace.
+    pub(super) async fn require(&self, verb: &str, kind: &'static ObjectKind) -> Result<()> {
+        let target = Target::new(kind, self.session.namespace(), "");
+        Ok(self.session.require(verb, &target).await?)
+    }
+}
+
+/// Implements a trait for [`View`]. The methods in `deny` always fail.
+macro_rules! restricted {
+    ($trait:ident deny { $($name:ident($($argument:ty),*) -> $output:ty;)* } $($allowed:tt)*) => {
+        #[async_trait::async_trait]
+        impl $trait for View {
+            $(async fn $name(&self, $(_: $argument),*) -> Result<$output> {
+                Err(orc_docker::server::scoped::denied())
+            })*
+            $($allowed)*
+        }
+    };
+}
+pub(super) use restricted;

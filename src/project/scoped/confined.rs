@@ -1,0 +1,62 @@
+//! An administrator's connection with only the rights of a project's editor, to replay what an editor wrote.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use orc_apply::{connect, kubeconfig};
+use orc_base::clock::{Clock as _, SystemClock};
+use orc_base::{Result, Time};
+use orc_docker::Client;
+use orc_docker::storage::Storage;
+use orc_host::Host;
+use orc_host::image::Credentials;
+use orc_host::swarm::Membership;
+
+use crate::connection::Connection;
+use crate::scoped::dial;
+
+pub(crate) struct Confined {
+    client: Arc<Client>,
+    namespace: String,
+}
+
+impl Confined {
+    pub(crate) async fn open(session: &dyn Connection, project: &str) -> Result<Self> {
+        let membership = session.membership().await?;
+        let found = connect::forwarded(connect::own(&*membership).await?, &*membership).await?;
+        let mut access = kubeconfig::access(&found.config, None)?;
+        access.namespace = orc_swarm::names::label(project);
+        Ok(Self {
+            namespace: access.namespace.clone(),
+            client: Arc::new(dial::connect(access).await?),
+        })
+    }
+}
+
+#[async_trait(?Send)]
+impl Connection for Confined {
+    async fn host(&self) -> Result<Arc<dyn Host>> {
+        Ok(self.client.clone())
+    }
+
+    async fn membership(&self) -> Result<Arc<dyn Membership>> {
+        Ok(self.client.clone())
+    }
+
+    async fn storage(&self) -> Result<Arc<dyn Storage>> {
+        Ok(self.client.clone())
+    }
+
+    /// The editor chose the images, and could read the administrator's login in the namespace.
+    async fn credentials(&self, _: &str) -> Option<Credentials> {
+        None
+    }
+
+    fn namespace(&self) -> Result<Option<String>> {
+        Ok(Some(self.namespace.clone()))
+    }
+
+    fn now(&self) -> Time {
+        SystemClock.now()
+    }
+}

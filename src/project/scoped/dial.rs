@@ -1,0 +1,119 @@
+//! Opens the Docker API of a namespace on a manager's cluster port.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use orc_apply::connect::tls_config;
+use orc_apply::kubeconfig::{Access, Identity};
+use orc_base::{Context as _, Error, Result, url};
+use orc_docker::Client;
+use orc_docker::client::Dial;
+use orc_host::sandbox::Connection;
+use orc_kube::Status;
+use orc_kube::pki::tls::explain;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_REFUSAL_BYTES: usize = 64 << 10;
+
+/// Connects to the namespace of `access`.
+pub async fn connect(access: Access) -> Result<Client> {
+    let tls = Arc::new(tls_config(&access, &["http/1.1"])?).into();
+    let client = Client::through(ClusterPort { access, tls });
+    client.ping().await?;
+    Ok(client)
+}
+
+struct ClusterPort {
+    access: Access,
+    tls: TlsConnector,
+}
+
+fn broken(error: impl std::error::Error) -> Error {
+    Error::unavailable(
+        error
+            .source()
+            .map_or_else(|| error.to_string(), ToString::to_string),
+    )
+}
+
+impl ClusterPort {
+    async fn upgrade(&self) -> Result<Box<dyn Connection>> {
+        let access = &self.access;
+        let stream = TcpStream::connect((access.host.as_str(), access.port)).await?;
+        stream.set_nodelay(true)?;
+        let name = access.name.clone().try_into().map_err(broken)?;
+        let stream = self.tls.connect(name, stream).await.map_err(explain)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(broken)?;
+        let mut request = Request::get(format!(
+            "/orc/v1/namespaces/{}/session",
+            url::encode(&access.namespace)
+        ))
+        .header(HOST, &access.name)
+        .header(CONNECTION, "Upgrade")
+        .header(UPGRADE, "tcp");
+        if let Identity::Token(token) = &access.identity {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        let response = sender.send_request(request.body(String::new()).map_err(broken)?);
+        tokio::spawn(connection.with_upgrades());
+        let response = response.await.map_err(broken)?;
+        let code = response.status();
+        if code == StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(Box::new(TokioIo::new(
+                hyper::upgrade::on(response).await.map_err(broken)?,
+            )));
+        }
+        let body = Limited::new(response.into_body(), MAX_REFUSAL_BYTES)
+            .collect()
+            .await
+            .ok();
+        let body: Value = body
+            .and_then(|body| serde_json::from_slice(&body.to_bytes()).ok())
+            .unwrap_or_default();
+        if matches!(code, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
+            && body["details"]["name"].is_null()
+        {
+            return Err(Error::unsupported(
+                "deploying with a kubeconfig needs a manager of orc 0.3.0 or later",
+            ));
+        }
+        Err(Status::from_json(&body, code.as_u16()).into())
+    }
+}
+
+#[async_trait]
+impl Dial for ClusterPort {
+    async fn dial(&self) -> Result<Box<dyn Connection>> {
+        let late = |_| {
+            Err(Error::timeout(format!(
+                "no response within {}s",
+                TIMEOUT.as_secs()
+            )))
+        };
+        let connection = tokio::time::timeout(TIMEOUT, self.upgrade()).await;
+        connection
+            .unwrap_or_else(late)
+            .context(|| format!("connect to {self}"))
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+}
+
+impl fmt::Display for ClusterPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.access.server)
+    }
+}

@@ -1,0 +1,5 @@
+//! Deploying with a kubeconfig, which reaches one namespace through the cluster port.
+
+pub(crate) mod check;
+pub(crate) mod confined;
+pub mod dial;
