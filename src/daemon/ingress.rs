@@ -66,7 +66,12 @@ impl Listen {
     }
 
     /// The main function of the proxy's process.
-    pub(crate) fn serve(self, socket: PathBuf, network: Option<&Path>) -> Result<()> {
+    pub(crate) fn serve(
+        self,
+        socket: PathBuf,
+        network: Option<&Path>,
+        access_log: Option<PathBuf>,
+    ) -> Result<()> {
         super::log::init("info");
         orc_runtime::process_state::reset()?;
         super::log_rotation::enable(socket.with_extension("log"));
@@ -80,6 +85,7 @@ impl Listen {
             address,
             http_port,
             https_port,
+            access_log,
         })
     }
 }
@@ -120,6 +126,7 @@ impl Settings {
             listen: self.listen,
             engine: engine.clone(),
             cgroup,
+            access_log: dirs.data().join("ingress/access.log"),
             network: bridge_net::is_separate().then(|| super::rootless::network_file(dirs)),
             interceptor: Mutex::new(Interceptor::new(tag)),
             member,
@@ -142,6 +149,7 @@ struct Daemon {
     cgroup: Option<String>,
     /// The namespace of a rootless daemon's bridges.
     network: Option<PathBuf>,
+    access_log: PathBuf,
     interceptor: Mutex<Interceptor>,
     storage: Arc<dyn Storage>,
     member: Arc<Member>,
@@ -165,6 +173,7 @@ impl Daemon {
                 .iter()
                 .flat_map(|path| ["--network".into(), path.into()]),
         );
+        words.extend(["--access-log".into(), self.access_log.clone().into()]);
         words
     }
 }
@@ -173,6 +182,11 @@ impl Daemon {
 impl Machine for Daemon {
     fn spawn_proxy(&self, socket: &Path) -> Result<()> {
         fs::create_dir_all(socket.parent().unwrap_or(socket), 0o700)?;
+        // The proxy reports a log that it cannot open, and serves without it.
+        let _ = self
+            .access_log
+            .parent()
+            .map(|directory| fs::create_dir_all(directory, 0o700));
         let log = std::fs::File::create(socket.with_extension("log"))
             .context(|| "create the proxy's log")?;
         // The path gives the process its name, but an upgrade may have deleted it.

@@ -1,6 +1,8 @@
 //! HTTP routes: their settings, the table that the proxy serves, and what it reports.
 
+pub mod access;
 mod api;
+pub mod htpasswd;
 pub mod policies;
 pub mod replacement;
 pub mod settings;

@@ -8,13 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use orc_base::Result;
+use orc_base::{Error, Result};
+use orc_host::ingress::access::BackendTls;
+use orc_host::ingress::settings::Target;
 use orc_host::ingress::table::{
     Backend, Entry, KeyPair, Matcher, PathMatch, Redirect, Route, RouteTable, TextMatch, Upstream,
 };
 use orc_host::ingress::{CanaryState, CertificateState, RouteReport, RouteStatus};
 
-use crate::certificates::Issuer;
+use crate::certificates::{Issuer, digest};
 
 /// How long a request waits for a service that is idle or starting.
 const WAIT: Duration = Duration::from_secs(60);
@@ -23,6 +25,14 @@ const WAIT: Duration = Duration::from_secs(60);
 pub trait Services: Sync {
     /// The name of the upstream for a port, which is a number or a name, and its replicas if the service exists.
     fn find(&self, scope: &str, service: &str, port: &str) -> (String, Result<Replicas>);
+
+    /// The text of a secret that `owner` may use. `key` selects one of several values.
+    fn secret(&self, owner: Owner<'_>, name: &str, _key: &str) -> Result<String> {
+        Err(Error::not_found(format!(
+            "secret {}/{name} not found",
+            owner.scope
+        )))
+    }
 }
 
 /// The replicas of a service on one port.
@@ -36,6 +46,8 @@ pub struct Replicas {
     pub addresses: Vec<SocketAddr>,
     /// It speaks only HTTP/2.
     pub h2c: bool,
+    /// It speaks TLS.
+    pub tls: Option<BackendTls>,
     /// A replica is about to be ready.
     pub is_starting: bool,
     /// It is scaled to zero, and a request starts it.
@@ -66,7 +78,7 @@ pub struct Owner<'a> {
 
 /// A table that is being compiled.
 pub struct Builder<'a> {
-    services: &'a dyn Services,
+    pub(crate) services: &'a dyn Services,
     table: RouteTable,
     statuses: BTreeMap<String, RouteStatus>,
     replicas: BTreeMap<String, Replicas>,
@@ -74,6 +86,8 @@ pub struct Builder<'a> {
     /// The hosts with an automatic certificate, and the routes that asked for it.
     automatic: BTreeMap<String, BTreeSet<String>>,
     https_only: Vec<usize>,
+    /// See [`Self::reserve`].
+    reserved: Vec<Route>,
 }
 
 struct Claim {
@@ -102,6 +116,7 @@ impl<'a> Builder<'a> {
             claims: taken.iter().map(claim).collect(),
             automatic: BTreeMap::new(),
             https_only: Vec::new(),
+            reserved: Vec::new(),
         }
     }
 
@@ -129,6 +144,62 @@ impl<'a> Builder<'a> {
         name
     }
 
+    /// The upstream of another service, by default on `port`.
+    pub(crate) fn target(&mut self, owner: Owner<'_>, target: &Target, port: &str) -> String {
+        let own = target.port.map(|port| port.to_string());
+        self.upstream(owner, &target.service, own.as_deref().unwrap_or(port))
+    }
+
+    /// An upstream with the same replicas that is reached by TLS, so that one route's trust affects no other route.
+    /// Verification that the service itself asks for is never turned off.
+    pub fn with_tls(&mut self, owner: Owner<'_>, upstream: &str, tls: BackendTls) -> String {
+        let replicas = self.replicas.get(upstream).filter(|replicas| {
+            !tls.insecure || replicas.tls.as_ref().is_none_or(|own| own.insecure)
+        });
+        let Some(mut replicas) = replicas.cloned() else {
+            return upstream.to_owned();
+        };
+        // The debug format omits the client certificate, so a renewal keeps the name and its counters.
+        let name = format!(
+            "{upstream}+tls-{:.16}",
+            digest(&format!("{} {tls:?}", owner.name))
+        );
+        replicas.tls = Some(tls);
+        self.replicas.entry(name.clone()).or_insert(replicas);
+        name
+    }
+
+    /// Adds a protected route to `entry` at the end, if its requests could otherwise reach the same service through
+    /// another route of its host.
+    pub(crate) fn reserve(&mut self, owner: Owner<'_>, mut route: Route, entry: Entry) {
+        (route.name, route.matcher.entry) = (owner.name.to_owned(), entry);
+        self.reserved.push(route);
+    }
+
+    fn add_reserved(&mut self) {
+        fn services(route: &Route) -> impl Iterator<Item = &str> {
+            route
+                .backends
+                .iter()
+                .filter_map(|backend| backend.upstream.split(':').next())
+        }
+        self.reserved.sort_by_key(|route| route.access.blocked);
+        for route in std::mem::take(&mut self.reserved) {
+            let (own, routes) = (&route.matcher, &mut self.table.routes);
+            let exposes = |other: &Route| {
+                other.matcher.entry == own.entry
+                    && other.matcher.host == own.host
+                    && services(other).any(|one| services(&route).any(|service| service == one))
+            };
+            if !self.claims.contains_key(own)
+                && routes.iter().any(exposes)
+                && !routes.iter().any(|other| other.matcher == *own)
+            {
+                routes.push(route);
+            }
+        }
+    }
+
     /// Says that an upstream speaks only HTTP/2.
     pub fn use_h2c(&mut self, upstream: &str) {
         self.replicas
@@ -143,6 +214,15 @@ impl<'a> Builder<'a> {
         route.name = owner.name.to_owned();
         let url = url(&route.matcher);
         self.describe(owner.name, &url, &route.backends);
+        if let Err(error) = orc_proxy::check_route(&route) {
+            self.error(owner.name, error);
+        }
+        // Of routes with the same conditions, only the first one's settings apply.
+        let loses_protection = (!route.access.is_open() || route.policy.allow.is_some())
+            && self.table.routes.iter().any(|first| {
+                first.matcher == route.matcher
+                    && (first.access != route.access || first.policy.allow != route.policy.allow)
+            });
         let index = self.table.routes.len();
         match self.claims.get(&route.matcher) {
             None => {
@@ -156,6 +236,17 @@ impl<'a> Builder<'a> {
                 );
                 self.https_only.extend(https_only.then_some(index));
                 self.table.routes.push(route);
+            }
+            Some(claim) if loses_protection && (shares || claim.owner == owner.name) => {
+                let message = format!(
+                    "{url} is also routed by {} with other protections: give both the same",
+                    claim.owner
+                );
+                self.error(owner.name, message);
+                for first in &mut self.table.routes {
+                    first.access.blocked |=
+                        first.name == route.name && first.matcher == route.matcher;
+                }
             }
             Some(Claim {
                 owner: first,
@@ -257,6 +348,7 @@ impl<'a> Builder<'a> {
                     .extend(state.map(|state| (host.to_owned(), state)));
             }
         }
+        self.add_reserved();
         let mut table = self.table;
         for index in self.https_only {
             let route = &mut table.routes[index];
@@ -309,21 +401,9 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// Orders routes by the precedence of the Gateway API, which includes that of Ingress. Ties stay in order.
+/// Orders routes by precedence. Ties stay in order.
 pub(crate) fn sort(routes: &mut [Route]) {
-    routes.sort_by_key(|Route { matcher, .. }| {
-        let path = match &matcher.path {
-            PathMatch::Exact(_) => (2, 0),
-            PathMatch::Regex(pattern) => (1, pattern.len()),
-            PathMatch::Prefix(prefix) => (0, prefix.trim_end_matches('/').len()),
-        };
-        Reverse((
-            path,
-            matcher.method.is_some(),
-            matcher.headers.len(),
-            matcher.query.len(),
-        ))
-    });
+    routes.sort_by_key(|route| Reverse(route.matcher.precedence()));
 }
 
 /// A call that no internal route matches goes to the called service.
@@ -368,6 +448,7 @@ fn add_upstreams(table: &mut RouteTable, name: &str, replicas: &Replicas) {
     let mut stable = Upstream {
         endpoints: replicas.ready.clone(),
         h2c: replicas.h2c,
+        tls: replicas.tls.clone(),
         wait: if waits { WAIT } else { Duration::ZERO },
         intercept: if is_called {
             replicas.addresses.clone()
@@ -383,6 +464,7 @@ fn add_upstreams(table: &mut RouteTable, name: &str, replicas: &Replicas) {
         let upstream = Upstream {
             endpoints,
             h2c: replicas.h2c,
+            tls: replicas.tls.clone(),
             ..Upstream::default()
         };
         table

@@ -1,6 +1,8 @@
 //! The settings that all routes of a host or of a cluster share.
 
 use orc_base::{Error, Result};
+use orc_host::ingress::access::AddressRange;
+use orc_host::ingress::table::RouteTable;
 use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
@@ -19,6 +21,12 @@ pub struct Config {
     pub acme_ca: Option<String>,
     /// The URL to which spans are posted.
     pub otlp_endpoint: Option<String>,
+    /// See [`RouteTable::trusted_proxies`].
+    pub trusted_proxies: Option<Vec<AddressRange>>,
+    /// See [`RouteTable::proxy_protocol`].
+    pub proxy_protocol: Option<Vec<AddressRange>>,
+    /// See [`RouteTable::access_log`].
+    pub access_log: Option<bool>,
 }
 
 impl Default for Config {
@@ -28,11 +36,26 @@ impl Default for Config {
             acme_email: None,
             acme_ca: None,
             otlp_endpoint: None,
+            trusted_proxies: None,
+            proxy_protocol: None,
+            access_log: None,
         }
     }
 }
 
 impl Config {
+    /// Overrides the table's settings with those that are set here.
+    pub fn configure(&self, table: &mut RouteTable) {
+        table.otlp_endpoint = self.otlp_endpoint.clone().or(table.otlp_endpoint.take());
+        if let Some(ranges) = &self.trusted_proxies {
+            table.trusted_proxies.clone_from(ranges);
+        }
+        if let Some(ranges) = &self.proxy_protocol {
+            table.proxy_protocol.clone_from(ranges);
+        }
+        table.access_log = self.access_log.unwrap_or(table.access_log);
+    }
+
     /// Reads and checks a mapping.
     pub fn parse(value: &Value) -> Result<Self> {
         let config = Self::deserialize(value).map_err(|error| Error::invalid(error.to_string()))?;

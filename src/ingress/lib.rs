@@ -10,8 +10,9 @@ mod certificates;
 mod config;
 mod local;
 mod notation;
+mod protection;
 
-pub use orc_proxy::check_certificate;
+pub use orc_proxy::{check_ca, check_certificate, check_route};
 
 pub use crate::activity::Activity;
 pub use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services};

@@ -1,9 +1,9 @@
 //! From route settings to routes. Pure.
 
 use orc_base::Result;
-use orc_host::ingress::settings::{RouteSettings, Target, Tls};
+use orc_host::ingress::settings::{RouteSettings, Tls};
 use orc_host::ingress::table::{
-    Backend, Breaker, Entry, Fallback, KeyPair, Matcher, Mirror, PathMatch, RateLimit, Route,
+    Backend, Breaker, Cors, Entry, Fallback, KeyPair, Matcher, Mirror, PathMatch, RateLimit, Route,
     TextMatch,
 };
 
@@ -45,28 +45,68 @@ impl Builder<'_> {
         );
     }
 
+    /// Blocks the requests of a protected route with a host until it is added. On a cluster each route of a service
+    /// becomes an object of its own, and a broader one may come first.
+    pub fn reserve_declared(&mut self, owner: Owner<'_>, service: &str, settings: &RouteSettings) {
+        let Some(host) = settings.host.clone().filter(|_| settings.is_protected()) else {
+            return;
+        };
+        let port = settings.port.unwrap_or_default().0.to_string();
+        let (upstream, _) = self.services.find(owner.scope, service, &port);
+        let mut route = Route {
+            matcher: Matcher {
+                host,
+                path: PathMatch::Prefix(normal_prefix(
+                    settings.path.as_deref().unwrap_or_default(),
+                )),
+                headers: header_conditions(settings).collect(),
+                ..Matcher::default()
+            },
+            backends: vec![Backend {
+                upstream,
+                ..Backend::default()
+            }],
+            ..Route::default()
+        };
+        route.access.blocked = true;
+        self.reserve(owner, route.clone(), Entry::Http);
+        self.reserve(owner, route, Entry::Https);
+    }
+
     /// Adds a route to one service and port, which with `https` is served on both ports.
     pub fn add_simple(
         &mut self,
         owner: Owner<'_>,
-        mut matcher: Matcher,
+        matcher: Matcher,
+        backend: (&str, &str),
+        settings: &RouteSettings,
+        https: bool,
+    ) {
+        let route = Route {
+            matcher,
+            ..Route::default()
+        };
+        self.add_route(owner, route, backend, settings, https);
+    }
+
+    /// Like [`Self::add_simple`], for a route that already has protections, filters or a policy.
+    pub fn add_route(
+        &mut self,
+        owner: Owner<'_>,
+        mut route: Route,
         (service, port): (&str, &str),
         settings: &RouteSettings,
         https: bool,
     ) {
-        if let PathMatch::Prefix(prefix) = &mut matcher.path {
-            *prefix = format!("/{}", prefix.trim_matches('/'));
+        if let PathMatch::Prefix(prefix) = &mut route.matcher.path {
+            *prefix = normal_prefix(prefix);
         }
         let backend = Backend {
             upstream: self.upstream(owner, service, port),
             weight: settings.weight.map_or(1, |weight| weight.0.into()),
             stable: None,
         };
-        let mut route = Route {
-            matcher,
-            backends: vec![backend],
-            ..Route::default()
-        };
+        route.backends.push(backend);
         self.apply(owner, &mut route, settings, port);
         let shares = settings.weight.is_some();
         self.add(
@@ -78,6 +118,8 @@ impl Builder<'_> {
         if https {
             route.matcher.entry = Entry::Https;
             self.add(owner, route, shares, false);
+        } else if route.matcher.entry == Entry::Http && !route.access.is_open() {
+            self.reserve(owner, route, Entry::Https);
         }
     }
 
@@ -90,7 +132,7 @@ impl Builder<'_> {
         port: &str,
     ) {
         let RouteSettings {
-            headers,
+            headers: _,
             strip_prefix,
             h2c,
             timeout,
@@ -100,6 +142,16 @@ impl Builder<'_> {
             breaker,
             fallback,
             allow,
+            cors,
+            compress,
+            access_log,
+            basic_auth: _,
+            forward_auth: _,
+            allow_from: _,
+            deny_from: _,
+            client_certificate: _,
+            backend_tls: _,
+            max_body_size: _,
             host: _,
             internal: _,
             port: _,
@@ -110,11 +162,23 @@ impl Builder<'_> {
             canary: _,
             idle_timeout: _,
         } = settings;
-        for (name, value) in headers {
-            route
-                .matcher
-                .headers
-                .insert(name.to_ascii_lowercase(), TextMatch::Exact(value.0.clone()));
+        route.matcher.headers.extend(header_conditions(settings));
+        if let Err(error) = self.protect(owner, route, settings, port) {
+            self.error(owner.name, error);
+            route.access.blocked = true;
+        }
+        route.filters.compress |= compress.0;
+        route.filters.access_log = access_log.map(|log| log.0).or(route.filters.access_log);
+        if let Some(cors) = cors.clone() {
+            let all = || vec!["*".to_owned()];
+            route.filters.cors = Some(Cors {
+                origins: cors.origins,
+                methods: cors.methods.unwrap_or_else(all),
+                headers: cors.headers.unwrap_or_else(all),
+                expose: cors.expose,
+                credentials: cors.credentials.0,
+                max_age: cors.max_age.map(|age| age.0.0.as_secs()),
+            });
         }
         if strip_prefix.0 {
             route.filters.rewrite.prefix = Some("/".into());
@@ -122,33 +186,29 @@ impl Builder<'_> {
         for backend in route.backends.iter().filter(|_| h2c.0) {
             self.use_h2c(&backend.upstream);
         }
-        let mut upstream = |target: &Target| {
-            let port = target
-                .port
-                .map_or_else(|| port.to_owned(), |port| port.to_string());
-            self.upstream(owner, &target.service, &port)
-        };
         let mirror = mirror.as_ref().map(|target| Mirror {
-            upstream: upstream(&target.0),
+            upstream: self.target(owner, &target.0, port),
             share: 1.0,
         });
         route.filters.mirrors.extend(mirror);
         let policy = &mut route.policy;
         policy.timeout = policy.timeout.or(timeout.map(|timeout| timeout.0.0));
         policy.retries = policy.retries.max(retries.0);
-        policy.rate_limit = rate_limit.map(|limit| RateLimit {
-            rate: limit.rate.0,
-            burst: limit
-                .burst
-                .map_or(limit.rate.0.ceil() as u32, |burst| burst.0),
-            per_client: limit.per_client.0,
-        });
+        policy.rate_limit = rate_limit
+            .map(|limit| RateLimit {
+                rate: limit.rate.0,
+                burst: limit
+                    .burst
+                    .map_or(limit.rate.0.ceil() as u32, |burst| burst.0),
+                per_client: limit.per_client.0,
+            })
+            .or(policy.rate_limit);
         policy.breaker = breaker.map(|breaker| Breaker {
             failures: breaker.failures.0,
             cooldown: breaker.cooldown.0.0,
         });
         policy.fallback = fallback.as_ref().map(|fallback| match &fallback.service {
-            Some(target) => Fallback::Upstream(upstream(&target.0)),
+            Some(target) => Fallback::Upstream(self.target(owner, &target.0, port)),
             None => Fallback::Response {
                 status: fallback.status.map_or(503, |status| status.0),
                 content_type: fallback
@@ -170,4 +230,15 @@ impl Builder<'_> {
             .as_ref()
             .map(|names| names.iter().map(qualified).collect());
     }
+}
+
+fn normal_prefix(prefix: &str) -> String {
+    format!("/{}", prefix.trim_matches('/'))
+}
+
+fn header_conditions(settings: &RouteSettings) -> impl Iterator<Item = (String, TextMatch)> {
+    settings
+        .headers
+        .iter()
+        .map(|(name, value)| (name.to_ascii_lowercase(), TextMatch::Exact(value.0.clone())))
 }

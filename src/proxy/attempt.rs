@@ -1,5 +1,6 @@
 //! One attempt: sends a request to one endpoint, and waits for the response's headers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -10,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::endpoint::Lease;
 use crate::headers;
+use crate::http1::Signals;
 use crate::pool::{Connection, SendError};
 use crate::replay::{Reader, Replay};
 
@@ -25,6 +27,8 @@ pub(crate) struct Outbound {
     pub(crate) is_grpc: bool,
     /// The protocol to switch to.
     pub(crate) upgrade: Option<HeaderValue>,
+    /// The connection that gets early hints.
+    pub(crate) hints: Option<Arc<Signals>>,
 }
 
 #[derive(Clone, Copy)]
@@ -59,11 +63,19 @@ impl Outbound {
         }
         if h2 {
             let authority = Authority::try_from(headers.remove(header::HOST)?.as_bytes()).ok()?;
-            let uri = Uri::builder().scheme(Scheme::HTTP).authority(authority);
+            let scheme = if lease.endpoint.tls.is_some() {
+                Scheme::HTTPS
+            } else {
+                Scheme::HTTP
+            };
+            let uri = Uri::builder().scheme(scheme).authority(authority);
             *request.uri_mut() = uri.path_and_query(self.target.clone()).build().ok()?;
             *request.version_mut() = Version::HTTP_2;
         } else {
             *request.uri_mut() = self.target.clone().into();
+            if let Some(signals) = self.hints.clone() {
+                signals.relay_hints(&mut request);
+            }
             if let Some(protocol) = &self.upgrade {
                 headers::set_upgrade(&mut headers, protocol.clone());
             } else if headers.contains_key(header::TE) {
@@ -105,6 +117,9 @@ impl Outbound {
             Ok(response) => {
                 lease.connection = Some(connection);
                 Ok(response)
+            }
+            Err(_) if self.body.is_too_large() => {
+                Err(Failure::Client(StatusCode::PAYLOAD_TOO_LARGE))
             }
             Err(_) if self.body.has_failed() => Err(Failure::Client(StatusCode::BAD_REQUEST)),
             Err(error) => {

@@ -1,6 +1,6 @@
 //! What is known about a client's connection. It lives as long as the connection, its requests and its tunnel.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use hyper::header::HeaderValue;
@@ -9,12 +9,20 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use crate::client_certificate::Presented;
+use crate::http1::Signals;
 use crate::state::State;
 
 pub(crate) struct Client {
     pub(crate) state: Arc<State>,
     pub(crate) entry: Entry,
+    /// With the PROXY protocol, the client that its header names.
     pub(crate) peer: SocketAddr,
+    /// The node's address that the connection arrived at.
+    pub(crate) local: IpAddr,
+    pub(crate) server_name: Option<String>,
+    pub(crate) certificate: Option<Box<Presented>>,
+    pub(crate) signals: Arc<Signals>,
     /// The port that the client connected to.
     pub(crate) port: u16,
     pub(crate) ip_header: HeaderValue,
@@ -28,14 +36,4 @@ pub(crate) struct Activity {
     /// In progress.
     pub(crate) requests: u32,
     pub(crate) last_finished: Option<Instant>,
-}
-
-impl Client {
-    pub(crate) fn scheme(&self) -> &'static str {
-        if self.entry == Entry::Https {
-            "https"
-        } else {
-            "http"
-        }
-    }
 }

@@ -11,21 +11,28 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use orc_base::{Error, Result};
+use orc_host::ingress::access::AddressRange;
 use orc_host::ingress::table::Entry;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{
+    Acceptor, ClientHello, NoClientAuth, NoServerSessionStorage, ResolvesServerCert,
+};
 use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::client::Client;
-use crate::handler;
+use crate::client_certificate::Presented;
 use crate::pool::{MAX_BUFFER_BYTES, MAX_HEADER_BYTES, MAX_STREAMS, STREAM_WINDOW_BYTES};
 use crate::response::Exchange;
 use crate::state::State;
+use crate::{handler, http1, origin};
 
 /// Over all ports. Further clients wait in the backlog.
 const MAX_CONNECTIONS: usize = 10_000;
@@ -52,7 +59,7 @@ pub(crate) enum Port {
 pub(crate) struct Server {
     state: Arc<State>,
     http: auto::Builder<TokioExecutor>,
-    tls: TlsAcceptor,
+    tls: Arc<ServerConfig>,
     connections: TaskTracker,
     closing: CancellationToken,
 }
@@ -74,15 +81,20 @@ impl ResolvesServerCert for Resolver {
     }
 }
 
+fn tls_config(state: &Arc<State>, clients: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut tls = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::internal(format!("configure TLS: {error}")))?
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(Arc::new(Resolver(state.clone())));
+    tls.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
+    Ok(tls)
+}
+
 impl Server {
     pub(crate) fn new(state: Arc<State>) -> Result<Self> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut tls = rustls::ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::internal(format!("configure TLS: {error}")))?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(Resolver(state.clone())));
-        tls.alpn_protocols = vec![b"h2".into(), b"http/1.1".into(), b"http/1.0".into()];
+        let tls = tls_config(&state, Arc::new(NoClientAuth))?;
         let mut http = auto::Builder::new(TokioExecutor::new());
         // `idle` covers the time for headers, for both versions.
         http.http1()
@@ -98,7 +110,7 @@ impl Server {
         Ok(Self {
             state,
             http,
-            tls: Arc::new(tls).into(),
+            tls: Arc::new(tls),
             connections: TaskTracker::new(),
             closing: CancellationToken::new(),
         })
@@ -133,34 +145,80 @@ impl Server {
                 }
             };
             let number = intercepted.map_or(number, |address| address.port());
-            let client = Arc::new(Client {
+            let mut stream = TcpStream::from_std(stream).ok()?;
+            let has_header = port != Port::Internal
+                && AddressRange::any_contains(&server.state.table().proxy_protocol, peer.ip());
+            let (peer, number) = if has_header {
+                let header = origin::read_proxy_header(&mut stream, (peer, number));
+                Box::pin(timeout(HANDSHAKE_TIMEOUT, header)).await.ok()??
+            } else {
+                (peer, number)
+            };
+            let mut client = Client {
                 state: server.state.clone(),
                 entry,
                 peer,
+                local: stream.local_addr().ok()?.ip(),
+                server_name: None,
+                certificate: None,
+                signals: Arc::default(),
                 port: number,
                 ip_header: HeaderValue::try_from(peer.ip().to_string()).ok()?,
                 port_header: number.into(),
                 activity: Default::default(),
                 _open: open,
-            });
-            let stream = TcpStream::from_std(stream).ok()?;
+            };
             // Boxed, so that a connection has only the memory of its own kind.
             if port == Port::Https {
-                let handshake = Box::pin(timeout(HANDSHAKE_TIMEOUT, server.tls.accept(stream)));
-                let stream = Box::new(handshake.await.ok()?.ok()?);
-                Box::pin(server.serve_http(stream, &client, None)).await;
+                let handshake = Box::pin(timeout(
+                    HANDSHAKE_TIMEOUT,
+                    server.handshake(stream, &mut client),
+                ));
+                let stream = Box::new(handshake.await.ok()??);
+                Box::pin(server.serve_http(stream, &Arc::new(client), None)).await;
             } else {
-                Box::pin(server.serve_http(stream, &client, intercepted)).await;
+                Box::pin(server.serve_http(stream, &Arc::new(client), intercepted)).await;
             }
             Some(())
         }
+    }
+
+    /// Asks for a client certificate only if a route of the server name needs one, since browsers then prompt.
+    async fn handshake(
+        &self,
+        stream: TcpStream,
+        client: &mut Client,
+    ) -> Option<TlsStream<TcpStream>> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream)
+            .await
+            .ok()?;
+        client.server_name = start
+            .client_hello()
+            .server_name()
+            .map(|name| name.trim_end_matches('.').to_owned());
+        let name = client.server_name.as_deref().unwrap_or_default();
+        let verifier = self.state.table().client_verifier(name, client.local);
+        let Some(verifier) = verifier else {
+            return start.into_stream(self.tls.clone()).await.ok();
+        };
+        let mut config = tls_config(&self.state, verifier.ok()?).ok()?;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        let stream = start.into_stream(Arc::new(config)).await.ok()?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        client.certificate = Some(Box::new(Presented::new(chain.to_vec())));
+        Some(stream)
     }
 
     async fn serve_http<S>(&self, stream: S, client: &Arc<Client>, intercepted: Option<SocketAddr>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let service = service_fn(|request| handler::handle(Exchange::new(client.clone()), request));
+        let stream = http1::Stream::new(stream, client.signals.clone());
+        let service = service_fn(|request| {
+            // Here, because hyper may read the body before it polls the handler.
+            client.signals.is_opaque.store(true, Ordering::Relaxed);
+            handler::handle(Exchange::new(client.clone()), request)
+        });
         let mut connection = pin!(
             self.http
                 .serve_connection_with_upgrades(TokioIo::new(stream), service)

@@ -1,6 +1,6 @@
 //! One address that serves requests: its health, its circuit breaker and its connections.
 //!
-//! All upstreams and routes that name the address share it.
+//! All upstreams and routes that name the address without TLS share it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,12 +11,14 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::backend_tls::Connector;
 use crate::pool::{Connection, IDLE_TIMEOUT, Pool};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
+    pub(crate) tls: Option<Arc<Connector>>,
     pub(crate) pool: Pool,
     health: Mutex<Health>,
     retirement: CancellationToken,
@@ -27,6 +29,8 @@ struct Health {
     leases: u32,
     is_retired: bool,
     has_connected: bool,
+    /// Why the last TLS handshake failed, unless a success followed.
+    tls_error: Option<String>,
     /// The last failure to connect, unless a success followed.
     unreachable_at: Option<Instant>,
     /// Consecutive, on routes with a breaker.
@@ -36,9 +40,10 @@ struct Health {
 }
 
 impl Endpoint {
-    pub(crate) fn new(address: SocketAddr) -> Self {
+    pub(crate) fn new(address: SocketAddr, tls: Option<Arc<Connector>>) -> Self {
         Self {
             address,
+            tls,
             pool: Pool::default(),
             health: Mutex::default(),
             retirement: CancellationToken::new(),
@@ -54,6 +59,10 @@ impl Endpoint {
 
     pub(crate) fn is_retired(&self) -> bool {
         self.health.lock().is_retired
+    }
+
+    pub(crate) fn tls_error(&self) -> Option<String> {
+        self.health.lock().tls_error.clone()
     }
 
     pub(crate) fn is_busy(&self) -> bool {
@@ -113,12 +122,21 @@ impl Lease {
         let endpoint = &self.endpoint;
         let limit = Instant::now() + CONNECT_TIMEOUT;
         let limit = deadline.map_or(limit, |deadline| deadline.min(limit));
-        let connect = timeout_at(limit, endpoint.pool.connect(endpoint.address, h2));
-        let connection = match endpoint.retirement.run_until_cancelled(connect).await {
-            Some(Ok(Ok(connection))) => Some(connection),
-            _ => None,
+        let connect = timeout_at(
+            limit,
+            endpoint
+                .pool
+                .connect(endpoint.address, endpoint.tls.as_deref(), h2),
+        );
+        let (connection, tls_error) = match endpoint.retirement.run_until_cancelled(connect).await {
+            Some(Ok(Ok(connection))) => (Some(connection), None),
+            Some(Ok(Err(error))) if error.kind() == std::io::ErrorKind::InvalidData => {
+                (None, Some(error.to_string()))
+            }
+            _ => (None, None),
         };
         let mut health = endpoint.health.lock();
+        health.tls_error = tls_error;
         health.has_connected |= connection.is_some();
         health.unreachable_at = connection.is_none().then(Instant::now);
         connection

@@ -112,6 +112,9 @@ pub(crate) struct Rewrite {
     path: Option<String>,
     /// The matched prefix and its replacement, without trailing slashes.
     prefix: Option<(String, String)>,
+    /// The value of `X-Forwarded-Prefix`, if the prefix is removed.
+    pub(crate) stripped: Option<HeaderValue>,
+    pub(crate) template: Option<String>,
 }
 
 impl Rewrite {
@@ -134,21 +137,35 @@ impl Rewrite {
             let replacement = path(text)?.trim_end_matches('/').to_owned();
             Ok::<_, Error>((matched.ok_or_else(unknown)?.to_owned(), replacement))
         };
+        let template = |text: &String| {
+            let target = format!("/{}", text.trim_start_matches('/'));
+            target
+                .parse::<PathAndQuery>()
+                .map(|_| target)
+                .map_err(|_| invalid("rewrite target", text))
+        };
+        let strips = matches!(spec.prefix.as_deref(), Some("" | "/"));
         Ok(Self {
+            stripped: matched
+                .filter(|prefix| strips && !prefix.is_empty())
+                .map(header_value)
+                .transpose()?,
+            template: spec.template.as_ref().map(template).transpose()?,
             host: spec.host.as_ref().map(host).transpose()?,
             path: spec.path.as_ref().map(path).transpose()?,
             prefix: spec.prefix.as_ref().map(prefix).transpose()?,
         })
     }
 
-    pub(crate) fn path<'a>(&'a self, path: &'a Path<'_>) -> Cow<'a, str> {
-        match (&self.path, &self.prefix) {
+    /// `None` if the path is not rewritten.
+    pub(crate) fn path(&self, path: &Path<'_>) -> Option<Cow<'_, str>> {
+        Some(match (&self.path, &self.prefix) {
             (Some(whole), _) => whole.into(),
             (None, Some((matched, replacement))) => match path.after(matched) {
                 "" if replacement.is_empty() => "/".into(),
                 rest => format!("{replacement}{rest}").into(),
             },
-            (None, None) => Cow::Borrowed(&path.normal),
-        }
+            (None, None) => return None,
+        })
     }
 }

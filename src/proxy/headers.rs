@@ -29,7 +29,40 @@ pub(crate) fn split_host(authority: &str) -> Option<(&str, Option<u16>)> {
     is_valid.then_some((host, port))
 }
 
-fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+/// The first value. Empty if there is none, or if it is not ASCII.
+pub(crate) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
+    headers
+        .get(name)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+}
+
+pub(crate) fn remove_where(headers: &mut HeaderMap, unwanted: impl Fn(&str) -> bool) {
+    let names: Vec<_> = headers
+        .keys()
+        .filter(|name| unwanted(name.as_str()))
+        .cloned()
+        .collect();
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+/// Removes all headers that a CGI-style backend reads as `name`.
+pub(crate) fn remove_spellings(headers: &mut HeaderMap, name: &str) {
+    let fold = |byte: u8| {
+        if byte.is_ascii_alphanumeric() {
+            byte
+        } else {
+            b'-'
+        }
+    };
+    remove_where(headers, |other| {
+        other.bytes().map(fold).eq(name.bytes().map(fold))
+    });
+}
+
+pub(crate) fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let values = headers
         .get_all(name)
         .into_iter()
@@ -37,11 +70,11 @@ fn tokens(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     values.flat_map(|value| value.split(',')).map(str::trim)
 }
 
-fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
+pub(crate) fn has_token(headers: &HeaderMap, name: HeaderName, token: &str) -> bool {
     tokens(headers, name).any(|found| found.eq_ignore_ascii_case(token))
 }
 
-fn is_hop_by_hop(name: &str) -> bool {
+pub(crate) fn is_hop_by_hop(name: &str) -> bool {
     matches!(
         name,
         "connection"
@@ -59,13 +92,14 @@ fn is_hop_by_hop(name: &str) -> bool {
 /// Whether only the proxy may send it. CGI-style backends read `_` as `-`.
 fn is_reserved(name: &str) -> bool {
     match name {
-        "forwarded" | "x-orc-caller" | "x-real-ip" => true,
-        _ if name.starts_with("x_") || name.starts_with("x-") && name.contains('_') => {
+        "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" => true,
+        _ if name.starts_with("ssl-client-") => true,
+        _ if (name.starts_with('x') || name.starts_with("ssl")) && name.contains('_') => {
             is_reserved(&name.replace('_', "-"))
         }
         _ => matches!(
             name.strip_prefix("x-forwarded-"),
-            Some("for" | "host" | "port" | "proto")
+            Some("for" | "host" | "port" | "prefix" | "proto")
         ),
     }
 }

@@ -10,21 +10,32 @@
 //! ```
 //!
 //! The main thread (`process`) answers the daemon and accepts connections. Each `connection` then stays on one worker
-//! thread, where `handler` matches its requests against the `table` and `forward` sends them to an `endpoint`.
+//! thread, where `decision` matches its requests against the `table` and `forward` sends them to an `endpoint`.
 
+mod access_log;
+mod admission;
 mod attempt;
+mod backend_tls;
 mod client;
+mod client_certificate;
+mod compress;
 mod connection;
 mod control;
+mod cors;
+mod decision;
 mod endpoint;
 mod filters;
 mod forward;
+mod guard;
 mod handler;
 mod headers;
+mod http1;
 mod limit;
 mod metrics;
 mod mirror;
+mod origin;
 mod otlp;
+mod password;
 mod path;
 mod pool;
 mod ports;
@@ -45,7 +56,8 @@ mod workers;
 pub use crate::control::Control;
 pub use crate::ports::Options;
 pub use crate::process::run;
-pub use crate::tls::check_certificate;
+pub use crate::route::check_route;
+pub use crate::tls::{check_ca, check_certificate};
 
 #[cfg(test)]
 mod tests;

@@ -27,6 +27,7 @@ pub(crate) fn start(state: &Arc<State>, upstream: &str, original: &Outbound) {
         body: Replay::default(),
         is_grpc: original.is_grpc,
         upgrade: None,
+        hints: None,
     };
     tokio::spawn(tokio::time::timeout(MIRROR_TIMEOUT, async move {
         let (_permit, policy) = (permit, Policy::default());

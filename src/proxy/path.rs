@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 pub(crate) struct Path<'a> {
-    /// What the backend gets.
+    raw: &'a str,
     pub(crate) normal: Cow<'a, str>,
     /// With `%2F` as a separator, if there is one. Many backends decode it before they route.
     decoded: Option<String>,
@@ -21,7 +21,11 @@ impl<'a> Path<'a> {
             |pair: &[u8]| !matches!(pair, [b'/', b'/' | b'.'] | [_, b'%' | b'\\' | 0x80..]);
         if bytes.windows(2).all(is_plain) {
             let (normal, decoded) = (raw.into(), None);
-            return Some(Self { normal, decoded });
+            return Some(Self {
+                raw,
+                normal,
+                decoded,
+            });
         }
         let normal = resolve_segments(&normalize_escapes(raw)?);
         let separated = normal.replace("%2F", "/");
@@ -36,6 +40,7 @@ impl<'a> Path<'a> {
         Some(Self {
             decoded: (separated != normal).then(|| resolve_segments(&separated)),
             normal: normal.into(),
+            raw,
         })
     }
 
@@ -44,8 +49,27 @@ impl<'a> Path<'a> {
         self.decoded.as_deref().unwrap_or(&self.normal)
     }
 
+    /// The path as the client wrote it, which signatures and object keys depend on. It is normalized only where a
+    /// backend could take it for another route's: with dot segments, or a leading `//`, which reads as a host.
+    pub(crate) fn original(&self) -> &str {
+        if matches!(self.normal, Cow::Borrowed(_)) {
+            return self.raw;
+        }
+        let has_dots = |path: String| path.split('/').any(|segment| matches!(segment, "." | ".."));
+        if self.raw.starts_with("//") || normalize_escapes(self.raw).is_none_or(has_dots) {
+            &self.normal
+        } else {
+            self.raw
+        }
+    }
+
     /// What follows a prefix that matches.
     pub(crate) fn after(&self, prefix: &str) -> &str {
+        if let Some(rest) = strip_segments(self.original(), prefix)
+            && !rest.starts_with("//")
+        {
+            return rest;
+        }
         let rest = strip_segments(&self.normal, prefix);
         rest.or_else(|| strip_segments(self.matched(), prefix))
             .unwrap_or_default()

@@ -12,9 +12,11 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use rustix::net::sockopt;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use crate::backend_tls::Connector;
 use crate::replay::Reader;
 use crate::workers::{self, MAX_WORKERS};
 
@@ -134,21 +136,44 @@ impl Pool {
         }
     }
 
-    pub(crate) async fn connect(&self, address: SocketAddr, h2: bool) -> io::Result<Connection> {
+    pub(crate) async fn connect(
+        &self,
+        address: SocketAddr,
+        tls: Option<&Connector>,
+        h2: bool,
+    ) -> io::Result<Connection> {
+        let _turn = if h2 {
+            Some(self.shard().connecting.lock().await)
+        } else {
+            None
+        };
+        if h2 && let Some(connection) = self.take(h2, IDLE_TIMEOUT, Instant::now()) {
+            return Ok(connection);
+        }
+        let stream = dial(address).await?;
+        match tls {
+            Some(tls) => {
+                self.handshake(Box::new(tls.connect(stream, h2).await?), h2)
+                    .await
+            }
+            None => self.handshake(stream, h2).await,
+        }
+    }
+
+    async fn handshake<S>(&self, stream: S, h2: bool) -> io::Result<Connection>
+    where
+        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    {
         if !h2 {
             let mut builder = http1::Builder::new();
             builder
                 .max_header_size(MAX_HEADER_BYTES)
                 .max_buf_size(MAX_BUFFER_BYTES)
                 .writev(false);
-            let handshake = builder.handshake(dial(address).await?);
+            let handshake = builder.handshake(TokioIo::new(stream));
             let (sender, connection) = handshake.await.map_err(io::Error::other)?;
             tokio::spawn(connection.with_upgrades());
             return Ok(Connection::Http1(sender));
-        }
-        let _turn = self.shard().connecting.lock().await;
-        if let Some(connection) = self.take(h2, IDLE_TIMEOUT, Instant::now()) {
-            return Ok(connection);
         }
         let mut builder = http2::Builder::new(TokioExecutor::new());
         // The streams belong to different clients, so slow ones must not use up the connection's window.
@@ -157,7 +182,7 @@ impl Pool {
             .initial_connection_window_size(STREAM_WINDOW_BYTES * MAX_STREAMS)
             .max_header_list_size(MAX_HEADER_BYTES as u32)
             .max_send_buf_size(MAX_BUFFER_BYTES);
-        let handshake = builder.handshake(dial(address).await?);
+        let handshake = builder.handshake(TokioIo::new(stream));
         let (sender, connection) = handshake.await.map_err(io::Error::other)?;
         tokio::spawn(connection);
         let sender = Arc::new(sender);
@@ -191,12 +216,12 @@ impl Pool {
     }
 }
 
-async fn dial(address: SocketAddr) -> io::Result<TokioIo<TcpStream>> {
+async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = orc_base::bridge_net::connect(address).await?;
     stream.set_nodelay(true)?;
     // Ends streams and WebSockets to a node that has vanished.
     sockopt::set_socket_keepalive(&stream, true)?;
     sockopt::set_tcp_keepidle(&stream, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepintvl(&stream, KEEPALIVE_INTERVAL)?;
-    Ok(TokioIo::new(stream))
+    Ok(stream)
 }

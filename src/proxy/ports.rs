@@ -33,6 +33,8 @@ pub struct Options {
     pub http_port: u16,
     /// For [`Entry::Https`].
     pub https_port: u16,
+    /// The file for the access log.
+    pub access_log: Option<PathBuf>,
 }
 
 pub(crate) struct Ports {

@@ -15,6 +15,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
+use crate::access_log::AccessLog;
 use crate::connection::{Port, Server};
 use crate::ports::{Options, Ports};
 use crate::protocol::{self, Command, Reply};
@@ -37,12 +38,24 @@ pub fn run(options: &Options) -> Result<()> {
     let result = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate())?;
         let claim = takeover::claim(&options.socket).await?;
+        let log = open_log(options);
         privileges::drop_all().context(|| "drop the proxy's privileges")?;
-        serve(options, claim, terminate.recv()).await
+        serve(options, claim, log, terminate.recv()).await
     });
     // Does not wait for a name lookup.
     runtime.shutdown_background();
     result
+}
+
+/// A full disk must not stop the routes.
+pub(crate) fn open_log(options: &Options) -> AccessLog {
+    let opened = options
+        .access_log
+        .as_deref()
+        .map(AccessLog::open)
+        .transpose();
+    let logged = opened.inspect_err(|error| tracing::warn!(%error, "open the access log"));
+    logged.ok().flatten().unwrap_or_default()
 }
 
 /// A command whose connection awaits the reply.
@@ -58,9 +71,19 @@ struct Process {
     sessions: JoinSet<Received>,
 }
 
-pub(crate) async fn serve(options: &Options, claim: Claim, stop: impl Future) -> Result<()> {
+pub(crate) async fn serve(
+    options: &Options,
+    claim: Claim,
+    log: AccessLog,
+    stop: impl Future,
+) -> Result<()> {
     let (spans, queue) = otlp::queue();
-    let state = Arc::new(State::new(options.http_port, options.https_port, spans));
+    let state = Arc::new(State::new(
+        options.http_port,
+        options.https_port,
+        spans,
+        log,
+    ));
     let server = Arc::new(Server::new(state.clone())?);
     let tables = state.clone();
     tokio::spawn(otlp::export(queue, move || {
@@ -119,6 +142,7 @@ pub(crate) async fn serve(options: &Options, claim: Claim, stop: impl Future) ->
         let _ = protocol::reply(&mut stream, ()).await;
     }
     server.drain().await;
+    process.state.access_log.close();
     process.state.spans.flush().await;
     Ok(())
 }

@@ -25,6 +25,7 @@ struct Source {
     is_h2: bool,
     length: Option<u64>,
     received: usize,
+    max_bytes: Option<u64>,
     /// All that was received, or nothing. A copy, because a slice would keep a whole read buffer alive.
     kept: Vec<u8>,
     keeps: bool,
@@ -39,7 +40,7 @@ struct Source {
 }
 
 impl Replay {
-    pub(crate) fn new(incoming: Incoming, is_h2: bool) -> Self {
+    pub(crate) fn new(incoming: Incoming, is_h2: bool, max_bytes: Option<u64>) -> Self {
         if incoming.is_end_stream() {
             return Self(None);
         }
@@ -47,6 +48,7 @@ impl Replay {
         Self::from(Source {
             incoming: Some(incoming),
             is_h2,
+            max_bytes,
             length,
             keeps: length.is_none_or(|length| length <= MAX_REPLAY_BYTES as u64),
             ..Source::default()
@@ -109,6 +111,15 @@ impl Replay {
         self.inspect(|source| source.waker.is_some()) == Some(true)
     }
 
+    /// Whether all of it has been read from the client.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.inspect(|source| source.incoming.is_none()) != Some(false)
+    }
+
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.inspect(|source| source.is_too_large()) == Some(true)
+    }
+
     /// Whether the client's body was malformed or cut short.
     pub(crate) fn has_failed(&self) -> bool {
         self.inspect(|source| source.has_failed) == Some(true)
@@ -116,6 +127,10 @@ impl Replay {
 }
 
 impl Source {
+    fn is_too_large(&self) -> bool {
+        self.max_bytes.is_some_and(|max| self.received as u64 > max)
+    }
+
     fn keep(&mut self, data: &[u8]) {
         self.received += data.len();
         self.keeps &= self.received <= MAX_REPLAY_BYTES;
@@ -180,6 +195,10 @@ impl Body for Reader {
             match frame.map(|frame| frame.map(Frame::into_data)) {
                 Some(Ok(Ok(data))) => {
                     source.keep(&data);
+                    if source.is_too_large() {
+                        source.has_failed = true;
+                        return Poll::Ready(Some(Err("the body is too large".into())));
+                    }
                     this.offset = source.received;
                     if is_last {
                         source.finish();

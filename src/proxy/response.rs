@@ -8,15 +8,19 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body_util::{Either, Full};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
-use hyper::header::{self, HeaderValue};
-use hyper::{Response, StatusCode};
+use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::{Response, StatusCode, Version};
 use tokio::time::Instant;
 
+use crate::access_log::Record;
 use crate::client::Client;
+use crate::compress::{BodyError, Coding, Compressor};
 use crate::endpoint::Lease;
+use crate::forward::Answer;
 use crate::otlp::Span;
 use crate::route::Route;
 use crate::upstream::Active;
+use crate::{cors, headers};
 
 /// nginx's code for a client that left before the response.
 const CLIENT_CLOSED_REQUEST: u16 = 499;
@@ -27,6 +31,10 @@ pub(crate) struct Exchange {
     pub(crate) start: Instant,
     route: Option<Arc<Route>>,
     pub(crate) span: Option<Box<Span>>,
+    pub(crate) record: Option<Box<Record>>,
+    /// For the response.
+    pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
+    pub(crate) coding: Option<Coding>,
     status: Option<u16>,
 }
 
@@ -38,6 +46,9 @@ impl Exchange {
             start: Instant::now(),
             route: None,
             span: None,
+            record: None,
+            added_headers: Vec::new(),
+            coding: None,
             status: None,
         }
     }
@@ -47,17 +58,27 @@ impl Exchange {
         self.route = Some(route);
     }
 
-    pub(crate) fn route(&self) -> Option<&Route> {
-        self.route.as_deref()
-    }
-
-    pub(crate) fn set_status(&mut self, status: StatusCode) {
+    /// Applies the route's filters to the response, and records its status.
+    pub(crate) fn finish(&mut self, response: &mut Response<ResponseBody>) {
+        let status = response.status();
         self.status = Some(status.as_u16());
-        if let Some(route) = &self.route {
-            route
-                .shared
-                .metrics
-                .record(status.as_u16(), self.start.elapsed());
+        let Some(route) = &self.route else { return };
+        route
+            .shared
+            .metrics
+            .record(status.as_u16(), self.start.elapsed());
+        if route.spec.filters.cors.is_some() {
+            cors::clear(response.headers_mut());
+        }
+        for (name, value) in self.added_headers.drain(..) {
+            response.headers_mut().append(name, value);
+        }
+        route.filters.response.apply(response.headers_mut());
+        if route.spec.filters.compress {
+            let coding = self.coding.filter(|_| !response.is_end_stream());
+            let length = response.size_hint().exact();
+            response.body_mut().compressor =
+                Compressor::start(coding, status, response.headers_mut(), length);
         }
     }
 }
@@ -78,6 +99,11 @@ impl Drop for Exchange {
             (span.status, span.duration) = (self.status, now - self.start);
             self.client.state.spans.push(span);
         }
+        if let Some(mut record) = self.record.take() {
+            record.status = self.status.unwrap_or(CLIENT_CLOSED_REQUEST);
+            record.seconds = (now - self.start).as_micros() as f64 / 1e6;
+            self.client.state.access_log.push(record);
+        }
         let mut activity = self.client.activity.lock();
         activity.requests -= 1;
         activity.last_finished = Some(now);
@@ -86,14 +112,16 @@ impl Drop for Exchange {
 
 pub(crate) struct ResponseBody {
     content: Either<Incoming, Full<Bytes>>,
+    compressor: Option<Box<Compressor>>,
     pub(crate) upstream: Option<(Lease, Active)>,
     pub(crate) exchange: Option<Exchange>,
 }
 
 impl ResponseBody {
-    pub(crate) fn streamed(body: Incoming, lease: Lease, active: Active) -> Self {
+    fn streamed(body: Incoming, lease: Lease, active: Active) -> Self {
         Self {
             content: Either::Left(body),
+            compressor: None,
             upstream: Some((lease, active)),
             exchange: None,
         }
@@ -102,22 +130,59 @@ impl ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Bytes;
-    type Error = Box<dyn std::error::Error + Send + Sync>;
+    type Error = BodyError;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Pin::new(&mut self.content).poll_frame(cx)
+        let this = self.get_mut();
+        let content = Pin::new(&mut this.content);
+        let polled = match &mut this.compressor {
+            Some(compressor) => compressor.poll_frame(content, cx),
+            None => content.poll_frame(cx),
+        };
+        if let Some(Exchange {
+            record: Some(record),
+            ..
+        }) = &mut this.exchange
+            && let Poll::Ready(Some(Ok(frame))) = &polled
+        {
+            record.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {
-        self.content.is_end_stream()
+        self.compressor.is_none() && self.content.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.content.size_hint()
+        if self.compressor.is_some() {
+            SizeHint::default()
+        } else {
+            self.content.size_hint()
+        }
     }
+}
+
+/// An endpoint's response, as the client gets it.
+pub(crate) fn relay(
+    Answer {
+        response,
+        lease,
+        active,
+    }: Answer,
+) -> Response<ResponseBody> {
+    let mut response = response.map(|body| ResponseBody::streamed(body, lease, active));
+    *response.version_mut() = Version::HTTP_11;
+    let is_upgrade = response.status() == StatusCode::SWITCHING_PROTOCOLS;
+    let protocol = is_upgrade.then(|| response.headers().get(header::UPGRADE).cloned());
+    headers::clean_response(response.headers_mut());
+    if let Some(protocol) = protocol.flatten() {
+        headers::set_upgrade(response.headers_mut(), protocol);
+    }
+    response
 }
 
 pub(crate) fn fixed(
@@ -128,6 +193,7 @@ pub(crate) fn fixed(
     let content = Either::Right(Full::new(body.into()));
     let mut response = Response::new(ResponseBody {
         content,
+        compressor: None,
         upstream: None,
         exchange: None,
     });
@@ -158,4 +224,8 @@ pub(crate) fn own(status: StatusCode) -> Response<ResponseBody> {
         _ => "",
     };
     text(status, format!("{status}{reason}\n"))
+}
+
+pub(crate) fn refusal(status: StatusCode, reason: &str) -> Response<ResponseBody> {
+    text(status, format!("{status}: {reason}\n"))
 }

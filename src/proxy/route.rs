@@ -1,5 +1,7 @@
 //! One validated route: its conditions, and the choice among its backends.
 
+use std::borrow::Cow;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::header::HeaderName;
@@ -11,6 +13,7 @@ use parking_lot::Mutex;
 use regex_lite::Regex;
 
 use crate::filters::{self, Filters};
+use crate::guard::Guard;
 use crate::limit::Limiter;
 use crate::metrics::Metrics;
 use crate::path::{Path, strip_segments};
@@ -26,6 +29,7 @@ pub(crate) struct Route {
     pub(crate) spec: spec::Route,
     pub(crate) shared: Arc<Shared>,
     pub(crate) filters: Filters,
+    pub(crate) guard: Option<Guard>,
     path: Pattern,
     headers: Vec<(HeaderName, Pattern)>,
     query: Vec<(String, Pattern)>,
@@ -35,6 +39,7 @@ pub(crate) struct Route {
 
 /// The parts of a request that routes have conditions on, besides the host.
 pub(crate) struct Facts<'a> {
+    pub(crate) local: IpAddr,
     pub(crate) method: &'a Method,
     pub(crate) path: &'a str,
     pub(crate) query: &'a str,
@@ -89,6 +94,28 @@ impl Pattern {
     }
 }
 
+/// Checks that the proxy can serve a route. One that fails answers 503.
+pub fn check_route(route: &spec::Route) -> Result<()> {
+    Route::new(route, Arc::default()).map(drop)
+}
+
+/// A regular expression for at least the paths that an invalid pattern was meant for.
+fn widen(pattern: &str) -> String {
+    let pattern = pattern
+        .trim_start_matches("(?i)")
+        .trim_start_matches("(?:")
+        .trim_start_matches('^');
+    let is_special =
+        |character: char| !character.is_ascii_alphanumeric() && !"/-_".contains(character);
+    let end = match pattern.find(is_special) {
+        // Another alternative may begin differently.
+        _ if pattern.replace("|$", "").contains('|') => 0,
+        Some(end) if pattern[end..].starts_with(['?', '*', '{']) => end.saturating_sub(1),
+        end => end.unwrap_or(pattern.len()),
+    };
+    format!("(?i){}.*", &pattern[..end])
+}
+
 impl Route {
     pub(crate) fn new(spec: &spec::Route, shared: Arc<Shared>) -> Result<Self> {
         if let Some(limit) = spec.policy.rate_limit
@@ -116,6 +143,7 @@ impl Route {
             spec: spec.clone(),
             shared,
             filters: Filters::new(&spec.filters, prefix)?,
+            guard: Guard::new(&spec.access)?,
             path,
             headers: (spec.matcher.headers.iter())
                 .map(|(name, value)| Ok((filters::header_name(name)?, Pattern::text(value)?)))
@@ -125,6 +153,105 @@ impl Route {
                 .collect::<Result<_>>()?,
             credits: Mutex::new(vec![0; spec.backends.len()]),
         })
+    }
+
+    /// Takes the place of an invalid route, so that its requests reach no broader one. Invalid conditions match
+    /// nothing, unless the route is protected.
+    pub(crate) fn blocked(invalid: &spec::Route, shared: Arc<Shared>) -> Option<Self> {
+        let mut matcher = invalid.matcher.clone();
+        if !invalid.access.is_open() || invalid.policy.allow.is_some() {
+            let (PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::Regex(path)) =
+                &invalid.matcher.path;
+            if Pattern::path(&matcher.path).is_err() {
+                matcher.path = PathMatch::Regex(widen(path));
+            }
+            matcher.headers.retain(|name, value| {
+                filters::header_name(name).is_ok() && Pattern::text(value).is_ok()
+            });
+            matcher
+                .query
+                .retain(|_, value| Pattern::text(value).is_ok());
+        }
+        let mut spec = spec::Route {
+            name: invalid.name.clone(),
+            matcher,
+            except_hosts: invalid.except_hosts.clone(),
+            ..spec::Route::default()
+        };
+        spec.access.blocked = true;
+        Self::new(&spec, shared).ok()
+    }
+
+    pub(crate) fn excepts(&self, host: &str) -> bool {
+        let mut names = self.spec.except_hosts.iter();
+        names.any(|name| {
+            name.strip_prefix('*')
+                .map_or(name == host, |domain| host.ends_with(domain))
+        })
+    }
+
+    pub(crate) fn listens_on(&self, local: IpAddr) -> bool {
+        let addresses = &self.spec.matcher.addresses;
+        addresses.is_empty() || addresses.contains(&local)
+    }
+
+    /// Whether it takes all requests for its host.
+    pub(crate) fn matches_everything(&self) -> bool {
+        matches!(&self.path, Pattern::Prefix(prefix) if prefix.is_empty())
+            && self.spec.matcher.method.is_none()
+            && self.headers.is_empty()
+            && self.query.is_empty()
+    }
+
+    /// Whether it only redirects to the same URL with HTTPS.
+    pub(crate) fn upgrades_to_https(&self) -> bool {
+        self.spec.filters.redirect.as_ref().is_some_and(|redirect| {
+            redirect.scheme.as_deref() == Some("https") && redirect.to == spec::Rewrite::default()
+        })
+    }
+
+    /// The path for the backend or the redirect. A template may add a query. `None` if captures form a dot segment.
+    pub(crate) fn target<'a>(&'a self, path: &'a Path<'_>) -> Option<Cow<'a, str>> {
+        // A backend that does not decode must also see a path of this route.
+        let original = path.original();
+        let written = if original == path.normal || self.path.matches(original) {
+            original
+        } else {
+            &*path.normal
+        };
+        let Some(template) = &self.filters.rewrite.template else {
+            return Some(self.filters.rewrite.path(path).unwrap_or(written.into()));
+        };
+        let captures = match &self.path {
+            Pattern::Regex(regex) => regex
+                .captures(written)
+                .or_else(|| regex.captures(path.matched())),
+            Pattern::Exact(_) | Pattern::Prefix(_) => None,
+        };
+        let mut parts = template.split('$');
+        let mut target = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let Some(digit @ b'1'..=b'9') = part.bytes().next() else {
+                target.extend(["$", part]);
+                continue;
+            };
+            let group = captures
+                .as_ref()
+                .and_then(|captures| captures.get(usize::from(digit - b'0')));
+            let text = group.map_or("", |group| group.as_str());
+            if target.contains('?') {
+                target += &text.replace('&', "%26").replace('+', "%2B");
+            } else if target == "/" {
+                target += text.trim_start_matches('/');
+            } else {
+                target += text;
+            }
+            target += &part[1..];
+        }
+        // `/files(.*)` to `/public/$1` must not turn `/files../key` into `/public/../key`.
+        let rewritten = target.split('?').next()?;
+        let is_safe = Path::new(rewritten)?.original() == rewritten;
+        is_safe.then_some(target.into())
     }
 
     pub(crate) fn matches(&self, facts: &Facts<'_>) -> bool {
@@ -140,6 +267,7 @@ impl Route {
         };
         let method = self.spec.matcher.method.as_deref();
         self.path.matches(facts.path)
+            && self.listens_on(facts.local)
             && method.is_none_or(|method| method == facts.method)
             && self.headers.iter().all(has_header)
             && self.query.iter().all(has_parameter)

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use orc_host::ingress::table::RouteTable;
 use tokio::sync::{Semaphore, watch};
 
+use crate::access_log::AccessLog;
 use crate::otlp::Spans;
 use crate::table::Table;
 
@@ -17,6 +18,7 @@ pub(crate) struct State {
     pub(crate) demand: watch::Sender<Demand>,
     pub(crate) mirrors: Arc<Semaphore>,
     pub(crate) spans: Spans,
+    pub(crate) access_log: AccessLog,
     pub(crate) draining: AtomicBool,
     pub(crate) http_port: u16,
     pub(crate) https_port: u16,
@@ -31,12 +33,18 @@ pub(crate) struct Demand {
 }
 
 impl State {
-    pub(crate) fn new(http_port: u16, https_port: u16, spans: Spans) -> Self {
+    pub(crate) fn new(
+        http_port: u16,
+        https_port: u16,
+        spans: Spans,
+        access_log: AccessLog,
+    ) -> Self {
         Self {
             tables: watch::Sender::default(),
             demand: watch::Sender::default(),
             mirrors: Arc::new(Semaphore::new(MAX_MIRRORS)),
             spans,
+            access_log,
             draining: AtomicBool::new(false),
             http_port,
             https_port,

@@ -7,11 +7,16 @@ use std::sync::{Arc, Weak};
 use foldhash::HashMap;
 use hyper::Uri;
 use hyper::header::HeaderValue;
+use orc_base::Result;
 use orc_base::error::excerpt;
+use orc_host::ingress::access::{AddressRange, BackendTls, MissingCertificate};
 use orc_host::ingress::table::{Entry, RouteTable};
 use orc_host::ingress::traffic::Traffic;
+use rustls::server::danger::ClientCertVerifier;
 use tokio::time::Instant;
 
+use crate::backend_tls::Connector;
+use crate::client_certificate::handshake_verifier;
 use crate::endpoint::Endpoint;
 use crate::otlp;
 use crate::route::{Facts, Route, Shared};
@@ -25,7 +30,8 @@ pub(crate) struct Table {
     /// By route name.
     pub(crate) names: BTreeMap<String, Arc<Shared>>,
     pub(crate) upstreams: HashMap<String, Arc<Upstream>>,
-    endpoints: HashMap<SocketAddr, Arc<Endpoint>>,
+    /// By address and the identity of the TLS connector, so that a connection serves only those who verified it.
+    endpoints: HashMap<(SocketAddr, Option<usize>), Arc<Endpoint>>,
     /// Endpoints of earlier tables that may still be in use.
     departed: Vec<Weak<Endpoint>>,
     /// The entry for each original destination that has internal routes.
@@ -34,6 +40,9 @@ pub(crate) struct Table {
     pub(crate) challenges: BTreeMap<String, String>,
     pub(crate) certificates: Certificates,
     pub(crate) collector: Option<Uri>,
+    pub(crate) trusted_proxies: Vec<AddressRange>,
+    pub(crate) proxy_protocol: Vec<AddressRange>,
+    pub(crate) access_log: bool,
     errors: Vec<String>,
 }
 
@@ -49,6 +58,9 @@ impl Table {
         let mut next = Self {
             generation: self.generation + 1,
             challenges: spec.challenges.clone(),
+            trusted_proxies: spec.trusted_proxies.clone(),
+            proxy_protocol: spec.proxy_protocol.clone(),
+            access_log: spec.access_log,
             ..Self::default()
         };
         next.add_routes(spec, self);
@@ -83,40 +95,67 @@ impl Table {
         for route in &spec.routes {
             let (name, matcher) = (&route.name, &route.matcher);
             let compiled = match known.get(&(name, matcher)) {
-                Some(&known) if known.spec == *route => Ok(known.clone()),
+                Some(&known) if known.spec == *route => Some(known.clone()),
                 _ => {
                     let shared = self.names.get(name).or(previous.names.get(name));
-                    Route::new(route, shared.cloned().unwrap_or_default()).map(Arc::new)
+                    let shared = shared.cloned().unwrap_or_default();
+                    match Route::new(route, shared.clone()) {
+                        Ok(route) => Some(Arc::new(route)),
+                        Err(error) => {
+                            self.errors.push(format!("route {name}: {error}"));
+                            Route::blocked(route, shared).map(Arc::new)
+                        }
+                    }
                 }
             };
-            match compiled {
-                Ok(route) => {
-                    self.names.insert(name.clone(), route.shared.clone());
-                    let hosts = self.entries.entry(matcher.entry.clone()).or_default();
-                    let routes = hosts.entry(host_key(&matcher.host).to_owned());
-                    routes.or_default().push(route);
-                }
-                Err(error) => self.errors.push(format!("route {name}: {error}")),
+            if let Some(route) = compiled {
+                self.names.insert(name.clone(), route.shared.clone());
+                let hosts = self.entries.entry(matcher.entry.clone()).or_default();
+                let routes = hosts.entry(host_key(&matcher.host).to_owned());
+                routes.or_default().push(route);
             }
+        }
+    }
+
+    /// Reuses the upstream's connector, and thereby its connections, if its settings are unchanged.
+    fn connector(&self, upstream: &str, spec: &BackendTls) -> Result<Arc<Connector>> {
+        match self
+            .upstreams
+            .get(upstream)
+            .and_then(|known| known.tls.as_ref())
+        {
+            Some(known) if known.spec == *spec => Ok(known.clone()),
+            _ => Connector::new(spec).map(Arc::new),
         }
     }
 
     fn add_upstreams(&mut self, spec: &RouteTable, previous: &Self) {
         for (name, upstream) in &spec.upstreams {
+            let (tls, addresses) = match upstream
+                .tls
+                .as_ref()
+                .map(|tls| previous.connector(name, tls))
+                .transpose()
+            {
+                Ok(tls) => (tls, &upstream.endpoints[..]),
+                Err(error) => {
+                    self.errors.push(format!("TLS to {name}: {error}"));
+                    (None, &[][..])
+                }
+            };
             let endpoint = |&address: &SocketAddr| {
-                let inherited = || match previous.endpoints.get(&address) {
+                let key = (address, tls.as_ref().map(|tls| Arc::as_ptr(tls).addr()));
+                let inherited = || match previous.endpoints.get(&key) {
                     Some(endpoint) => endpoint.clone(),
-                    None => Arc::new(Endpoint::new(address)),
+                    None => Arc::new(Endpoint::new(address, tls.clone())),
                 };
-                self.endpoints
-                    .entry(address)
-                    .or_insert_with(inherited)
-                    .clone()
+                self.endpoints.entry(key).or_insert_with(inherited).clone()
             };
             let counters = previous.upstreams.get(name).map(|old| old.counters.clone());
             let compiled = Upstream {
                 name: name.clone(),
-                endpoints: upstream.endpoints.iter().map(endpoint).collect(),
+                endpoints: addresses.iter().map(endpoint).collect(),
+                tls,
                 h2c: upstream.h2c,
                 wait: upstream.wait,
                 counters: counters.unwrap_or_default(),
@@ -138,8 +177,11 @@ impl Table {
     }
 
     fn missing_from(&self, next: &Self) -> impl Iterator<Item = &Arc<Endpoint>> {
-        let endpoints = self.endpoints.values();
-        endpoints.filter(|endpoint| !next.endpoints.contains_key(&endpoint.address))
+        let missing = self
+            .endpoints
+            .iter()
+            .filter(|(key, _)| !next.endpoints.contains_key(*key));
+        missing.map(|(_, endpoint)| endpoint)
     }
 
     pub(crate) fn retire_endpoints(&self, next: &Self) {
@@ -149,18 +191,57 @@ impl Table {
 
     /// `host` is in lower case, without a port or a trailing dot.
     pub(crate) fn find(&self, entry: &Entry, host: &str, facts: &Facts<'_>) -> Option<&Arc<Route>> {
+        self.search(entry, host, |route| route.matches(facts))
+    }
+
+    /// Visits the routes that may serve `host`, in order of precedence, until one is accepted.
+    fn search<'a>(
+        &'a self,
+        entry: &Entry,
+        host: &str,
+        mut accepts: impl FnMut(&'a Route) -> bool,
+    ) -> Option<&'a Arc<Route>> {
         let hosts = self.entries.get(entry)?;
-        let first = |key: &str, deep: bool| {
+        let mut first = |key: &str, deep: bool| {
             let mut routes = hosts.get(key)?.iter();
-            routes.find(|route| (!deep || route.spec.matcher.deep_wildcard) && route.matches(facts))
-        };
-        let wildcard = || {
-            let mut dots = host.match_indices('.').enumerate();
-            dots.find_map(|(labels, (start, _))| first(&host[start..], labels > 0))
+            routes.find(|&route| {
+                (!deep || route.spec.matcher.deep_wildcard)
+                    && !route.excepts(host)
+                    && accepts(route)
+            })
         };
         first(host, false)
-            .or_else(wildcard)
+            .or_else(|| {
+                let mut dots = host.match_indices('.').enumerate();
+                dots.find_map(|(labels, (start, _))| first(&host[start..], labels > 0))
+            })
             .or_else(|| first("", false))
+    }
+
+    /// `None` if no route of the server name uses client certificates.
+    pub(crate) fn client_verifier(
+        &self,
+        name: &str,
+        local: IpAddr,
+    ) -> Option<Result<Arc<dyn ClientCertVerifier>>> {
+        let (mut requirements, mut is_mandatory, mut closest) = (Vec::new(), true, None);
+        self.search(&Entry::Https, name, |route| {
+            if !route.listens_on(local) {
+                return false;
+            }
+            let own = route
+                .guard
+                .as_ref()
+                .and_then(|guard| guard.certificate.as_ref());
+            let host = &route.spec.matcher.host;
+            if *closest.get_or_insert(host) == host && !route.spec.access.blocked {
+                is_mandatory &=
+                    own.is_some_and(|own| own.missing == MissingCertificate::FailHandshake);
+            }
+            requirements.extend(own);
+            route.matches_everything()
+        });
+        (!requirements.is_empty()).then(|| handshake_verifier(&requirements, is_mandatory))
     }
 
     /// The route that now has the requests of `old`.
@@ -190,14 +271,21 @@ impl Table {
         let now = Instant::now();
         let mut draining: Vec<_> = (self.departed.iter().filter_map(Weak::upgrade))
             .filter(|endpoint| {
-                endpoint.is_busy() && !self.endpoints.contains_key(&endpoint.address)
+                endpoint.is_busy() && !self.endpoints.keys().any(|key| key.0 == endpoint.address)
             })
             .map(|endpoint| endpoint.address)
             .collect();
         draining.sort();
         draining.dedup();
+        let refused = self.upstreams.values().filter_map(|upstream| {
+            let error = upstream
+                .endpoints
+                .iter()
+                .find_map(|endpoint| endpoint.tls_error())?;
+            Some(format!("TLS to {}: {error}", upstream.name))
+        });
         Traffic {
-            errors: self.errors.clone(),
+            errors: self.errors.iter().cloned().chain(refused).collect(),
             routes: (self.names.iter())
                 .map(|(name, shared)| (name.clone(), shared.metrics.traffic(now)))
                 .collect(),

@@ -15,6 +15,21 @@ pub fn check_certificate(pair: &KeyPair) -> Result<()> {
     parse(pair).map(drop)
 }
 
+/// Checks that `pem` has a certificate that can serve as a root.
+pub fn check_ca(pem: &str) -> Result<()> {
+    parse_roots(pem).map(drop)
+}
+
+pub(crate) fn parse_roots(pem: &str) -> Result<orc_tls::Certificates> {
+    let roots = orc_tls::certificates(pem.as_bytes())?;
+    let (valid, _) =
+        rustls::RootCertStore::empty().add_parsable_certificates(roots.iter().cloned());
+    if valid == 0 {
+        return Err(Error::invalid("no valid CA certificate in PEM found"));
+    }
+    Ok(roots)
+}
+
 fn parse(pair: &KeyPair) -> Result<CertifiedKey> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect();
     // The parser's errors quote the input, which may be a key.

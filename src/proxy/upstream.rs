@@ -10,6 +10,7 @@ use orc_host::ingress::table::Breaker;
 use orc_host::ingress::traffic::UpstreamTraffic;
 use tokio::time::Instant;
 
+use crate::backend_tls::Connector;
 use crate::endpoint::{Endpoint, Lease};
 
 /// Requests that wait for one upstream. Further ones get 503.
@@ -22,6 +23,7 @@ const SHARE_FAILURE: Duration = Duration::from_millis(2);
 pub(crate) struct Upstream {
     pub(crate) name: String,
     pub(crate) endpoints: Vec<Arc<Endpoint>>,
+    pub(crate) tls: Option<Arc<Connector>>,
     pub(crate) h2c: bool,
     pub(crate) wait: Duration,
     pub(crate) counters: Arc<Counters>,

@@ -39,6 +39,9 @@ enum Command {
         /// Network namespace of the containers' bridges [default: the current one]
         #[arg(long)]
         network: Option<std::path::PathBuf>,
+        /// File for the access log
+        #[arg(long)]
+        access_log: Option<std::path::PathBuf>,
         #[command(flatten)]
         listen: daemon::ingress::Listen,
     },
@@ -106,11 +109,12 @@ impl Daemon {
             Some(Command::Proxy {
                 control,
                 network,
+                access_log,
                 listen,
             }) => {
                 return Some(
                     listen
-                        .serve(control.clone(), network.as_deref())
+                        .serve(control.clone(), network.as_deref(), access_log.clone())
                         .map(|()| OK)
                         .map_err(Failure::from),
                 );

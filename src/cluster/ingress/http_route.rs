@@ -419,5 +419,6 @@ fn rewrite(spec: &Value) -> Rewrite {
         host: owned(&spec["hostname"]),
         path: owned(&spec["path"]["replaceFullPath"]),
         prefix: owned(&spec["path"]["replacePrefixMatch"]),
+        template: None,
     }
 }

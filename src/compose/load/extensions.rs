@@ -5,7 +5,10 @@ use std::fmt::Display;
 
 use orc_base::schedule::Schedule;
 use orc_base::{Result, spelling};
-use orc_host::ingress::settings::{Breaker, Canary, Fallback, RateLimit, RouteSettings, Tls};
+use orc_host::ingress::settings::{
+    BackendTrust, BasicAuth, Breaker, Canary, ClientCertificate, Cors, Fallback, ForwardAuth,
+    RateLimit, RouteSettings,
+};
 use orc_host::swarm::autoscale::{self, Autoscale};
 use serde::de::{self, DeserializeOwned, Visitor};
 
@@ -161,9 +164,14 @@ impl Checker<'_> {
     fn route(&mut self, node: &Node, trail: &Trail<'_>) -> Result<()> {
         let mut is_valid = self.keys(Some(node), trail, fields::<RouteSettings>())?;
         for (key, known) in [
+            ("backend_tls", fields::<BackendTrust>()),
+            ("basic_auth", fields::<BasicAuth>()),
             ("breaker", fields::<Breaker>()),
             ("canary", fields::<Canary>()),
+            ("client_certificate", fields::<ClientCertificate>()),
+            ("cors", fields::<Cors>()),
             ("fallback", fields::<Fallback>()),
+            ("forward_auth", fields::<ForwardAuth>()),
             ("rate_limit", fields::<RateLimit>()),
             ("tls", &["secret"]),
         ] {
@@ -178,7 +186,7 @@ impl Checker<'_> {
             for name in route.services() {
                 self.reference(node, trail, "service", name)?;
             }
-            if let Some(Tls::Secret(name)) = &route.tls {
+            for (_, name, _) in route.secrets() {
                 self.reference(node, trail, "secret", name)?;
             }
         }

@@ -1,7 +1,7 @@
 //! `x-orc-route` of a service, checked against its project.
 
 use orc_base::{Context as _, Error, Result};
-use orc_host::ingress::settings::{RouteSettings, Tls};
+use orc_host::ingress::settings::RouteSettings;
 
 use crate::model::Project;
 use crate::model::service::Service;
@@ -19,20 +19,14 @@ pub(crate) fn routes(project: &Project, service: &Service) -> Result<Vec<RouteSe
         {
             return Err(project.no_such_service(name));
         }
-        if let Some(name) = secrets(&routes).find(|name| !project.secrets.contains_key(*name)) {
-            return Err(Error::invalid(format!(
-                "tls: secret {name} is not declared"
-            )));
+        for (key, name, _) in routes.iter().flat_map(RouteSettings::secrets) {
+            if !project.secrets.contains_key(name) {
+                return Err(Error::invalid(format!(
+                    "{key}: secret {name} is not declared"
+                )));
+            }
         }
         Ok(routes)
     });
     checked.context(|| "x-orc-route")
-}
-
-/// The keys of the secrets that hold certificates.
-pub(crate) fn secrets(routes: &[RouteSettings]) -> impl Iterator<Item = &str> {
-    routes.iter().filter_map(|route| match &route.tls {
-        Some(Tls::Secret(name)) => Some(name.as_str()),
-        Some(Tls::Auto) | None => None,
-    })
 }

@@ -1,10 +1,11 @@
 //! The step that changes a project's routes. They are the daemon's, so no container is recreated for them.
 
 use orc_base::{Context as _, Error, Result};
+use orc_host::ingress::settings::{RouteSettings, SecretUse};
 use orc_host::ingress::table::KeyPair;
 use orc_host::ingress::{RouteChanges, ServiceRoutes};
 
-use crate::lower::routes::{routes, secrets};
+use crate::lower::routes::routes;
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::{Action, Plan};
@@ -77,7 +78,7 @@ fn lower(project: &Project, service: &Service) -> Result<Option<ServiceRoutes>> 
         settings,
         ..ServiceRoutes::default()
     };
-    for name in secrets(&routes) {
+    for (_, name, purpose) in routes.iter().flat_map(RouteSettings::secrets) {
         let source = &project.secrets[name];
         if source.external {
             return Err(Error::unsupported(format!(
@@ -85,8 +86,15 @@ fn lower(project: &Project, service: &Service) -> Result<Option<ServiceRoutes>> 
             )));
         }
         let bytes = content(project, source).context(|| format!("secret {name}"))?;
-        let pair = KeyPair::from_bundle(&String::from_utf8_lossy(&bytes));
-        lowered.certificates.insert(name.to_owned(), pair);
+        let text = String::from_utf8_lossy(&bytes);
+        purpose.check(&text).context(|| format!("secret {name}"))?;
+        if purpose == SecretUse::Certificate {
+            lowered
+                .certificates
+                .insert(name.to_owned(), KeyPair::from_bundle(&text));
+        } else {
+            lowered.secrets.insert(name.to_owned(), text.into_owned());
+        }
     }
     lowered.digest = digest::of(&serde_json::to_string(&lowered)?);
     Ok(Some(lowered))

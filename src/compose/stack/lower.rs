@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orc_base::{Error, Result};
+use orc_base::{Context as _, Error, Result};
 use orc_host::cluster::OVERLAY;
 use orc_host::container::Content;
 use orc_host::network::NetworkSpec;
@@ -149,8 +149,27 @@ fn findings(project: &Project, stack: &mut Stack) -> Vec<Error> {
     refusals
 }
 
+/// Once deployed, a malformed secret would take its route out of service.
+fn check_route_secrets(project: &Project, contents: &Contents) -> Result<()> {
+    let all = project
+        .services
+        .values()
+        .flat_map(|service| crate::lower::routes::routes(project, service));
+    for route in all.flatten() {
+        for (_, name, purpose) in route.secrets() {
+            if let Some(content) = contents.secrets.get(name) {
+                purpose
+                    .check(&String::from_utf8_lossy(&content.0))
+                    .context(|| format!("secret {name}"))?;
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Puts all secrets, configs and files into the stack. The answer is what they are called.
 fn sources(project: &Project, contents: &Contents, stack: &mut Stack) -> Result<Sources> {
+    check_route_secrets(project, contents)?;
     let mut all = Sources::default();
     for (kind, sources, contents) in [
         (SourceKind::Secret, &project.secrets, &contents.secrets),

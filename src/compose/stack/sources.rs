@@ -129,7 +129,7 @@ async fn has_content(
     }
 }
 
-/// Whether a service mounts a secret or config, or has it as a route's certificate.
+/// Whether a service mounts a secret or config, or names it in a route.
 pub(super) fn is_used_by(spec: &ServiceSpec, kind: SourceKind, name: &str) -> bool {
     let mut routes = spec
         .labels

@@ -52,8 +52,11 @@ pub type RouteChanges = BTreeMap<String, Option<ServiceRoutes>>;
 pub struct ServiceRoutes {
     /// The value of `x-orc-route`.
     pub settings: Value,
-    /// The secrets that it names.
+    /// The secrets with server certificates.
     pub certificates: BTreeMap<String, KeyPair>,
+    /// The secrets with password hashes or CA certificates.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, String>,
     /// The client's digest of the other members.
     pub digest: String,
 }

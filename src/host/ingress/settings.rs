@@ -6,11 +6,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use orc_base::error::excerpt;
-use orc_base::units::parse_duration;
+use orc_base::units::{parse_bytes, parse_duration};
 use orc_base::{Error, Result};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+
+use crate::ingress::access::{self, AddressRange};
+use crate::ingress::htpasswd;
 
 /// The label of a Swarm service, and the annotation of a Service, Ingress or HTTPRoute, with route settings.
 pub const ROUTE: &str = "orc.dev/route";
@@ -20,6 +23,15 @@ pub const CANARY: &str = "orc.dev/canary";
 pub const IDLE_TIMEOUT: &str = "orc.dev/idle-timeout";
 
 const MAX_RETRIES: u8 = 10;
+/// The keys that restrict access. An empty value is an error, since it would silently leave the route open.
+const PROTECTIONS: [&str; 6] = [
+    "basic_auth",
+    "forward_auth",
+    "allow_from",
+    "deny_from",
+    "client_certificate",
+    "backend_tls",
+];
 
 /// One route to the service that declares it.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
@@ -64,6 +76,171 @@ pub struct RouteSettings {
     pub canary: Option<Canary>,
     /// The time without requests after which the service stops.
     pub idle_timeout: Option<Scalar<Span>>,
+    /// Passwords.
+    pub basic_auth: Option<BasicAuth>,
+    /// A service that authorizes each request.
+    pub forward_auth: Option<ForwardAuth>,
+    /// The only client addresses that are served.
+    pub allow_from: Option<Vec<AddressRange>>,
+    /// Client addresses that are never served.
+    pub deny_from: Vec<AddressRange>,
+    /// Mutual TLS with clients.
+    pub client_certificate: Option<ClientCertificate>,
+    /// TLS to the service.
+    pub backend_tls: Option<BackendTls>,
+    /// The largest request body.
+    pub max_body_size: Option<Scalar<Size>>,
+    /// Cross-origin resource sharing.
+    pub cors: Option<Cors>,
+    /// Whether text responses are compressed.
+    pub compress: Scalar<bool>,
+    /// Overrides the `access-log` of the ingress.
+    pub access_log: Option<Scalar<bool>>,
+}
+
+/// Basic authentication.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "{secret: NAME}")]
+pub struct BasicAuth {
+    /// A secret with an htpasswd file.
+    pub secret: String,
+    /// Shown in the browser's prompt.
+    pub realm: Option<String>,
+}
+
+/// Forward authentication. See [`access::ForwardAuth`].
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "{service: NAME, path: PATH}")]
+pub struct ForwardAuth {
+    /// The service that is asked.
+    pub service: Scalar<Target>,
+    /// Has no default: the start page of most services would admit everybody.
+    pub path: String,
+    /// Copied from its response to the request.
+    #[serde(default)]
+    pub response_headers: Vec<String>,
+    /// The URL to which the client is redirected instead of getting 401.
+    pub sign_in: Option<String>,
+}
+
+/// Mutual TLS with clients.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "{ca: SECRET}")]
+pub struct ClientCertificate {
+    /// A secret with the trusted CAs.
+    pub ca: String,
+    /// Whether a client without a certificate is served.
+    #[serde(default)]
+    pub optional: Scalar<bool>,
+}
+
+/// TLS to the service.
+#[derive(Debug, Clone, PartialEq)]
+pub enum BackendTls {
+    /// A mapping.
+    Declared(BackendTrust),
+    /// From another notation, with its secrets already read.
+    Resolved(access::BackendTls),
+}
+
+impl<'de> Deserialize<'de> for BackendTls {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        BackendTrust::deserialize(deserializer).map(Self::Declared)
+    }
+}
+
+/// How the service's certificate is verified.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "{ca: SECRET, name: NAME}")]
+pub struct BackendTrust {
+    /// A secret with the trusted CAs. By default those of the node.
+    pub ca: Option<String>,
+    /// The DNS name or URI that the certificate must have.
+    pub name: Option<String>,
+    /// Accepts any certificate.
+    pub insecure: Scalar<bool>,
+}
+
+/// Cross-origin resource sharing.
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "{origins: [ORIGIN]}")]
+pub struct Cors {
+    /// `*`, or such as `https://*.example.com`.
+    pub origins: Vec<String>,
+    /// By default all.
+    pub methods: Option<Vec<String>>,
+    /// The allowed request headers. By default all.
+    pub headers: Option<Vec<String>>,
+    /// The response headers that scripts may read.
+    pub expose: Vec<String>,
+    /// Whether requests may carry cookies.
+    pub credentials: Scalar<bool>,
+    /// How long a preflight may be cached.
+    pub max_age: Option<Scalar<Span>>,
+}
+
+impl Cors {
+    fn check(&self) -> Result<()> {
+        let is_origin = |origin: &String| match origin.split_once("://") {
+            Some((scheme, host)) => {
+                is_name(scheme) && host.trim_start_matches("*.").splitn(2, ':').all(is_name)
+            }
+            None => origin == "*" && !self.credentials.0,
+        };
+        require(
+            !self.origins.is_empty() && self.origins.iter().all(is_origin),
+            "cors.origins: expected origins such as https://example.com, or `*` without `credentials`",
+        )?;
+        let mut names = self
+            .methods
+            .iter()
+            .chain(&self.headers)
+            .flatten()
+            .chain(&self.expose);
+        require(
+            names.all(|name| name == "*" || is_name(name)),
+            "cors: invalid method or header name",
+        )
+    }
+}
+
+/// A positive number of bytes.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Size(pub u64);
+
+impl FromStr for Size {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let bytes = parse_bytes(text)?;
+        require(bytes > 0, "must be more than 0")?;
+        Ok(Self(bytes))
+    }
+}
+
+/// What a route reads from a secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SecretUse {
+    /// A chain and its key.
+    Certificate,
+    /// An htpasswd file.
+    Passwords,
+    /// CA certificates.
+    Authorities,
+}
+
+impl SecretUse {
+    /// Finds the mistakes that need no cryptography, so that a client can refuse them before it changes anything.
+    pub fn check(self, text: &str) -> Result<()> {
+        match self {
+            Self::Certificate => Ok(()),
+            Self::Passwords => htpasswd::parse(text).map(drop),
+            Self::Authorities => require(
+                text.contains("-----END CERTIFICATE-----"),
+                "no CA certificate in PEM found",
+            ),
+        }
+    }
 }
 
 /// A scalar that may be written as text, as it is after interpolation.
@@ -265,6 +442,12 @@ impl RouteSettings {
             value.is_object(),
             "expected a mapping, such as {host: shop.localhost, port: 8000}",
         )?;
+        for key in PROTECTIONS {
+            require(
+                !value.get(key).is_some_and(Value::is_null),
+                &format!("{key}: needs a value"),
+            )?;
+        }
         let mut route: Self = decode(value)?;
         route.internal.take_if(|service| service.0 == "false");
         if let Some(host) = &mut route.host {
@@ -272,6 +455,7 @@ impl RouteSettings {
         }
         route.check_conditions()?;
         route.check_policy()?;
+        route.check_protections()?;
         Ok(route)
     }
 
@@ -284,11 +468,92 @@ impl RouteSettings {
     /// The other services that it names.
     pub fn services(&self) -> impl Iterator<Item = &str> {
         let fallback = self.fallback.iter().flat_map(|fallback| &fallback.service);
-        let targets = self.mirror.iter().chain(fallback);
+        let authorizer = self.forward_auth.iter().map(|auth| &auth.service);
+        let targets = self.mirror.iter().chain(fallback).chain(authorizer);
         let called = self.called("").filter(|name| !name.is_empty());
         targets
             .map(|target| target.0.service.as_str())
             .chain(called)
+    }
+
+    /// The secrets that it names, each with its key in the route.
+    pub fn secrets(&self) -> Vec<(&'static str, &str, SecretUse)> {
+        let mut all = Vec::new();
+        if let Some(Tls::Secret(name)) = &self.tls {
+            all.push(("tls", name.as_str(), SecretUse::Certificate));
+        }
+        if let Some(auth) = &self.basic_auth {
+            all.push(("basic_auth", auth.secret.as_str(), SecretUse::Passwords));
+        }
+        if let Some(client) = &self.client_certificate {
+            all.push((
+                "client_certificate",
+                client.ca.as_str(),
+                SecretUse::Authorities,
+            ));
+        }
+        if let Some(BackendTls::Declared(BackendTrust { ca: Some(ca), .. })) = &self.backend_tls {
+            all.push(("backend_tls", ca.as_str(), SecretUse::Authorities));
+        }
+        all
+    }
+
+    /// Whether it refuses some outside clients.
+    pub fn is_protected(&self) -> bool {
+        self.basic_auth.is_some()
+            || self.forward_auth.is_some()
+            || self.allow_from.is_some()
+            || !self.deny_from.is_empty()
+            || self.client_certificate.is_some()
+    }
+
+    fn check_protections(&self) -> Result<()> {
+        let is_url = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
+        if let Some(BasicAuth {
+            realm: Some(realm), ..
+        }) = &self.basic_auth
+        {
+            require(
+                !realm.contains(char::is_control),
+                "basic_auth.realm: must be one line",
+            )?;
+        }
+        if let Some(auth) = &self.forward_auth {
+            require(
+                auth.path.starts_with('/') && is_url(&auth.path),
+                "forward_auth.path: must start with `/` and have no spaces",
+            )?;
+            require(
+                auth.sign_in.as_deref().is_none_or(is_url),
+                "forward_auth.sign_in: expected a URL",
+            )?;
+            require(
+                auth.response_headers.iter().all(|name| is_name(name)),
+                "forward_auth.response_headers: invalid header name",
+            )?;
+        }
+        // In an annotation, the object's spec says whether there is TLS.
+        let is_plain = self.tls.is_none() && (self.host.is_some() || self.internal.is_some());
+        require(
+            self.client_certificate.is_none() || !is_plain,
+            "client_certificate: requires `tls`",
+        )?;
+        if let Some(BackendTls::Declared(BackendTrust { ca, name, insecure })) = &self.backend_tls {
+            require(
+                if insecure.0 {
+                    ca.is_none()
+                } else {
+                    name.is_some()
+                },
+                "backend_tls: set `name` to a name in the service's certificate, or `insecure: true` without `ca`",
+            )?;
+            require(
+                name.as_deref()
+                    .is_none_or(|name| is_name(name) || name.contains("://")),
+                "backend_tls.name: expected a DNS name or a URI",
+            )?;
+        }
+        self.cors.as_ref().map_or(Ok(()), Cors::check)
     }
 
     fn check_conditions(&self) -> Result<()> {
@@ -387,12 +652,21 @@ pub fn secret_names(value: &mut Value) -> impl Iterator<Item = &mut String> {
         Value::Array(entries) => entries,
         entry => std::slice::from_mut(entry),
     };
-    entries
+    let keys = entries
         .iter_mut()
-        .filter_map(|entry| match entry.pointer_mut("/tls/secret")? {
+        .filter_map(Value::as_object_mut)
+        .flatten();
+    keys.filter_map(|(key, value)| {
+        let member = match key.as_str() {
+            "tls" | "basic_auth" => "secret",
+            "client_certificate" | "backend_tls" => "ca",
+            _ => return None,
+        };
+        match value.get_mut(member)? {
             Value::String(name) => Some(name),
             _ => None,
-        })
+        }
+    })
 }
 
 fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
@@ -451,6 +725,19 @@ mod tests {
             (json!({ "rate_limit": "NaN" }), "more than 0"),
             (json!({ "mirror": "a:b" }), "SERVICE:PORT"),
             (json!({ "fallback": {} }), "fallback: set either"),
+            (json!({ "basic_auth": null }), "basic_auth: needs a value"),
+            (json!({ "allow_from": ["10.0.0.0/33"] }), "not an address"),
+            (json!({ "deny_from": ["010.0.0.1"] }), "not an address"),
+            (json!({ "forward_auth": { "service": "a" } }), "`path`"),
+            (
+                json!({ "client_certificate": { "ca": "a" } }),
+                "requires `tls`",
+            ),
+            (json!({ "backend_tls": { "ca": "a" } }), "set `name`"),
+            (
+                json!({ "cors": { "origins": ["https://*a.test"] } }),
+                "cors.origins",
+            ),
             (json!({ "allow": ["a"] }), "only an internal route"),
             (json!({ "canary": { "weight": 100 } }), "from 1 to 99"),
         ] {

@@ -1,6 +1,7 @@
 //! The route table: all that one node's proxy needs to know. Compose routes, Ingresses and HTTPRoutes compile to it.
 //!
-//! A proxy may be older or newer than its daemon, so every member has a default.
+//! A proxy may be older or newer than its daemon, so every member has a default. Ignoring a protection would be
+//! unsafe, so a route or upstream that has one is serialized inside a placeholder that serves nothing.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,14 +9,25 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::ingress::access::KeyPair;
+use crate::ingress::access::{Access, AddressRange, BackendTls};
+
 /// A complete configuration, which replaces the previous one.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RouteTable {
     /// The most specific host wins: an exact one, the longest wildcard, then none. Among the routes of one host
     /// the first match wins. If none of them matches, the next less specific host is tried.
+    #[serde(
+        serialize_with = "wire::write_routes",
+        deserialize_with = "wire::read_routes"
+    )]
     pub routes: Vec<Route>,
     /// By name.
+    #[serde(
+        serialize_with = "wire::write_upstreams",
+        deserialize_with = "wire::read_upstreams"
+    )]
     pub upstreams: BTreeMap<String, Upstream>,
     /// By server name: exact, `*.example.com` for one label, or empty for all others.
     pub certificates: BTreeMap<String, KeyPair>,
@@ -28,6 +40,15 @@ pub struct RouteTable {
     pub policies: Option<super::policies::RoutePolicies>,
     /// The URL to which spans are posted as OTLP/HTTP.
     pub otlp_endpoint: Option<String>,
+    /// The peers whose `X-Forwarded-*` headers are believed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub trusted_proxies: Vec<AddressRange>,
+    /// The peers whose connections start with a PROXY protocol header.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxy_protocol: Vec<AddressRange>,
+    /// Whether requests are logged, unless their route says otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub access_log: bool,
 }
 
 /// Which requests go where.
@@ -38,12 +59,18 @@ pub struct Route {
     pub name: String,
     /// Which requests.
     pub matcher: Matcher,
+    /// Hosts that it does not serve although its own host matches: exact, or `*.example.com` at any depth.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub except_hosts: Vec<String>,
     /// One is chosen by weight. Without any weight, the response is 500.
     pub backends: Vec<Backend>,
     /// Changes to requests and responses.
     pub filters: Filters,
     /// Timeouts, retries and limits.
     pub policy: Policy,
+    /// Who may use it.
+    #[serde(skip_serializing_if = "Access::is_open")]
+    pub access: Access,
 }
 
 /// Conditions that must all hold.
@@ -64,6 +91,27 @@ pub struct Matcher {
     pub headers: BTreeMap<String, TextMatch>,
     /// Query parameters by name.
     pub query: BTreeMap<String, TextMatch>,
+    /// The node's addresses on which it is served. Empty for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Matcher {
+    /// Among the routes of a host, the greatest wins. This is the Gateway API's order, which includes that of Ingress.
+    pub fn precedence(&self) -> impl Ord + use<> {
+        let path = match &self.path {
+            PathMatch::Exact(_) => (2, 0),
+            PathMatch::Regex(pattern) => (1, pattern.len()),
+            PathMatch::Prefix(prefix) => (0, prefix.trim_end_matches('/').len()),
+        };
+        (
+            path,
+            self.method.is_some(),
+            self.headers.len(),
+            self.query.len(),
+            !self.addresses.is_empty(),
+        )
+    }
 }
 
 /// A listener of the proxy.
@@ -125,12 +173,15 @@ pub struct Backend {
 pub struct Upstream {
     /// Those that are ready. Without any, the response is 503.
     pub endpoints: Vec<SocketAddr>,
-    /// Whether all requests use HTTP/2 without TLS. Those of gRPC always do.
+    /// Whether all requests use HTTP/2. Those of gRPC always do.
     pub h2c: bool,
     /// How long a request waits while no endpoint accepts a connection, because the service is starting or idle.
     pub wait: Duration,
     /// The addresses at which other services call this one.
     pub intercept: Vec<SocketAddr>,
+    /// Without it, connections are not encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<BackendTls>,
 }
 
 /// The filters of the Gateway API.
@@ -147,6 +198,33 @@ pub struct Filters {
     pub rewrite: Rewrite,
     /// Upstreams that get a copy, whose response is ignored.
     pub mirrors: Vec<Mirror>,
+    /// Answers preflight requests, and replaces the backend's CORS headers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cors: Option<Cors>,
+    /// Whether text responses are compressed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compress: bool,
+    /// Overrides [`RouteTable::access_log`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access_log: Option<bool>,
+}
+
+/// Cross-origin resource sharing. In each list, `*` stands for everything.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Cors {
+    /// Such as `https://example.com` or `https://*.example.com:8443`.
+    pub origins: Vec<String>,
+    /// The allowed methods.
+    pub methods: Vec<String>,
+    /// The allowed request headers.
+    pub headers: Vec<String>,
+    /// The response headers that scripts may read.
+    pub expose: Vec<String>,
+    /// Whether requests may carry cookies. Browsers ignore it for the origin `*`.
+    pub credentials: bool,
+    /// The seconds for which a preflight may be cached.
+    pub max_age: Option<u64>,
 }
 
 /// Changes to headers.
@@ -171,6 +249,9 @@ pub struct Rewrite {
     pub path: Option<String>,
     /// Replaces the prefix that the route matched.
     pub prefix: Option<String>,
+    /// Replaces the whole path, and may add a query. `$1` to `$9` are the groups of a [`PathMatch::Regex`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub template: Option<String>,
 }
 
 /// A redirect. What it does not name comes from the request.
@@ -258,35 +339,108 @@ pub enum Fallback {
     },
 }
 
-/// A certificate chain and its private key, in PEM.
-#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct KeyPair {
-    /// The leaf first.
-    pub chain: String,
-    /// PKCS #8, PKCS #1 or SEC 1.
-    pub key: String,
-}
+/// Release 0.2.0 reads only the placeholders: a route without backends, and an upstream without endpoints.
+mod wire {
+    use std::collections::BTreeMap;
 
-impl KeyPair {
-    /// Sorts the PEM blocks of a text into certificates and the rest.
-    pub fn from_bundle(text: &str) -> Self {
-        let mut pair = Self::default();
-        for block in text.split("-----BEGIN ").skip(1) {
-            let is_certificate = block.starts_with("CERTIFICATE-");
-            let part = if is_certificate {
-                &mut pair.chain
-            } else {
-                &mut pair.key
-            };
-            *part += &format!("-----BEGIN {}\n", block.trim_end());
-        }
-        pair
+    use serde::de::DeserializeOwned;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use serde_json::Value;
+
+    use super::{Route, Upstream};
+
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Written<'a, T> {
+        Plain(&'a T),
+        Protected {
+            #[serde(flatten)]
+            placeholder: T,
+            protected: &'a T,
+        },
     }
-}
 
-impl std::fmt::Debug for KeyPair {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("KeyPair").finish_non_exhaustive()
+    #[derive(Deserialize)]
+    struct Read<T> {
+        #[serde(flatten)]
+        outer: T,
+        protected: Option<Value>,
+    }
+
+    impl<T: DeserializeOwned> Read<T> {
+        /// A protection of a later release leaves the placeholder in effect.
+        fn open(self) -> T {
+            let inner = self
+                .protected
+                .and_then(|value| serde_json::from_value(value).ok());
+            inner.unwrap_or(self.outer)
+        }
+    }
+
+    pub(super) fn write_routes<S: Serializer>(
+        routes: &[Route],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(routes.iter().map(|route| {
+            let filters = &route.filters;
+            let rewrite = filters
+                .redirect
+                .as_ref()
+                .map_or(&filters.rewrite, |redirect| &redirect.to);
+            if route.access.is_open()
+                && route.matcher.addresses.is_empty()
+                && rewrite.template.is_none()
+            {
+                return Written::Plain(route);
+            }
+            let placeholder = Route {
+                name: route.name.clone(),
+                matcher: route.matcher.clone(),
+                ..Route::default()
+            };
+            Written::Protected {
+                placeholder,
+                protected: route,
+            }
+        }))
+    }
+
+    pub(super) fn read_routes<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Vec<Route>, D::Error> {
+        let routes = Vec::<Read<Route>>::deserialize(deserializer)?;
+        Ok(routes.into_iter().map(Read::open).collect())
+    }
+
+    pub(super) fn write_upstreams<S: Serializer>(
+        upstreams: &BTreeMap<String, Upstream>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(upstreams.iter().map(|(name, upstream)| {
+            if upstream.tls.is_none() {
+                return (name, Written::Plain(upstream));
+            }
+            let placeholder = Upstream {
+                intercept: upstream.intercept.clone(),
+                ..Upstream::default()
+            };
+            (
+                name,
+                Written::Protected {
+                    placeholder,
+                    protected: upstream,
+                },
+            )
+        }))
+    }
+
+    pub(super) fn read_upstreams<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<BTreeMap<String, Upstream>, D::Error> {
+        let upstreams = BTreeMap::<String, Read<Upstream>>::deserialize(deserializer)?;
+        Ok(upstreams
+            .into_iter()
+            .map(|(name, read)| (name, read.open()))
+            .collect())
     }
 }

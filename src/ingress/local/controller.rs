@@ -265,7 +265,7 @@ impl HostIngress {
         let redirects = state.containers.redirects(&table, &state.cluster.table);
         let challenges = table.challenges.clone();
         merge(&mut table, state.cluster.table.clone());
-        table.otlp_endpoint = self.config.otlp_endpoint.clone().or(table.otlp_endpoint);
+        self.config.configure(&mut table);
         if is_called(&table) {
             table.callers = state.containers.callers();
         }
@@ -516,6 +516,9 @@ fn merge(own: &mut RouteTable, cluster: RouteTable) {
         callers: _,
         policies,
         otlp_endpoint,
+        trusted_proxies,
+        proxy_protocol,
+        access_log,
     } = cluster;
     own.routes.extend(routes);
     sort(&mut own.routes);
@@ -524,6 +527,9 @@ fn merge(own: &mut RouteTable, cluster: RouteTable) {
     own.challenges.extend(challenges);
     own.policies = policies;
     own.otlp_endpoint = otlp_endpoint;
+    own.trusted_proxies = trusted_proxies;
+    own.proxy_protocol = proxy_protocol;
+    own.access_log = access_log;
 }
 
 /// The Compose services of the host at one time.
@@ -602,6 +608,13 @@ impl<'a> View<'a> {
 }
 
 impl Services for View<'_> {
+    fn secret(&self, owner: Owner<'_>, name: &str, _: &str) -> Result<String> {
+        let record = self.records.services.get(owner.name);
+        let text = record.and_then(|record| record.routes.secrets.get(name));
+        text.cloned()
+            .ok_or_else(|| Error::not_found(format!("secret {name} not found")))
+    }
+
     fn find(&self, scope: &str, service: &str, port: &str) -> (String, Result<Replicas>) {
         let name = format!("{scope}/{service}");
         let canary = self.canaries.get(name.as_str());

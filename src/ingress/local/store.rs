@@ -77,11 +77,13 @@ impl Store {
 
     /// The leader sends them again, so a file that cannot be read is no error.
     pub(super) fn cluster(&self) -> ClusterRoutes {
-        FORMAT
-            .read(&self.run.join("cluster.json"), MAX_BYTES)
-            .ok()
-            .flatten()
-            .unwrap_or_default()
+        let stored = FORMAT.read(&self.run.join("cluster.json"), MAX_BYTES);
+        let mut routes: ClusterRoutes = stored.ok().flatten().unwrap_or_default();
+        // An earlier release stored only the members that it knew. Another version makes the leader send them all.
+        if !routes.version.is_empty() {
+            routes.version += "-stored";
+        }
+        routes
     }
 
     pub(super) fn save_cluster(&self, routes: &ClusterRoutes) -> Result<()> {

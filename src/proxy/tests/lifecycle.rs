@@ -257,6 +257,7 @@ fn the_process_drops_its_privileges_and_drains_on_sigterm() {
             address: None,
             http_port: 80,
             https_port: 443,
+            access_log: None,
         };
         return crate::run(&options).unwrap();
     }

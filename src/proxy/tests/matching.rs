@@ -256,7 +256,7 @@ async fn edits_headers_and_rewrites() {
     filters.rewrite = Rewrite {
         host: Some("inner.test".into()),
         path: Some("/new".into()),
-        prefix: None,
+        ..Rewrite::default()
     };
     let proxy = Proxy::start(&table).await;
     let reply = proxy
@@ -320,6 +320,7 @@ async fn redirects() {
             host: host.map(Into::into),
             path: None,
             prefix: prefix.map(Into::into),
+            template: None,
         };
         table.routes[0].filters.redirect = Some(Redirect {
             status: 308,
@@ -340,7 +341,7 @@ async fn redirects() {
 async fn invalid_parts_are_reported_and_the_rest_works() {
     let mut table = table(&[echo("a").address]);
     let mut broken = vec![named("", on_path(PathMatch::Regex("a)|(b".into())))];
-    broken.resize(3, named("", Matcher::default()));
+    broken.resize(3, named("", on_path(PathMatch::Prefix("/broken".into()))));
     broken[1].filters.request_headers.set = vec![("a".into(), "b\r\nc: d".into())];
     broken[2].filters.redirect = Some(Redirect::default());
     table.routes.splice(..0, broken);
@@ -366,6 +367,7 @@ async fn invalid_parts_are_reported_and_the_rest_works() {
         "{errors:?}"
     );
     assert_eq!(proxy.get("/").await.outcome(), "200 a");
+    assert_eq!(proxy.get("/broken").await.outcome(), "503");
 }
 
 #[tokio::test]

@@ -240,6 +240,7 @@ impl Proxy {
             address: Some(http.ip()),
             http_port: http.port(),
             https_port: https.port(),
+            access_log: Some(directory.path().join("access.log")),
         };
         let control = Control::new(options.socket.clone());
         Self {
@@ -258,9 +259,14 @@ impl Proxy {
             takeover::claim(&self.options.socket).await.unwrap(),
         );
         tokio::spawn(async move {
-            process::serve(&options, claim, std::future::pending::<()>())
-                .await
-                .unwrap();
+            process::serve(
+                &options,
+                claim,
+                process::open_log(&options),
+                std::future::pending::<()>(),
+            )
+            .await
+            .unwrap();
         })
     }
 

@@ -28,7 +28,7 @@ pub(super) fn annotate(
             let secret = known.source(SourceKind::Secret, name)?;
             if secret.namespace != service.namespace() {
                 return Err(Error::invalid(format!(
-                    "tls: secret {name} must belong to the service's stack"
+                    "secret {name} must belong to the service's stack"
                 )));
             }
             name.clone_from(&secret.name);

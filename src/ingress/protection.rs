@@ -1,0 +1,111 @@
+//! From the settings that protect a route to the table's checks, with the contents of their secrets. Pure.
+
+use orc_base::{Context as _, Result};
+use orc_host::ingress::access::{
+    BackendTls, BasicAuth, ClientCertificate, ForwardAuth, KeyPair, MissingCertificate,
+};
+use orc_host::ingress::htpasswd;
+use orc_host::ingress::settings::{self, BackendTrust, RouteSettings};
+use orc_host::ingress::table::Route;
+
+use crate::builder::{Builder, Owner};
+
+impl Builder<'_> {
+    /// Adds to the protections that `route` has. After an error, the route must be blocked.
+    pub(crate) fn protect(
+        &mut self,
+        owner: Owner<'_>,
+        route: &mut Route,
+        settings: &RouteSettings,
+        port: &str,
+    ) -> Result<()> {
+        let access = &mut route.access;
+        access.deny_from.extend(&settings.deny_from);
+        if let Some(ranges) = &settings.allow_from {
+            set(&mut access.allow_from, "allow_from", ranges.clone())?;
+        }
+        let limit = settings.max_body_size.map(|size| size.0.0);
+        access.max_body_bytes = access.max_body_bytes.into_iter().chain(limit).min();
+        if let Some(settings::BasicAuth { secret, realm }) = &settings.basic_auth {
+            let text = self.services.secret(owner, secret, "auth")?;
+            let auth = BasicAuth {
+                realm: realm.as_deref().unwrap_or("Restricted").to_owned(),
+                users: htpasswd::parse(&text).context(|| format!("secret {secret}"))?,
+            };
+            set(&mut access.basic_auth, "basic_auth", auth)?;
+        }
+        if let Some(settings::ForwardAuth {
+            service,
+            path,
+            response_headers,
+            sign_in,
+        }) = settings.forward_auth.clone()
+        {
+            let upstream = self.target(owner, &service.0, port);
+            let auth = ForwardAuth {
+                upstream,
+                path,
+                response_headers,
+                sign_in,
+                host: None,
+                method: None,
+            };
+            set(&mut access.forward_auth, "forward_auth", auth)?;
+        }
+        if let Some(settings::ClientCertificate { ca, optional }) = &settings.client_certificate {
+            let client = ClientCertificate {
+                ca: self.authorities(owner, ca)?,
+                missing: if optional.0 {
+                    MissingCertificate::Allow
+                } else {
+                    MissingCertificate::Forbid
+                },
+            };
+            set(&mut access.client_certificate, "client_certificate", client)?;
+        }
+        let tls = match &settings.backend_tls {
+            Some(settings::BackendTls::Declared(trust)) => self.backend_tls(owner, trust)?,
+            Some(settings::BackendTls::Resolved(tls)) => tls.clone(),
+            None => return Ok(()),
+        };
+        for backend in &mut route.backends {
+            backend.upstream = self.with_tls(owner, &backend.upstream, tls.clone());
+        }
+        Ok(())
+    }
+
+    fn backend_tls(&self, owner: Owner<'_>, trust: &BackendTrust) -> Result<BackendTls> {
+        let BackendTrust { ca, name, insecure } = trust;
+        Ok(BackendTls {
+            server_name: name
+                .clone()
+                .filter(|name| !name.contains("://"))
+                .unwrap_or_default(),
+            ca: ca
+                .as_ref()
+                .map(|ca| self.authorities(owner, ca))
+                .transpose()?,
+            names: name.iter().cloned().collect(),
+            insecure: insecure.0,
+            identity: None,
+        })
+    }
+
+    /// Leaves out a CA's key that is in the same file, since the table goes to every node.
+    fn authorities(&self, owner: Owner<'_>, secret: &str) -> Result<String> {
+        let pem = KeyPair::from_bundle(&self.services.secret(owner, secret, "ca.crt")?).chain;
+        orc_proxy::check_ca(&pem).context(|| format!("secret {secret}"))?;
+        Ok(pem)
+    }
+}
+
+/// A route must not replace a protection that its Gateway or another annotation has set.
+fn set<T>(slot: &mut Option<T>, key: &str, value: T) -> Result<()> {
+    if slot.is_some() {
+        return Err(orc_base::Error::conflict(format!(
+            "{key}: already set by the Gateway or by another annotation"
+        )));
+    }
+    *slot = Some(value);
+    Ok(())
+}

@@ -1,0 +1,221 @@
+//! Applies a route's protections to a request. Each check returns the refusal, or `None` to admit the request.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http_body_util::{BodyExt as _, Limited};
+use hyper::header::{self, HeaderValue};
+use hyper::{HeaderMap, Method, Response, StatusCode};
+use orc_host::ingress::access::{Access, AddressRange};
+use orc_host::ingress::table::{Entry, Policy};
+
+use crate::attempt::Outbound;
+use crate::client::Client;
+use crate::forward::Delivery;
+use crate::guard::{Authorizer, Guard};
+use crate::headers;
+use crate::replay::Replay;
+use crate::response::{self, Exchange, ResponseBody, refusal};
+
+const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The unused body of an authorizer's response is read up to this size, to keep its connection.
+const MAX_DISCARDED_BYTES: usize = 64 << 10;
+
+type Refusal = Option<Response<ResponseBody>>;
+
+pub(crate) fn check_address(access: &Access, client: IpAddr) -> Refusal {
+    if access.blocked {
+        return Some(refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the route's configuration is invalid",
+        ));
+    }
+    let is_allowed = access
+        .allow_from
+        .as_ref()
+        .is_none_or(|ranges| AddressRange::any_contains(ranges, client));
+    (!is_allowed || AddressRange::any_contains(&access.deny_from, client))
+        .then(|| refusal(StatusCode::FORBIDDEN, "the client's address is not allowed"))
+}
+
+pub(crate) fn check_certificate(
+    guard: &Guard,
+    client: &Client,
+    host: &str,
+    headers: &mut HeaderMap,
+) -> Refusal {
+    let presented = client.certificate.as_deref();
+    let status = guard
+        .certificate
+        .as_ref()?
+        .check(presented, headers)
+        .err()?;
+    // RFC 9110, section 15.5.20: a browser that reused a connection then opens one for this host.
+    let is_for_other_host = client
+        .server_name
+        .as_deref()
+        .is_some_and(|name| name != host);
+    Some(
+        if client.entry == Entry::Https && (presented.is_none() || is_for_other_host) {
+            refusal(
+                StatusCode::MISDIRECTED_REQUEST,
+                "this host needs its own connection, with a client certificate",
+            )
+        } else {
+            refusal(status, "a valid client certificate is required")
+        },
+    )
+}
+
+/// A request before the route's filters have changed it.
+pub(crate) struct Original {
+    pub(crate) method: Method,
+    /// The normalized path, and the query.
+    pub(crate) target: String,
+    pub(crate) headers: HeaderMap,
+}
+
+impl Original {
+    /// Replaces nginx's variables, in one pass.
+    fn expand(&self, template: &str) -> String {
+        let host = headers::text(&self.headers, &header::HOST);
+        let escaped = orc_base::url::encode(&self.target).to_string();
+        let variables = [
+            (
+                "scheme",
+                headers::text(&self.headers, &headers::X_FORWARDED_PROTO),
+            ),
+            ("host", headers::split_host(host).unwrap_or_default().0),
+            ("http_host", host),
+            ("request_uri", self.target.as_str()),
+            ("escaped_request_uri", escaped.as_str()),
+        ];
+        let mut parts = template.split('$');
+        let mut text = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            let known = variables
+                .iter()
+                .find_map(|(name, value)| Some([*value, part.strip_prefix(*name)?]));
+            text.extend(known.unwrap_or(["$", part]));
+        }
+        text
+    }
+
+    /// Has the headers of both Traefik and ingress-nginx, so that a client can forge neither.
+    fn subrequest(&self, authorizer: &Authorizer) -> Option<Outbound> {
+        let mut map = self.headers.clone();
+        map.remove(header::CONTENT_LENGTH);
+        for name in &authorizer.response_headers {
+            if name != header::AUTHORIZATION && name != header::COOKIE {
+                headers::remove_spellings(&mut map, name.as_str());
+            }
+        }
+        let url = self.expand("$scheme://$http_host$request_uri");
+        for (name, value) in [
+            ("x-forwarded-method", self.method.as_str()),
+            ("x-forwarded-uri", self.target.as_str()),
+            ("x-original-method", self.method.as_str()),
+            ("x-original-uri", self.target.as_str()),
+            ("x-original-url", url.as_str()),
+        ] {
+            headers::remove_spellings(&mut map, name);
+            map.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
+        }
+        if let Some(host) = &authorizer.host {
+            map.insert(header::HOST, host.clone());
+        }
+        Some(Outbound {
+            method: authorizer.method.clone(),
+            target: self.expand(&authorizer.spec.path).parse().ok()?,
+            headers: map,
+            body: Replay::default(),
+            is_grpc: false,
+            upgrade: None,
+            hints: None,
+        })
+    }
+}
+
+/// Checks the password, then asks the authorizer. What they establish goes into the backend's `headers`.
+pub(crate) async fn authenticate(
+    guard: &Guard,
+    exchange: &mut Exchange,
+    original: &Original,
+    headers: &mut HeaderMap,
+) -> Refusal {
+    if let Some(passwords) = &guard.passwords {
+        let user = match passwords.authenticate(&original.headers).await {
+            Ok(user) => user,
+            Err(status) => {
+                let mut response = response::own(status);
+                response
+                    .headers_mut()
+                    .insert(header::WWW_AUTHENTICATE, passwords.challenge.clone());
+                return Some(response);
+            }
+        };
+        // A filter may have replaced it with the backend's own credentials.
+        if headers.get(header::AUTHORIZATION) == original.headers.get(header::AUTHORIZATION) {
+            headers.remove(header::AUTHORIZATION);
+        }
+        if let Ok(name) = HeaderValue::from_bytes(user.as_bytes()) {
+            headers.insert("x-orc-user", name);
+        }
+        if let Some(record) = &mut exchange.record {
+            record.user = Some(user);
+        }
+    }
+    authorize(guard.authorizer.as_ref()?, exchange, original, headers).await
+}
+
+async fn authorize(
+    authorizer: &Authorizer,
+    exchange: &mut Exchange,
+    original: &Original,
+    headers: &mut HeaderMap,
+) -> Refusal {
+    let state = exchange.client.state.clone();
+    let ask = async {
+        let request = original.subrequest(authorizer)?;
+        let policy = Policy {
+            timeout: Some(AUTHORIZER_TIMEOUT),
+            ..Policy::default()
+        };
+        let delivery = Delivery::direct(&state, &authorizer.spec.upstream, &policy, &request)?;
+        delivery.run().await.ok()
+    };
+    let Some(mut answer) = ask.await.map(response::relay) else {
+        return Some(refusal(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the authentication service is not available",
+        ));
+    };
+    if let (StatusCode::UNAUTHORIZED, Some(url)) = (answer.status(), &authorizer.spec.sign_in)
+        && let Ok(location) = HeaderValue::try_from(original.expand(url))
+    {
+        *answer.status_mut() = StatusCode::FOUND;
+        answer.headers_mut().insert(header::LOCATION, location);
+    }
+    if !answer.status().is_success() {
+        // After a HEAD request, it is not the length of this body.
+        answer.headers_mut().remove(header::CONTENT_LENGTH);
+        return Some(answer);
+    }
+    let (granted, body) = answer.into_parts();
+    for name in &authorizer.response_headers {
+        headers::remove_spellings(headers, name.as_str());
+        for value in granted.headers.get_all(name) {
+            headers.append(name, value.clone());
+        }
+    }
+    // A refreshed session.
+    let cookies = granted.headers.get_all(header::SET_COOKIE).iter();
+    exchange
+        .added_headers
+        .extend(cookies.map(|cookie| (header::SET_COOKIE, cookie.clone())));
+    tokio::spawn(tokio::time::timeout(
+        AUTHORIZER_TIMEOUT,
+        Limited::new(body, MAX_DISCARDED_BYTES).collect(),
+    ));
+    None
+}

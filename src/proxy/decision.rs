@@ -1,0 +1,363 @@
+//! Decides what happens to a request: validates it, finds its route, and applies the route's checks and filters.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::http::uri::PathAndQuery;
+use hyper::{Method, Request, Response, StatusCode, Uri, Version};
+use orc_base::Clock;
+use orc_base::clock::SystemClock;
+use orc_host::ingress::table::{Entry, PathMatch, Redirect};
+
+use crate::access_log::Record;
+use crate::admission::{self, Original};
+use crate::attempt::Outbound;
+use crate::client::Client;
+use crate::compress::Coding;
+use crate::origin::Origin;
+use crate::otlp::{self, Span};
+use crate::path::Path;
+use crate::pool::MAX_HEADER_BYTES;
+use crate::replay::Replay;
+use crate::response::{self, Exchange, ResponseBody};
+use crate::route::{Facts, Route};
+use crate::table::Table;
+use crate::trace::{self, SpanIds};
+use crate::{cors, headers};
+
+const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
+
+pub(crate) enum Decision {
+    Respond(Response<ResponseBody>),
+    Forward(Arc<Route>, Outbound),
+    /// The inner decision holds once the request is authenticated.
+    Authenticate(Arc<Route>, Box<(Original, Decision)>),
+}
+
+/// The request's authority (RFC 9112, section 3.2). Only HTTP/1.0 may have none.
+fn authority(head: &Parts) -> Result<Option<HeaderValue>, StatusCode> {
+    let mut hosts = head.headers.get_all(header::HOST).iter();
+    match (head.uri.authority(), hosts.next(), hosts.next()) {
+        (Some(authority), _, None) => Ok(authority.as_str().parse().ok()),
+        (None, Some(host), None) => Ok((!host.is_empty()).then(|| host.clone())),
+        (None, None, _) if head.version == Version::HTTP_10 => Ok(None),
+        _ => Err(StatusCode::BAD_REQUEST),
+    }
+}
+
+pub(crate) fn decide(
+    exchange: &mut Exchange,
+    table: &Table,
+    request: Request<Incoming>,
+    can_upgrade: bool,
+) -> Result<Decision, StatusCode> {
+    let (mut head, body) = request.into_parts();
+    if head.method == Method::CONNECT || headers::has_unknown_coding(&head.headers) {
+        return Err(StatusCode::NOT_IMPLEMENTED);
+    }
+    // hyper's own limit is on its buffer, which one read may overshoot.
+    let sizes = head
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    if sizes.sum::<usize>() > MAX_HEADER_BYTES {
+        return Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
+    }
+    let uri = head.uri.clone();
+    let path = Path::new(uri.path()).ok_or(StatusCode::BAD_REQUEST)?;
+    let authority = authority(&head)?;
+    let text = authority
+        .as_ref()
+        .map_or(Some(""), |value| value.to_str().ok());
+    let (host, port) = text
+        .and_then(headers::split_host)
+        .ok_or(StatusCode::BAD_REQUEST)?;
+    let mut name = Cow::Borrowed(host.trim_end_matches('.'));
+    if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        name.to_mut().make_ascii_lowercase();
+    }
+
+    let client = exchange.client.clone();
+    let is_internal = matches!(client.entry, Entry::Internal(_));
+    if let Some(token) = path.normal.strip_prefix(CHALLENGE_PREFIX)
+        && let Some(authorization) = table.challenges.get(token).filter(|_| !is_internal)
+    {
+        return Ok(Decision::Respond(response::text(
+            StatusCode::OK,
+            authorization.clone(),
+        )));
+    }
+    let caller = is_internal
+        .then(|| table.callers.get(&client.peer.ip()))
+        .flatten();
+    let upgrade = can_upgrade
+        .then(|| headers::requested_upgrade(&head.headers))
+        .flatten();
+    let origin = Origin::of(&client, &table.trusted_proxies, &head.headers)
+        .ok_or(StatusCode::BAD_REQUEST)?;
+    origin.set_headers(&mut head, &client, authority.as_ref(), port);
+    if let Some(caller) = caller {
+        head.headers.insert(&headers::X_ORC_CALLER, caller.clone());
+    }
+    let facts = Facts {
+        local: client.local,
+        method: &head.method,
+        path: path.matched(),
+        query: uri.query().unwrap_or_default(),
+        headers: &head.headers,
+    };
+    let route = find(table, &client.entry, origin, &name, &facts);
+    if route
+        .and_then(|route| route.spec.filters.access_log)
+        .unwrap_or(table.access_log)
+    {
+        let name = route.map(|route| route.spec.name.clone());
+        exchange.record = Some(Record::new(&head, origin.ip, origin.scheme(), name));
+    }
+    let route = route.ok_or(StatusCode::NOT_FOUND)?;
+    exchange.set_route(route.clone());
+    if let Some(ids) = trace::propagate(&mut head.headers, table.collector.is_some()) {
+        exchange.span = Some(span(ids, &client, origin, route, &head, &name));
+    }
+
+    if let Some(response) = screen(exchange, route, origin, caller) {
+        return Ok(Decision::Respond(response));
+    }
+    // Redirecting a client that already uses HTTPS would be a loop.
+    let is_secured =
+        origin.is_https && route.upgrades_to_https() && !route.spec.backends.is_empty();
+    // Credentials are asked for only after the redirect to HTTPS.
+    let guard = route
+        .guard
+        .as_ref()
+        .filter(|_| is_secured || !route.upgrades_to_https());
+    if let Some(response) = guard
+        .and_then(|guard| admission::check_certificate(guard, &client, &name, &mut head.headers))
+    {
+        return Ok(Decision::Respond(response));
+    }
+    let filters = &route.spec.filters;
+    if let Some(spec) = &filters.cors {
+        exchange.added_headers = cors::response_headers(spec, &head);
+        // Browsers send it without credentials.
+        if cors::is_preflight(&head) {
+            return Ok(Decision::Respond(response::fixed(
+                StatusCode::NO_CONTENT,
+                None,
+                String::new(),
+            )));
+        }
+    }
+    if filters.compress && head.method != Method::HEAD {
+        exchange.coding = Coding::accepted(&head.headers);
+    }
+    let original = guard
+        .filter(|guard| guard.passwords.is_some() || guard.authorizer.is_some())
+        .map(|_| Original {
+            method: head.method.clone(),
+            target: with_query(&path.normal, &uri),
+            headers: head.headers.clone(),
+        });
+    let target = target(route, &path, &uri)?;
+    let decision = match filters.redirect.as_ref().filter(|_| !is_secured) {
+        Some(spec) => Decision::Respond(
+            redirect(spec, &client, origin, (host, port), &target)
+                .ok_or(StatusCode::BAD_REQUEST)?,
+        ),
+        None => Decision::Forward(
+            route.clone(),
+            outbound(route, &client, head, body, target, upgrade)?,
+        ),
+    };
+    Ok(match original {
+        Some(original) => Decision::Authenticate(route.clone(), Box::new((original, decision))),
+        None => decision,
+    })
+}
+
+/// A trusted proxy may connect with another scheme than its client did.
+fn find<'a>(
+    table: &'a Table,
+    entry: &Entry,
+    origin: Origin,
+    host: &str,
+    facts: &Facts<'_>,
+) -> Option<&'a Arc<Route>> {
+    let own = table.find(entry, host, facts);
+    match (entry, origin.is_https) {
+        (Entry::Http, true) => {
+            // A route without `tls` keeps its requests, unless one for HTTPS is at least as specific.
+            let secure = table.find(&Entry::Https, host, facts);
+            let replaces = |secure: &&Arc<Route>| {
+                own.is_none_or(|own| {
+                    own.upgrades_to_https() || specificity(secure) >= specificity(own)
+                })
+            };
+            secure.filter(replaces).or(own)
+        }
+        (Entry::Https, false) => table
+            .find(&Entry::Http, host, facts)
+            .filter(|route| route.upgrades_to_https())
+            .or(own),
+        _ => own,
+    }
+}
+
+fn specificity(route: &Route) -> impl Ord + use<> {
+    let matcher = &route.spec.matcher;
+    (
+        matcher.host.trim_start_matches('*').len(),
+        matcher.precedence(),
+        route.guard.is_some(),
+    )
+}
+
+/// The refusal of a client that may not use the route, or not now.
+fn screen(
+    exchange: &Exchange,
+    route: &Route,
+    origin: Origin,
+    caller: Option<&HeaderValue>,
+) -> Option<Response<ResponseBody>> {
+    if route.guard.is_some()
+        && let Some(response) = admission::check_address(&route.spec.access, origin.ip)
+    {
+        return Some(response);
+    }
+    let policy = &route.spec.policy;
+    if let (Some(allowed), Entry::Internal(_)) = (&policy.allow, &exchange.client.entry)
+        && !caller.is_some_and(|caller| allowed.iter().any(|name| caller == name))
+    {
+        return Some(response::own(StatusCode::FORBIDDEN));
+    }
+    let seconds = route
+        .shared
+        .limiter
+        .take(policy.rate_limit?, origin.ip, exchange.start)
+        .err()?;
+    let mut response = response::own(StatusCode::TOO_MANY_REQUESTS);
+    response
+        .headers_mut()
+        .insert(header::RETRY_AFTER, seconds.into());
+    Some(response)
+}
+
+fn with_query(target: &str, uri: &Uri) -> String {
+    match uri.query() {
+        Some(query) if target.contains('?') => format!("{target}&{query}"),
+        Some(query) => format!("{target}?{query}"),
+        None => target.to_owned(),
+    }
+}
+
+fn target(route: &Route, path: &Path<'_>, uri: &Uri) -> Result<PathAndQuery, StatusCode> {
+    let path = route.target(path).ok_or(StatusCode::BAD_REQUEST)?;
+    match uri.path_and_query() {
+        Some(target) if path == target.path() && target.as_str().starts_with('/') => {
+            Ok(target.clone())
+        }
+        _ => PathAndQuery::try_from(with_query(&path, uri)).map_err(|_| StatusCode::URI_TOO_LONG),
+    }
+}
+
+fn outbound(
+    route: &Route,
+    client: &Client,
+    mut head: Parts,
+    body: Incoming,
+    target: PathAndQuery,
+    upgrade: Option<HeaderValue>,
+) -> Result<Outbound, StatusCode> {
+    let max_bytes = route.spec.access.max_body_bytes;
+    if max_bytes.is_some_and(|max| body.size_hint().lower() > max) {
+        return Err(StatusCode::PAYLOAD_TOO_LARGE);
+    }
+    let rewrite = &route.filters.rewrite;
+    if let Some(host) = &rewrite.host {
+        head.headers.insert(header::HOST, host.clone());
+    }
+    if let Some(prefix) = &rewrite.stripped {
+        head.headers.insert("x-forwarded-prefix", prefix.clone());
+    }
+    route.filters.request.apply(&mut head.headers);
+    // RFC 8297, section 3: some libraries take a hint for the final response. Hints are for pages anyway.
+    let wants_hints = head.version == Version::HTTP_11
+        && head
+            .headers
+            .get(header::ACCEPT)
+            .is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
+    Ok(Outbound {
+        method: head.method,
+        target,
+        is_grpc: headers::is_grpc(&head.headers),
+        headers: head.headers,
+        body: Replay::new(body, head.version == Version::HTTP_2, max_bytes),
+        upgrade,
+        hints: wants_hints.then(|| client.signals.clone()),
+    })
+}
+
+fn span(
+    ids: SpanIds,
+    client: &Client,
+    origin: Origin,
+    route: &Route,
+    head: &Parts,
+    host: &str,
+) -> Box<Span> {
+    let (PathMatch::Exact(template) | PathMatch::Prefix(template) | PathMatch::Regex(template)) =
+        &route.spec.matcher.path;
+    Box::new(Span {
+        ids,
+        start: SystemClock.now(),
+        duration: Duration::ZERO,
+        method: head.method.clone(),
+        version: head.version,
+        scheme: origin.scheme(),
+        host: otlp::attribute(host),
+        port: client.port,
+        path: otlp::attribute(head.uri.path()),
+        user_agent: otlp::user_agent(head.headers.get(header::USER_AGENT)),
+        client: (origin.ip, client.peer.port()).into(),
+        route: route.spec.name.clone(),
+        template: template.clone(),
+        status: None,
+    })
+}
+
+fn redirect(
+    spec: &Redirect,
+    client: &Client,
+    origin: Origin,
+    (host, port): (&str, Option<u16>),
+    target: &PathAndQuery,
+) -> Option<Response<ResponseBody>> {
+    let (scheme, port) = match spec.scheme.as_deref() {
+        Some(scheme) if origin.is_forwarded => (scheme, None),
+        Some("https") => ("https", Some(client.state.https_port)),
+        Some(_) => ("http", Some(client.state.http_port)),
+        None => (origin.scheme(), port),
+    };
+    let (host, own_port) = spec
+        .to
+        .host
+        .as_deref()
+        .map_or(Some((host, None)), headers::split_host)?;
+    let location = match (scheme, spec.port.or(own_port).or(port)) {
+        _ if host.is_empty() => return None,
+        (_, None) | ("http", Some(80)) | ("https", Some(443)) => {
+            format!("{scheme}://{host}{target}")
+        }
+        (_, Some(port)) => format!("{scheme}://{host}:{port}{target}"),
+    };
+    let mut response =
+        response::fixed(StatusCode::from_u16(spec.status).ok()?, None, String::new());
+    response
+        .headers_mut()
+        .insert(header::LOCATION, location.parse().ok()?);
+    Some(response)
+}

@@ -1,0 +1,198 @@
+//! Two things that hyper's HTTP/1.1 server lacks, added around its stream: it refuses `"`, `<`, `>` and `` ` `` in a
+//! request target, and it cannot send `103 Early Hints`.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{Buf as _, Bytes};
+use hyper::{HeaderMap, Request, header};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// Of hints that wait to be sent.
+const MAX_HINT_BYTES: usize = 16 << 10;
+
+/// From the handler of a connection's requests to its [`Stream`].
+#[derive(Default)]
+pub(crate) struct Signals {
+    /// Set unless the next bytes are known to belong to a request's head. A body or a tunnel is never changed.
+    pub(crate) is_opaque: AtomicBool,
+    has_hints: AtomicBool,
+    /// With the connection's task, while a request waits for its response.
+    hints: Mutex<Option<(Vec<u8>, Waker)>>,
+}
+
+impl Signals {
+    /// Accepts hints until [`Self::end_hints`].
+    pub(crate) async fn begin_hints(&self) {
+        let waker = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+        *self.hints.lock() = Some((Vec::new(), waker));
+    }
+
+    /// Must precede the final response.
+    pub(crate) async fn end_hints(&self) {
+        if self.has_hints.load(Relaxed) {
+            // Lets hyper flush the stream.
+            tokio::task::yield_now().await;
+        }
+        *self.hints.lock() = None;
+    }
+
+    /// Passes on the hints that a backend sends for `request`.
+    pub(crate) fn relay_hints<B>(self: Arc<Self>, request: &mut Request<B>) {
+        hyper::ext::on_informational(request, move |response| {
+            if response.status().as_u16() == 103 {
+                self.queue(response.headers());
+            }
+        });
+    }
+
+    fn queue(&self, headers: &HeaderMap) {
+        if let Some((bytes, waker)) = &mut *self.hints.lock()
+            && bytes.len() < MAX_HINT_BYTES
+        {
+            bytes.extend(b"HTTP/1.1 103 Early Hints\r\n");
+            for name in [header::LINK, header::CONTENT_SECURITY_POLICY] {
+                for value in headers.get_all(&name) {
+                    bytes.extend(
+                        [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat(),
+                    );
+                }
+            }
+            bytes.extend(b"\r\n");
+            self.has_hints.store(true, Relaxed);
+            waker.wake_by_ref();
+        }
+    }
+}
+
+pub(crate) struct Stream<S> {
+    inner: S,
+    signals: Arc<Signals>,
+    /// Whether the last read ended inside a request target.
+    is_in_target: bool,
+    unread: Bytes,
+    unwritten: Bytes,
+}
+
+impl<S> Stream<S> {
+    pub(crate) fn new(inner: S, signals: Arc<Signals>) -> Self {
+        Self {
+            inner,
+            signals,
+            is_in_target: false,
+            unread: Bytes::new(),
+            unwritten: Bytes::new(),
+        }
+    }
+
+    /// `input` with its request target percent-encoded as a browser would, if that changes it.
+    fn escape(&mut self, input: &[u8]) -> Option<Vec<u8>> {
+        self.signals.is_opaque.store(true, Relaxed);
+        let start = if self.is_in_target {
+            0
+        } else {
+            let method = input.iter().position(|byte| !byte.is_ascii_uppercase())?;
+            input[method..].starts_with(b" /").then_some(method + 1)?
+        };
+        let length = input[start..].iter().position(|byte| *byte <= b' ');
+        self.is_in_target = length.is_none();
+        let (target, rest) = input[start..].split_at(length.unwrap_or(input.len() - start));
+        let is_refused = |byte: &u8| matches!(byte, b'"' | b'<' | b'>' | b'`');
+        if !target.iter().any(is_refused) {
+            return None;
+        }
+        let mut output = input[..start].to_vec();
+        for byte in target {
+            if is_refused(byte) {
+                output.extend(format!("%{byte:02X}").bytes());
+            } else {
+                output.push(*byte);
+            }
+        }
+        output.extend(rest);
+        Some(output)
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if this.unread.is_empty() {
+            let start = buffer.filled().len();
+            ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
+            if (this.is_in_target || !this.signals.is_opaque.load(Relaxed))
+                && let Some(escaped) = this.escape(&buffer.filled()[start..])
+            {
+                buffer.set_filled(start);
+                this.unread = escaped.into();
+            } else {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        let length = this.unread.len().min(buffer.remaining());
+        buffer.put_slice(&this.unread.split_to(length));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Stream<S> {
+    fn poll_hints(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.unwritten.is_empty() {
+            match ready!(Pin::new(&mut self.inner).poll_write(cx, &self.unwritten))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.unwritten.advance(written),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Stream<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_hints(cx))?;
+        Pin::new(&mut self.inner).poll_write(cx, data)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_hints(cx))?;
+        Pin::new(&mut self.inner).poll_write_vectored(cx, data)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    /// hyper flushes once its own buffer is empty, so hints cannot land inside an earlier response.
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        ready!(this.poll_hints(cx))?;
+        if this.signals.has_hints.load(Relaxed) {
+            this.signals.has_hints.store(false, Relaxed);
+            if let Some((bytes, _)) = &mut *this.signals.hints.lock() {
+                this.unwritten = std::mem::take(bytes).into();
+            }
+            ready!(this.poll_hints(cx))?;
+        }
+        Pin::new(&mut this.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}
