@@ -230,11 +230,11 @@ pub(crate) fn store_directory(directory: &Path) -> PathBuf {
 /// What the API is told of a cluster's addresses.
 pub(crate) fn settings(networks: &Networks) -> Settings {
     let defaults = Settings::default();
-    let [control, data] = defaults.own_ports;
+    let [control, data, clients] = defaults.own_ports;
     Settings {
         service_network: networks.all_services(),
         ipv6_prefix: networks.ipv6,
-        own_ports: [control, networks.data_port.unwrap_or(data)],
+        own_ports: [control, networks.data_port.unwrap_or(data), clients],
         ..defaults
     }
 }

@@ -18,7 +18,7 @@ pub struct Settings {
     /// The ports of services on nodes that nobody chose, first and last.
     pub node_ports: (u16, u16),
     /// Those on which the nodes themselves meet: no service can have them.
-    pub own_ports: [u16; 2],
+    pub own_ports: [u16; 3],
     /// How often a watch that asked for bookmarks gets one, when nothing else happens to it.
     pub bookmarks: Duration,
     /// How long a read waits for a version that is not there yet.
@@ -34,7 +34,7 @@ impl Default for Settings {
             service_network: Subnet::literal([10, 96, 0, 0], 16),
             ipv6_prefix: None,
             node_ports: (30_000, 32_767),
-            own_ports: [2377, 4789],
+            own_ports: [2377, 4789, orc_host::cluster::CLIENT_TUNNEL_PORT],
             bookmarks: Duration::from_secs(60),
             patience: Duration::from_secs(3),
             config: Arc::default(),

@@ -357,22 +357,25 @@ impl Runner {
             client_tunnel::table(&self.settings.table),
         );
         // The rules guard the tunnel's port, so they come first and go last.
+        let mut is_up = false;
         if let Some(overlay) = overlay {
             let ports = preserving
                 .filter_map(|one| Some((one.protocol, one.node_port?)))
                 .collect();
             self.nft
                 .update(&table, client_tunnel::render(&table, overlay, &ports))?;
-            client_tunnel::set(&mut self.routes, tag, overlay)?;
-        } else {
+            // Without the tunnel, clients are masqueraded.
+            is_up = client_tunnel::set(&mut self.routes, tag, overlay)
+                .inspect_err(|error| tracing::error!(%error, "cannot set up the tunnel that keeps client addresses"))
+                .is_ok();
+        }
+        if !is_up {
             client_tunnel::remove(&mut self.routes, tag)?;
             if self.nft.has_table(Family::Ip, &table)? {
                 self.nft.replace(&table, &Ruleset::default())?;
             }
         }
-        if std::mem::replace(&mut self.host.has_client_tunnel, overlay.is_some())
-            == overlay.is_some()
-        {
+        if std::mem::replace(&mut self.host.has_client_tunnel, is_up) == is_up {
             return Ok(());
         }
         self.reconcile_host()
@@ -411,7 +414,7 @@ impl Runner {
         self.find_nodes()?;
         // Without the tunnel, services still work.
         if let Err(error) = self.set_client_tunnel() {
-            tracing::error!(%error, "cannot set up the tunnel that keeps client addresses");
+            tracing::error!(%error, "cannot update the tunnel that keeps client addresses");
         }
         let table = services::table(&self.settings.table);
         self.update_tables(&table, self.ipv6_prefix(), |runner, ipv6| {
