@@ -14,6 +14,7 @@ use orc_base::clock::SystemClock;
 use orc_base::{Context as _, Error, Result, bridge_net, fs};
 use orc_docker::storage::Storage;
 use orc_engine::Engine;
+use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::Entry;
 use orc_host::stream::Stream;
 use orc_host::swarm::{LocalState, Membership as _};
@@ -260,6 +261,11 @@ impl Machine for Daemon {
             .unwrap_or_else(PoisonError::into_inner);
         tokio::task::block_in_place(|| interceptor.set(&networks, port))
             .context(|| "redirect calls between services")
+    }
+
+    async fn delegate(&self, mut delegation: Delegation) -> Result<()> {
+        delegation.address = self.listen.address;
+        self.engine.set_delegation(delegation).await
     }
 
     async fn is_in_cluster(&self) -> bool {

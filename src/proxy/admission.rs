@@ -125,6 +125,7 @@ impl Original {
             map.insert(header::HOST, host.clone());
         }
         Some(Outbound {
+            sender: None,
             method: authorizer.method.clone(),
             target: self.expand(&authorizer.spec.path).parse().ok()?,
             headers: map,

@@ -20,6 +20,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request as the backend gets it.
 pub(crate) struct Outbound {
+    /// Whom network policies judge. `None` is the proxy itself.
+    pub(crate) sender: Option<std::net::IpAddr>,
     pub(crate) method: Method,
     pub(crate) target: PathAndQuery,
     pub(crate) headers: HeaderMap,

@@ -18,6 +18,8 @@ pub(crate) struct Client {
     pub(crate) entry: Entry,
     /// With the PROXY protocol, the client that its header names.
     pub(crate) peer: SocketAddr,
+    /// Whom network policies judge: `peer`, except that a pod cannot name another client.
+    pub(crate) sender: IpAddr,
     /// The node's address that the connection arrived at.
     pub(crate) local: IpAddr,
     pub(crate) server_name: Option<String>,

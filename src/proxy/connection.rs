@@ -128,7 +128,7 @@ impl Server {
         stream: std::net::TcpStream,
         peer: SocketAddr,
         port: Port,
-        number: u16,
+        mut number: u16,
     ) -> impl Future<Output = Option<()>> + use<> {
         let (server, open) = (self.clone(), self.connections.token());
         async move {
@@ -138,13 +138,20 @@ impl Server {
                 Port::Internal => {
                     let address =
                         SocketAddr::V4(rustix::net::sockopt::ip_original_dst(&stream).ok()?);
-                    (
-                        server.state.table().intercepts.get(&address)?.clone(),
-                        Some(address),
-                    )
+                    number = address.port();
+                    match server.state.table().intercepts.get(&address) {
+                        Some(entry) => (entry.clone(), Some(address)),
+                        None => (server.public_entry(number)?, None),
+                    }
                 }
             };
-            let number = intercepted.map_or(number, |address| address.port());
+            let pod = server
+                .state
+                .table()
+                .policies
+                .as_ref()
+                .and_then(|all| all.pod(peer.ip()))
+                .map(|_| peer.ip());
             let mut stream = TcpStream::from_std(stream).ok()?;
             let has_header = port != Port::Internal
                 && AddressRange::any_contains(&server.state.table().proxy_protocol, peer.ip());
@@ -158,6 +165,7 @@ impl Server {
                 state: server.state.clone(),
                 entry,
                 peer,
+                sender: pod.unwrap_or(peer.ip()),
                 local: stream.local_addr().ok()?.ip(),
                 server_name: None,
                 certificate: None,
@@ -169,7 +177,7 @@ impl Server {
                 _open: open,
             };
             // Boxed, so that a connection has only the memory of its own kind.
-            if port == Port::Https {
+            if client.entry == Entry::Https {
                 let handshake = Box::pin(timeout(
                     HANDSHAKE_TIMEOUT,
                     server.handshake(stream, &mut client),
@@ -181,6 +189,16 @@ impl Server {
             }
             Some(())
         }
+    }
+
+    /// The pods of a rootless node reach the public ports through the internal listener, which sees their address.
+    fn public_entry(&self, port: u16) -> Option<Entry> {
+        let entries = [
+            (self.state.http_port, Entry::Http),
+            (self.state.https_port, Entry::Https),
+        ];
+        let (_, entry) = entries.into_iter().find(|(own, _)| *own == port)?;
+        orc_base::bridge_net::is_separate().then_some(entry)
     }
 
     /// Asks for a client certificate only if a route of the server name needs one, since browsers then prompt.

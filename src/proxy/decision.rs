@@ -291,6 +291,7 @@ fn outbound(
             .get(header::ACCEPT)
             .is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
     Ok(Outbound {
+        sender: Some(client.sender),
         method: head.method,
         target,
         is_grpc: headers::is_grpc(&head.headers),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
+use orc_host::ingress::policies::RoutePolicies;
 use orc_host::ingress::table::Policy;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -42,6 +43,7 @@ pub(crate) struct Delivery<'a> {
     start: Instant,
     /// Of the table that the following come from.
     generation: u64,
+    network_policies: Option<Arc<RoutePolicies>>,
     /// The route, for as long as its backends decide the upstream.
     route: Option<Arc<Route>>,
     active: Active,
@@ -122,6 +124,7 @@ impl<'a> Delivery<'a> {
             policy,
             start,
             generation: table.generation,
+            network_policies: table.policies.clone(),
             route: None,
             active: Active::new(upstream),
             stable: None,
@@ -139,7 +142,21 @@ impl<'a> Delivery<'a> {
         let mut now = self.start;
         loop {
             let (upstream, is_waiting) = (&self.active.upstream, self.active.is_waiting());
-            match upstream.pick(&mut self.cursor, self.policy.breaker, is_waiting, now) {
+            let (policies, sender) = (self.network_policies.as_deref(), self.request.sender);
+            let is_allowed =
+                move |endpoint| policies.is_none_or(|all| all.allows(sender, endpoint));
+            if !upstream.endpoints.is_empty()
+                && !upstream.endpoints.iter().any(|one| is_allowed(one.address))
+            {
+                return Err(StatusCode::FORBIDDEN);
+            }
+            match upstream.pick(
+                &mut self.cursor,
+                self.policy.breaker,
+                is_waiting,
+                now,
+                is_allowed,
+            ) {
                 Some(mut lease) => match self.attempt(&mut lease, now).await {
                     Ok(response) => {
                         let status = response.status();
@@ -358,6 +375,7 @@ impl<'a> Delivery<'a> {
         if std::mem::replace(&mut self.generation, table.generation) == table.generation {
             return Ok(());
         }
+        self.network_policies.clone_from(&table.policies);
         let current = |old: &Arc<Upstream>| table.upstreams.get(&old.name).cloned();
         let mut next = current(&self.active.upstream)
             .map(|upstream| (upstream, self.stable.as_ref().and_then(current)));

@@ -21,6 +21,7 @@ pub(crate) fn start(state: &Arc<State>, upstream: &str, original: &Outbound) {
     };
     let (state, upstream, body) = (state.clone(), upstream.to_owned(), original.body.copy());
     let mut request = Outbound {
+        sender: original.sender,
         method: original.method.clone(),
         target: original.target.clone(),
         headers: original.headers.clone(),

@@ -3,6 +3,7 @@
 use std::io;
 
 use orc_base::{Context, Result};
+use orc_host::ingress::policies::PROXY_GID;
 use rustix::process::{self, DumpableBehavior, Resource};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 
@@ -42,7 +43,10 @@ fn become_nobody() -> io::Result<()> {
     // SAFETY: the list is empty, so the pointer is not read. The other calls take only numbers.
     unsafe {
         check(libc::setgroups(0, std::ptr::null()), libc::EPERM)?;
-        check(libc::setresgid(NOBODY, NOBODY, NOBODY), libc::EINVAL)?;
+        check(
+            libc::setresgid(PROXY_GID, PROXY_GID, PROXY_GID),
+            libc::EINVAL,
+        )?;
         check(libc::setresuid(NOBODY, NOBODY, NOBODY), libc::EINVAL)?;
     }
     Ok(thread::set_keep_capabilities(false)?)

@@ -10,6 +10,7 @@ use hyper::header::HeaderValue;
 use orc_base::Result;
 use orc_base::error::excerpt;
 use orc_host::ingress::access::{AddressRange, BackendTls, MissingCertificate};
+use orc_host::ingress::policies::RoutePolicies;
 use orc_host::ingress::table::{Entry, RouteTable};
 use orc_host::ingress::traffic::Traffic;
 use rustls::server::danger::ClientCertVerifier;
@@ -37,6 +38,7 @@ pub(crate) struct Table {
     /// The entry for each original destination that has internal routes.
     pub(crate) intercepts: HashMap<SocketAddr, Entry>,
     pub(crate) callers: HashMap<IpAddr, HeaderValue>,
+    pub(crate) policies: Option<Arc<RoutePolicies>>,
     pub(crate) challenges: BTreeMap<String, String>,
     pub(crate) certificates: Certificates,
     pub(crate) collector: Option<Uri>,
@@ -57,6 +59,7 @@ impl Table {
     pub(crate) fn successor(&self, spec: &RouteTable) -> Self {
         let mut next = Self {
             generation: self.generation + 1,
+            policies: spec.policies.clone().map(Arc::new),
             challenges: spec.challenges.clone(),
             trusted_proxies: spec.trusted_proxies.clone(),
             proxy_protocol: spec.proxy_protocol.clone(),

@@ -56,6 +56,7 @@ impl Upstream {
         breaker: Option<Breaker>,
         is_waiting: bool,
         now: Instant,
+        is_allowed: impl Fn(SocketAddr) -> bool,
     ) -> Option<Lease> {
         let count = self.endpoints.len();
         let is_first = cursor.next.is_none() && count > 1;
@@ -77,6 +78,7 @@ impl Upstream {
                 let index = (start + skipped) % count;
                 let endpoint = &self.endpoints[index];
                 if !cursor.excluded.contains(&endpoint.address)
+                    && is_allowed(endpoint.address)
                     && let Some(lease) = endpoint.lease(breaker, avoid, now)
                 {
                     if skipped > 0 {

@@ -8,12 +8,13 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
 use orc_kube::kinds::POLICY_PEERS;
-use orc_kube::selector;
 use serde_json::json;
 
 use crate::cache::{Cache, Change};
 use crate::control::{Controller, pods};
-use crate::network::policy::{Resolved, block, named_port_key, peer_key, protocol};
+use crate::network::policy::{
+    Resolved, block, named_port_key, own_address, peer_key, peer_selects, protocol,
+};
 use crate::object::Facts;
 use crate::operation::{Action, Decision};
 use crate::reference::{Kind, Ref};
@@ -102,30 +103,19 @@ fn selected<'c>(
         if let Some(given) = &peer.ip_block {
             return block::<Ipv4Addr>(given).is_some_and(|block| block.contains(address));
         }
-        let is_near = match &peer.namespace_selector {
-            Some(own) => cache
-                .namespaces
-                .get("", pod.namespace())
-                .is_some_and(|namespace| selector::matches(own, namespace.labels())),
-            None => pod.namespace() == policy.namespace(),
-        };
-        is_near
-            && peer
-                .pod_selector
-                .as_ref()
-                .is_none_or(|own| selector::matches(own, pod.labels()))
+        let namespace = peer
+            .namespace_selector
+            .as_ref()
+            .and_then(|_| cache.namespaces.get("", pod.namespace()));
+        peer_selects(
+            policy,
+            peer,
+            (pod.namespace(), namespace.map(|one| one.labels())),
+            pod.labels(),
+        )
     };
     cache.pods.all().filter_map(move |pod| {
-        let has_own_address =
-            !pods::has_ended(pod) && pod.spec.as_ref()?.host_network != Some(true);
-        let address = pod
-            .status
-            .as_ref()?
-            .pod_ip
-            .as_ref()?
-            .parse()
-            .ok()
-            .filter(|_| has_own_address)?;
+        let address = own_address(pod)?;
         (peers.is_empty() || peers.iter().any(|peer| selects(peer, pod, address)))
             .then_some((&**pod, address))
     })

@@ -8,6 +8,7 @@ mod gateway;
 mod http_route;
 mod ingresses;
 mod nodes;
+mod policies;
 mod ports;
 mod run;
 mod vault;

@@ -157,6 +157,8 @@ impl Controller<'_> {
                     .into_iter()
                     .filter(|kind| is_used || self.had_routes && *kind == &NODE),
             );
+            wanted.extend(is_used.then_some(&kinds::NETWORK_POLICY));
+            wanted.extend((is_used && !view.network_policies.is_empty()).then_some(&kinds::POD));
             let followed: Vec<_> = self.informers.rows().collect();
             for kind in followed.iter().filter(|kind| !wanted.contains(kind)) {
                 for update in self.informers.remove(kind) {
@@ -220,6 +222,7 @@ impl Controller<'_> {
                 )
             }));
         }
+        self.view.network_policies.apply(&mut table, &mut report);
         self.note_errors(&report, now);
         self.publish(ClusterRoutes {
             version: String::new(),

@@ -24,6 +24,7 @@ pub(super) struct View {
     objects: BTreeMap<(&'static str, String, String), Object>,
     /// By the UID of their Deployment.
     pub(super) canaries: BTreeMap<String, Canaries>,
+    pub(super) network_policies: super::policies::PolicyView,
     /// Why the proxy cannot have a port of the nodes.
     pub(super) taken_ports: BTreeMap<u16, String>,
 }
@@ -40,6 +41,9 @@ pub(super) struct Canaries {
 impl View {
     /// Stores what matters of an object. Returns whether the view changed.
     pub(super) fn set(&mut self, kind: &'static str, value: Value) -> bool {
+        if let Some(has_changed) = self.network_policies.set(kind, &value) {
+            return has_changed;
+        }
         let Ok(object) = Object::from_value(value) else {
             return false;
         };
@@ -59,7 +63,8 @@ impl View {
     }
 
     pub(super) fn remove(&mut self, kind: &'static str, namespace: String, name: String) -> bool {
-        self.objects.remove(&(kind, namespace, name)).is_some()
+        self.network_policies.remove(kind, &namespace, &name)
+            | self.objects.remove(&(kind, namespace, name)).is_some()
     }
 
     pub(super) fn get(&self, kind: &'static str, namespace: &str, name: &str) -> Option<&Object> {

@@ -1,18 +1,18 @@
 //! From NetworkPolicies to what each pod of this node may send and receive. Pure.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv6Addr, SocketAddrV4};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::str::FromStr;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{
-    IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort,
+    IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort, NetworkPolicySpec,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::subnet::split_cidr;
 use orc_host::policy::{Allowed, Block, Peers, PodPolicy, Policies, Ports};
 use orc_kube::kinds::POLICY_PEERS;
-use orc_kube::selector;
+use orc_kube::selector::{self, Labels};
 use serde_json::json;
 
 use crate::cache::Cache;
@@ -65,49 +65,133 @@ pub(super) fn policies(cache: &Cache) -> Policies {
 }
 
 fn add(cache: &Cache, policy: &NetworkPolicy, pods: &mut BTreeMap<String, PodPolicy>) {
-    let Some(spec) = &policy.spec else {
+    let Some(rules) = Rules::of(policy) else {
         return;
-    };
-    let resolved = policy
-        .annotations()
-        .get(POLICY_PEERS)
-        .and_then(|text| serde_json::from_str(text).ok());
-    let resolved: Resolved = resolved.unwrap_or_default();
-    let has = |direction: &str| {
-        spec.policy_types
-            .iter()
-            .flatten()
-            .any(|one| one == direction)
-    };
-    let is_selected = |pod: &Pod| {
-        spec.pod_selector
-            .as_ref()
-            .is_none_or(|own| selector::matches(own, pod.labels()))
     };
     for pod in cache
         .pods
         .inside(policy.namespace())
-        .filter(|pod| is_selected(pod))
+        .filter(|pod| rules.selects(pod))
     {
         let own = pods.entry(pod.uid().to_owned()).or_default();
-        if has("Ingress") {
-            let rules = spec.ingress.iter().flatten().flat_map(|rule| {
+        if let Some(allowed) = rules.ingress(pod) {
+            own.ingress.get_or_insert_default().extend(allowed);
+        }
+        if let Some(allowed) = rules.egress() {
+            own.egress.get_or_insert_default().extend(allowed);
+        }
+    }
+}
+
+/// One policy with its resolved peers.
+pub(crate) struct Rules<'a> {
+    spec: &'a NetworkPolicySpec,
+    resolved: Resolved,
+}
+
+impl<'a> Rules<'a> {
+    pub(crate) fn of(policy: &'a NetworkPolicy) -> Option<Self> {
+        let text = policy.annotations().get(POLICY_PEERS);
+        Some(Self {
+            spec: policy.spec.as_ref()?,
+            resolved: text
+                .and_then(|text| serde_json::from_str(text).ok())
+                .unwrap_or_default(),
+        })
+    }
+
+    /// For a pod of the policy's namespace.
+    pub(crate) fn selects(&self, pod: &Pod) -> bool {
+        self.spec
+            .pod_selector
+            .as_ref()
+            .is_none_or(|own| selector::matches(own, pod.labels()))
+    }
+
+    /// `None` if it does not isolate in this direction.
+    pub(crate) fn ingress(&self, pod: &Pod) -> Option<Vec<Allowed>> {
+        self.has("Ingress")
+            .then(|| self.ingress_from(pod, |_| true))
+    }
+
+    /// What those ingress rules allow that have no peers, or one that passes the filter.
+    pub(crate) fn ingress_from(
+        &self,
+        pod: &Pod,
+        filter: impl Fn(&NetworkPolicyPeer) -> bool,
+    ) -> Vec<Allowed> {
+        let rules = self.spec.ingress.iter().flatten();
+        rules
+            .filter(|rule| {
+                rule.from
+                    .as_ref()
+                    .is_none_or(|peers| peers.is_empty() || peers.iter().any(&filter))
+            })
+            .flat_map(|rule| {
                 allowed(
-                    &resolved,
+                    &self.resolved,
                     rule.from.as_deref(),
                     rule.ports.as_deref(),
                     Some(pod),
                 )
-            });
-            own.ingress.get_or_insert_default().extend(rules);
-        }
-        if has("Egress") {
-            let rules = spec.egress.iter().flatten().flat_map(|rule| {
-                allowed(&resolved, rule.to.as_deref(), rule.ports.as_deref(), None)
-            });
-            own.egress.get_or_insert_default().extend(rules);
-        }
+            })
+            .collect()
     }
+
+    /// `None` if it does not isolate in this direction.
+    pub(crate) fn egress(&self) -> Option<Vec<Allowed>> {
+        let rules = self.spec.egress.iter().flatten();
+        let all = rules.flat_map(|rule| {
+            allowed(
+                &self.resolved,
+                rule.to.as_deref(),
+                rule.ports.as_deref(),
+                None,
+            )
+        });
+        self.has("Egress").then(|| all.collect())
+    }
+
+    fn has(&self, direction: &str) -> bool {
+        self.spec
+            .policy_types
+            .iter()
+            .flatten()
+            .any(|one| one == direction)
+    }
+}
+
+/// The address by which policies know a pod.
+pub(crate) fn own_address(pod: &Pod) -> Option<Ipv4Addr> {
+    let has_one =
+        !crate::control::pods::has_ended(pod) && pod.spec.as_ref()?.host_network != Some(true);
+    pod.status
+        .as_ref()?
+        .pod_ip
+        .as_ref()?
+        .parse()
+        .ok()
+        .filter(|_| has_one)
+}
+
+/// Whether the selectors of a peer in `policy` match a pod with these labels, in a namespace with this name and labels.
+pub(crate) fn peer_selects(
+    policy: &NetworkPolicy,
+    peer: &NetworkPolicyPeer,
+    namespace: (&str, Option<&Labels>),
+    labels: &Labels,
+) -> bool {
+    let has_namespace = match &peer.namespace_selector {
+        Some(own) => namespace
+            .1
+            .is_some_and(|labels| selector::matches(own, labels)),
+        None => namespace.0 == policy.namespace(),
+    };
+    has_namespace
+        && peer
+            .pod_selector
+            .as_ref()
+            .is_none_or(|own| selector::matches(own, labels))
 }
 
 /// What one rule allows. `destination` is the pod for an ingress rule.

@@ -278,7 +278,7 @@ impl HostIngress {
                 .await?;
             state.redirects = !redirects.is_empty();
         }
-        Ok(())
+        state.proxy.delegate(&*self.machine).await
     }
 
     pub(super) fn view<'a>(&self, records: &'a Records, containers: &'a Containers) -> View<'a> {

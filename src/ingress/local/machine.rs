@@ -7,6 +7,7 @@ use std::path::Path;
 use async_trait::async_trait;
 use orc_base::Result;
 use orc_base::subnet::Subnet;
+use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::Entry;
 use orc_host::stream::Stream;
 
@@ -33,6 +34,9 @@ pub trait Machine: Send + Sync {
 
     /// Replaces the rules that send calls between services to this port of the proxy.
     async fn redirect(&self, redirects: &[Redirect], port: u16) -> Result<()>;
+
+    /// Tells the packet filter for which traffic the proxy enforces network policies. The machine adds the address.
+    async fn delegate(&self, delegation: Delegation) -> Result<()>;
 
     /// Whether the host is still a member of a cluster.
     async fn is_in_cluster(&self) -> bool;

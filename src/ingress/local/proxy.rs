@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Kind, Result};
-use orc_host::ingress::table::RouteTable;
+use orc_host::ingress::policies::Delegation;
+use orc_host::ingress::table::{Entry, RouteTable};
 use orc_host::ingress::traffic::Traffic;
 use orc_proxy::Control;
 
@@ -19,6 +20,8 @@ pub(super) struct Proxy {
     /// `None` until this daemon knows what runs.
     applied: Option<RouteTable>,
     pub(super) traffic: Traffic,
+    /// What the packet filter was last told.
+    delegated: Option<Delegation>,
 }
 
 impl Proxy {
@@ -28,6 +31,7 @@ impl Proxy {
             socket,
             control,
             applied: None,
+            delegated: None,
             traffic: Traffic::default(),
         }
     }
@@ -73,6 +77,35 @@ impl Proxy {
             self.traffic = self.control.configure(&table).await?;
         }
         self.applied = Some(table);
+        Ok(())
+    }
+
+    /// Makes the packet filter follow the network policies of the table that is being served.
+    pub(super) async fn delegate(&mut self, machine: &dyn Machine) -> Result<()> {
+        let mut delegation = Delegation::default();
+        if let Some(table) = self.table()
+            && let Some(policies) = &table.policies
+        {
+            // A port that the proxy could not open is another program's.
+            let is_served = |entry: &Entry| {
+                self.traffic.port_errors.is_empty()
+                    && table
+                        .routes
+                        .iter()
+                        .any(|route| route.matcher.entry == *entry)
+            };
+            let ports = [Entry::Http, Entry::Https].into_iter().zip(machine.ports());
+            delegation
+                .ports
+                .extend(ports.filter_map(|(entry, port)| is_served(&entry).then_some(port)));
+            delegation.internal_port = self.traffic.internal_port;
+            delegation.callers.extend(policies.egress.keys());
+            delegation.endpoints.extend(policies.ingress.keys());
+        }
+        if self.delegated.take().as_ref() != Some(&delegation) {
+            machine.delegate(delegation.clone()).await?;
+        }
+        self.delegated = Some(delegation);
         Ok(())
     }
 

@@ -172,3 +172,17 @@ fn reads_the_optional_members_of_a_cluster_route() {
         Failed("timed out".into())
     );
 }
+
+#[test]
+fn reads_the_network_policies_of_cluster_routes() {
+    let stored = include_str!("../../../tests/fixtures/optional-members/route-policies.json");
+    let policies: orc_host::ingress::policies::RoutePolicies =
+        serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&policies).unwrap(), stored.trim_end());
+    let allows =
+        |client: &str| policies.allows(client.parse().ok(), "10.244.0.2:80".parse().unwrap());
+    assert_eq!(
+        ["192.0.2.1", "fd00::af4:3", "10.244.0.5"].map(allows),
+        [true, true, false]
+    );
+}

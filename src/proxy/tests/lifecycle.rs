@@ -291,7 +291,7 @@ fn the_process_drops_its_privileges_and_drains_on_sigterm() {
             let status = std::fs::read_to_string(thread.unwrap().path().join("status")).unwrap();
             for line in [
                 "Uid:\t65534\t65534\t65534\t65534",
-                "Gid:\t65534\t65534\t65534\t65534",
+                "Gid:\t65530\t65530\t65530\t65530",
                 "Groups:",
                 "CapPrm:\t0000000000000400",
                 "CapEff:\t0000000000000400",

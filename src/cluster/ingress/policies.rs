@@ -1,0 +1,252 @@
+//! Adds the NetworkPolicies that concern routes to the route table. Pure.
+//!
+//! They travel with the endpoints, so a proxy never has an endpoint without its policies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
+use orc_base::subnet::{Subnet, split_cidr};
+use orc_host::cluster::Ipv6Prefix;
+use orc_host::ingress::RouteReport;
+use orc_host::ingress::policies::RoutePolicies;
+use orc_host::ingress::table::{Entry, RouteTable};
+use orc_host::network::Protocol;
+use orc_host::policy::{Allowed, Peers};
+use orc_kube::json::{strings, text};
+use orc_kube::selector::Labels;
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use crate::network::policy::{Rules, block, own_address, peer_selects};
+use crate::object::Facts;
+
+/// To selectors, the proxy is a pod in this namespace with this label.
+const PROXY_NAMESPACE: &str = "kube-system";
+const PROXY_LABEL: (&str, &str) = ("app.kubernetes.io/name", "orc-proxy");
+
+/// The objects that the policies of routes depend on.
+#[derive(Default)]
+pub(super) struct PolicyView {
+    policies: BTreeMap<(String, String), NetworkPolicy>,
+    /// By namespace and name.
+    pods: BTreeMap<(String, String), Pod>,
+    /// By node.
+    subnets: BTreeMap<String, Subnet>,
+    ipv6: Option<Ipv6Prefix>,
+    proxy_namespace: Labels,
+    /// The last result and the endpoints that it is for, until an object changes.
+    compiled: Option<(BTreeSet<SocketAddr>, RoutePolicies)>,
+}
+
+impl PolicyView {
+    pub(super) fn is_empty(&self) -> bool {
+        self.policies.is_empty()
+    }
+
+    /// Sees all objects. For a kind that nothing else needs, returns whether the change matters.
+    pub(super) fn set(&mut self, kind: &str, object: &Value) -> Option<bool> {
+        let (metadata, spec) = (&object["metadata"], &object["spec"]);
+        let key = (
+            text(metadata, "namespace").to_owned(),
+            text(metadata, "name").to_owned(),
+        );
+        let has_changed = match kind {
+            "NetworkPolicy" => {
+                self.policies
+                    .insert(key, NetworkPolicy::deserialize(object).ok()?);
+                true
+            }
+            "Pod" => {
+                let pod = Pod::deserialize(object).ok()?;
+                let is_same = |old: &Pod| {
+                    (old.uid(), old.labels(), own_address(old))
+                        == (pod.uid(), pod.labels(), own_address(&pod))
+                };
+                let has_changed = !self.pods.get(&key).is_some_and(is_same);
+                self.pods.insert(key, pod);
+                has_changed
+            }
+            "Node" => {
+                if let Some((address, _)) =
+                    strings(spec, "podCIDRs").find_map(split_cidr::<Ipv6Addr>)
+                {
+                    self.ipv6 = Some(Ipv6Prefix(
+                        Subnet::of(address, Ipv6Prefix::LENGTH).ok()?.address(),
+                    ));
+                }
+                let subnet = text(spec, "podCIDR").parse().ok()?;
+                self.subnets.insert(key.1, subnet) != Some(subnet)
+            }
+            "Namespace" if key.1 == PROXY_NAMESPACE => {
+                self.proxy_namespace = Labels::deserialize(&metadata["labels"]).unwrap_or_default();
+                true
+            }
+            _ => false,
+        };
+        if has_changed {
+            self.compiled = None;
+        }
+        matches!(kind, "NetworkPolicy" | "Pod").then_some(has_changed)
+    }
+
+    /// Returns whether it had the object.
+    pub(super) fn remove(&mut self, kind: &str, namespace: &str, name: &str) -> bool {
+        let key = (namespace.to_owned(), name.to_owned());
+        let had_it = match kind {
+            "NetworkPolicy" => self.policies.remove(&key).is_some(),
+            "Pod" => self.pods.remove(&key).is_some(),
+            "Node" => self.subnets.remove(name).is_some(),
+            _ => false,
+        };
+        if had_it {
+            self.compiled = None;
+        }
+        had_it
+    }
+
+    /// Completes the table, and reports the public routes that no outside client can use.
+    pub(super) fn apply(&mut self, table: &mut RouteTable, report: &mut RouteReport) {
+        if self.is_empty() {
+            return;
+        }
+        let endpoints: BTreeSet<_> = table
+            .upstreams
+            .values()
+            .flat_map(|upstream| &upstream.endpoints)
+            .copied()
+            .collect();
+        let policies = match self.compiled.take() {
+            Some((before, policies)) if before == endpoints => policies,
+            _ => self.compile(&endpoints),
+        };
+        // An EndpointSlice can arrive before its pod.
+        let known: BTreeSet<_> = self.pods.values().filter_map(own_address).collect();
+        for upstream in table.upstreams.values_mut() {
+            upstream.endpoints.retain(|one| {
+                policies
+                    .pod(one.ip())
+                    .is_none_or(|pod| known.contains(&pod))
+            });
+        }
+        report_closed(&policies, table, report);
+        if !(policies.ingress.is_empty() && policies.egress.is_empty()) {
+            table.policies = Some(policies.clone());
+        }
+        self.compiled = Some((endpoints, policies));
+    }
+
+    fn compile(&self, endpoints: &BTreeSet<SocketAddr>) -> RoutePolicies {
+        let mut all = RoutePolicies {
+            subnets: self.subnets.values().copied().collect(),
+            ipv6: self.ipv6,
+            ..RoutePolicies::default()
+        };
+        all.subnets.sort_by_key(|subnet| subnet.address());
+        let mut by_pod = BTreeMap::<_, Vec<_>>::new();
+        for &endpoint in endpoints {
+            by_pod
+                .entry(all.pod(endpoint.ip()))
+                .or_default()
+                .push(endpoint);
+        }
+        for ((namespace, _), policy) in &self.policies {
+            let Some(rules) = Rules::of(policy) else {
+                continue;
+            };
+            let egress = rules
+                .egress()
+                .map(|allowed| intern(&mut all.rules, allowed));
+            let pods = self
+                .pods
+                .range((namespace.clone(), String::new())..)
+                .take_while(|(key, _)| key.0 == *namespace);
+            for (_, pod) in pods.filter(|(_, pod)| rules.selects(pod)) {
+                let Some(address) = own_address(pod) else {
+                    continue;
+                };
+                if let Some(index) = egress {
+                    all.egress.entry(address).or_default().push(index);
+                }
+                if let Some(own) = by_pod.get(&Some(address))
+                    && let Some(allowed) = rules.ingress(pod)
+                {
+                    all.ingress
+                        .entry(address)
+                        .or_default()
+                        .push(intern(&mut all.rules, allowed));
+                    let open = rules.ingress_from(pod, |peer| self.is_proxy(policy, peer));
+                    all.public.extend(own.iter().copied().filter(|one| {
+                        open.iter()
+                            .any(|rule| rule.has_port(Protocol::Tcp.number(), one.port()))
+                    }));
+                }
+            }
+        }
+        all
+    }
+
+    fn is_proxy(&self, policy: &NetworkPolicy, peer: &NetworkPolicyPeer) -> bool {
+        if let Some(given) = &peer.ip_block {
+            // Release 0.2.0 could admit the proxy only by the overlay addresses of the nodes.
+            return block::<Ipv4Addr>(given).is_some_and(|block| {
+                let is_meant = |node: Ipv4Addr| {
+                    block.contains(node) && (block.subnet.1 >= 16 || block.subnet.0 == node)
+                };
+                self.subnets
+                    .values()
+                    .any(|subnet| is_meant(subnet.address()))
+            });
+        }
+        let labels = Labels::from([(PROXY_LABEL.0.into(), PROXY_LABEL.1.into())]);
+        peer_selects(
+            policy,
+            peer,
+            (PROXY_NAMESPACE, Some(&self.proxy_namespace)),
+            &labels,
+        )
+    }
+}
+
+/// Replicas follow each other and have the same rules, which are stored once.
+fn intern(rules: &mut Vec<Vec<Allowed>>, allowed: Vec<Allowed>) -> usize {
+    if rules.last() != Some(&allowed) {
+        rules.push(allowed);
+    }
+    rules.len() - 1
+}
+
+fn report_closed(policies: &RoutePolicies, table: &RouteTable, report: &mut RouteReport) {
+    let is_closed = |endpoint: &SocketAddr| {
+        let own = policies
+            .pod(endpoint.ip())
+            .and_then(|pod| policies.ingress.get(&pod));
+        !policies.public.contains(endpoint)
+            && own.is_some_and(|own| {
+                policies
+                    .rules_for(own, endpoint.port())
+                    .all(|rule| matches!(rule.peers, Peers::Pods(_)) && rule.ipv6.is_none())
+            })
+    };
+    let public = table
+        .routes
+        .iter()
+        .filter(|route| !matches!(route.matcher.entry, Entry::Internal(_)));
+    let closed = public.filter(|route| {
+        let mut upstreams = route
+            .backends
+            .iter()
+            .filter_map(|one| table.upstreams.get(&one.upstream));
+        upstreams.any(|one| !one.endpoints.is_empty() && one.endpoints.iter().all(is_closed))
+    });
+    let names: BTreeSet<_> = closed.map(|route| &route.name).collect();
+    let (key, value) = PROXY_LABEL;
+    for route in report
+        .routes
+        .iter_mut()
+        .filter(|route| names.contains(&route.name))
+    {
+        route.errors.push(format!("a NetworkPolicy refuses all outside clients: allow ingress from the pod label {key}={value} in namespace {PROXY_NAMESPACE}"));
+    }
+}
