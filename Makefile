@@ -123,7 +123,7 @@ SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find ben
 
 format:
 	$(call install,pyflakes3 shellcheck)
-	pyflakes3 tests/apps tests/e2e/operations tests/e2e/routes/acme_front.py
+	pyflakes3 tests/apps tests/e2e/operations tests/e2e/policies tests/e2e/routes/acme_front.py
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 
@@ -157,9 +157,10 @@ CYCLES ?= 300
 # How many random sequences of deployments run.
 SEEDS ?= 200
 
-soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, hundreds of cycles of one, random deployments, a simulated year, and damage to every stored file
+soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and all examples on a cluster, hundreds of cycles of one, random deployments and network policies, a simulated year, and damage to every stored file
 	CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
 	SEEDS=$(SEEDS) LABS=4 $(E2E) --nocapture random_sequences
+	SEEDS=$(SEEDS) $(E2E) every_path_agrees
 	DEPLOYS=365 DAMAGE=all $(E2E) --nocapture a_year_needs_no_repair a_damaged_file_is_recovered_or_named
 
 APPS ?= wordpress django etcd sentinel

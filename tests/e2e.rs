@@ -36,6 +36,7 @@ mod namespaces;
 mod network;
 mod newcomer;
 mod operations;
+mod policies;
 mod project;
 mod providers;
 mod recreate;

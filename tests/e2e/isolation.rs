@@ -6,7 +6,7 @@ use crate::support::session;
 
 const LOG_IN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/isolation/login.sh");
 const ROOT: &[&str] = &["bash"];
-const USER: &[&str] = &["unshare", "--mount", LOG_IN];
+pub(super) const USER: &[&str] = &["unshare", "--mount", LOG_IN];
 const BARE_USER: &[&str] = &["unshare", "--mount", LOG_IN, "bare"];
 const ESCAPES: &str = include_str!("isolation/escapes.txt");
 

@@ -1,0 +1,54 @@
+//! NetworkPolicies and Compose networks give the same answer over every path. `policies/matrix.py` compares real packets
+//! with a model of the specification. `FIRST_SEED` and `SEEDS` choose the random policies.
+
+use super::isolation::USER;
+use crate::support::cluster::Cluster;
+use crate::support::lab::Lab;
+use crate::support::session::replay;
+
+fn transcript(name: &str) -> String {
+    let path = format!("{}/tests/e2e/policies/{name}.txt", crate::REPOSITORY);
+    std::fs::read_to_string(path).expect("a transcript")
+}
+
+fn random_policies(first: u32, count: u32) -> String {
+    let number = |name: &str, default: u32| {
+        std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
+    };
+    let first = number("FIRST_SEED", first);
+    let steps: Vec<_> = (first..first + number("SEEDS", count))
+        .map(|seed| format!("$ matrix apply {seed}"))
+        .collect();
+    steps.join("\n")
+}
+
+fn play(lab: &Lab, shell: &[&str], texts: &[String]) {
+    let mut shell = lab.command(shell);
+    shell.env("SOURCE", crate::REPOSITORY);
+    replay(
+        &mut shell,
+        lab.path().into(),
+        &[&[transcript("prelude")], texts].concat(),
+    );
+}
+
+#[test]
+fn every_path_agrees_with_the_model_on_two_nodes() {
+    let cluster = Cluster::with_flags("policies", 1, 1, "--dual-stack --dispatcher-heartbeat 30s");
+    let texts = [
+        transcript("nodes"),
+        random_policies(1, 3),
+        transcript("networks"),
+    ];
+    play(cluster.host(), &["bash"], &texts);
+}
+
+#[test]
+fn every_path_agrees_with_the_model_without_root() {
+    let texts = [
+        transcript("rootless"),
+        random_policies(4, 1),
+        transcript("leave"),
+    ];
+    play(&Lab::new("policies-rootless"), USER, &texts);
+}
