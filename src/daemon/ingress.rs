@@ -92,6 +92,10 @@ impl Listen {
 }
 
 impl Settings {
+    pub(super) fn ports(&self) -> [u16; 2] {
+        self.listen.ports()
+    }
+
     pub(super) fn parse(mut keys: Map<String, Value>) -> Result<Self> {
         fn take<T: serde::de::DeserializeOwned>(
             keys: &mut Map<String, Value>,

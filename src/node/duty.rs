@@ -87,7 +87,7 @@ async fn govern(outreach: &Outreach, dirs: &Dirs) -> Result<()> {
         ended = outreach.run() => ended,
         never = crate::paths::survey::run(outreach) => never,
         ended = autoscale(&*manager.objects, &outreach.calls, &rates, &*clock) => ended,
-        never = ingress::run(manager.objects.clone(), dirs, &daemon, &rates, &*clock) => never,
+        never = ingress::run(manager.objects.clone(), dirs, manager.proxy_ports, &daemon, &rates, &*clock) => never,
         ended = sign_requests(&*manager.objects, &manager.members, &*clock) => ended,
         ended = probe_extensions(manager, identity, &roots) => ended,
         never = orc_cluster::images::run(&*manager.objects, outreach.daemons()) => never,

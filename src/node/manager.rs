@@ -42,6 +42,8 @@ pub struct ManagerOptions {
     pub api: Arc<orc_apiserver::config::Config>,
     /// Of the node agent, also on a worker.
     pub limits: orc_cluster::agent::NodeLimits,
+    /// The ports of the proxy for HTTP and HTTPS. A leader assumes that all nodes use its own.
+    pub proxy_ports: [u16; 2],
 }
 
 /// A manager's part.
@@ -55,6 +57,7 @@ pub(crate) struct Manager {
     pub(crate) known: Arc<Known>,
     /// Its objects.
     pub(crate) objects: Arc<LocalObjects>,
+    pub(crate) proxy_ports: [u16; 2],
 }
 
 impl Manager {
@@ -97,6 +100,7 @@ impl Manager {
                 },
             )),
             store,
+            proxy_ports: chosen.proxy_ports,
         })
     }
 

@@ -21,8 +21,12 @@ use crate::ingress::view::View;
 const HTTP: u16 = 80;
 const HTTPS: u16 = 443;
 
-/// The ports that the proxy has. `None` after an upgrade from a release that did not store them.
-pub(super) struct ProxyPorts(Option<BTreeSet<u16>>);
+pub(super) struct ProxyPorts {
+    /// The ports of the nodes that stand for 80 and 443.
+    configured: BTreeMap<u16, u16>,
+    /// Those that the proxy has. `None` after an upgrade from a release that did not store them.
+    held: Option<BTreeSet<u16>>,
+}
 
 fn target() -> Target {
     Target::new(&NAMESPACE, "", "kube-system")
@@ -37,17 +41,18 @@ fn port_of(route: &Route) -> Option<u16> {
 }
 
 impl ProxyPorts {
-    pub(super) async fn load(objects: &dyn Objects) -> Result<Self> {
+    pub(super) async fn load(objects: &dyn Objects, [http, https]: [u16; 2]) -> Result<Self> {
         let namespace = objects.get(&target(), "").await?;
         let list = namespace.annotation(PROXY_PORTS);
-        Ok(Self(list.map(|list| {
-            list.split(',').flat_map(str::parse).collect()
-        })))
+        Ok(Self {
+            configured: [(HTTP, http), (HTTPS, https)].into(),
+            held: list.map(|list| list.split(',').flat_map(str::parse).collect()),
+        })
     }
 
-    /// The ports that Services have, each with a message that says so.
+    /// Which of 80 and 443 are lost to Services, each with a message that says so.
     pub(super) fn taken(&self, view: &View) -> BTreeMap<u16, String> {
-        let proxy_was_first = |port: u16, service: &Object| match &self.0 {
+        let proxy_was_first = |port: u16, service: &Object| match &self.held {
             Some(own) => own.contains(&port),
             None => view
                 .all("Ingress")
@@ -61,11 +66,11 @@ impl ProxyPorts {
             .filter(|one| one.text(&["spec", "type"]) != "ClusterIP")
         {
             let typed: Service = service.to().unwrap_or_default();
-            for port in [HTTP, HTTPS] {
+            for (&standard, &port) in &self.configured {
                 if holds_tcp_port(&typed, port) && !proxy_was_first(port, service) {
                     let (namespace, name) = (service.namespace(), service.name());
                     taken.insert(
-                        port,
+                        standard,
                         format!("port {port} of the nodes is used by service {namespace}/{name}"),
                     );
                 }
@@ -98,8 +103,13 @@ impl ProxyPorts {
         if taken.contains_key(&HTTP) {
             table.challenges.clear();
         }
-        let used: BTreeSet<u16> = table.routes.iter().filter_map(port_of).collect();
-        if self.0.as_ref() != Some(&used) {
+        let used: BTreeSet<u16> = table
+            .routes
+            .iter()
+            .filter_map(port_of)
+            .map(|port| self.configured[&port])
+            .collect();
+        if self.held.as_ref() != Some(&used) {
             let list = Vec::from_iter(used.iter().map(u16::to_string)).join(",");
             let patch =
                 Patch::Merge(json!({ "metadata": { "annotations": { PROXY_PORTS: list } } }));
@@ -108,7 +118,7 @@ impl ProxyPorts {
                 .patch(&target(), &patch, &WriteOptions::by(MANAGER))
                 .await
             {
-                Ok(_) => self.0 = Some(used),
+                Ok(_) => self.held = Some(used),
                 Err(error) => tracing::debug!(%error, "store the proxy's ports"),
             }
         }

@@ -45,6 +45,7 @@ const GATEWAY_KINDS: [&str; 4] = ["GatewayClass", "Gateway", "HTTPRoute", "Refer
 pub async fn run(
     objects: Arc<dyn Objects>,
     dirs: &Dirs,
+    ports: [u16; 2],
     connect: Connect<'_>,
     rates: &RequestRates,
     clock: &dyn Clock,
@@ -65,7 +66,7 @@ pub async fn run(
             let controller = Controller {
                 informers: Informers::open(&*objects, Vec::new(), |_, _| {}).await?,
                 objects: &*objects,
-                ports: ProxyPorts::load(&*objects).await?,
+                ports: ProxyPorts::load(&*objects, ports).await?,
                 connect,
                 rates,
                 issuer: &mut issuer,

@@ -70,7 +70,7 @@ async fn serve(port: u16, body: watch::Receiver<Value>) {
             Ok(listener) => break listener,
             Err(_) if is_logged => {}
             Err(error) => {
-                tracing::warn!(%error, port, "cannot open a health check node port; retrying")
+                tracing::warn!(%error, port, "cannot open a health check node port; retrying");
             }
         }
         is_logged = true;
