@@ -22,7 +22,7 @@ TEST_PACKAGES += postgresql-client
 # The dashboard's tests run in a browser, and Prometheus scrapes the metrics.
 TEST_PACKAGES += chromium fonts-dejavu-core
 # The ACME server of the tests of routes.
-TEST_PACKAGES += pebble procps
+TEST_PACKAGES += knot-dnsutils pebble procps
 # Rootless daemons, and other OCI runtimes.
 TEST_PACKAGES += crun passt runc uidmap
 WEB = src/dashboard/web
@@ -33,7 +33,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client kubectl prometheus sshd images app-images clean
+.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -64,6 +64,7 @@ deps-test: $(WEB)/node_modules
 	$(call install,$(TEST_PACKAGES))
 	@command -v prometheus >/dev/null || $(MAKE) --no-print-directory prometheus
 	@command -v docker >/dev/null || $(MAKE) --no-print-directory docker-client
+	@command -v knotd >/dev/null || $(MAKE) --no-print-directory knot
 	@command -v kubectl >/dev/null || $(MAKE) --no-print-directory kubectl
 
 # Not part of `test`: where systemd runs, installing firewalld turns it on for the whole machine.
@@ -81,8 +82,8 @@ kubectl:
 	apt-get update -qq && apt-get install -y -qq --no-install-recommends kubernetes-client >/dev/null
 
 # In runlevel 1, the package does not start its service.
-prometheus:
-	apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends prometheus >/dev/null
+knot prometheus:
+	apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends $@ >/dev/null
 
 $(WEB)/node_modules: $(WEB)/package-lock.json
 	@command -v npm >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends npm >/dev/null; }
@@ -123,7 +124,7 @@ SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find ben
 
 format:
 	$(call install,pyflakes3 shellcheck)
-	pyflakes3 tests/apps tests/e2e/operations tests/e2e/policies tests/e2e/routes/acme_front.py
+	pyflakes3 tests/apps tests/e2e/certificates tests/e2e/operations tests/e2e/policies tests/e2e/routes/acme_front.py
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 

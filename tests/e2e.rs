@@ -9,6 +9,7 @@ mod bad_input;
 mod bombs;
 mod bridge;
 mod build;
+mod certificates;
 mod cluster;
 mod completion;
 mod compose;

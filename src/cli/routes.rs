@@ -29,7 +29,7 @@ pub(crate) enum Routes {
         #[command(flatten)]
         format: FormatFlags,
     },
-    /// Print the certificate of the local CA that signs *.localhost
+    /// Print the certificates of the local CAs that sign private names
     Ca,
 }
 

@@ -18,7 +18,7 @@ use orc_node::Member;
 const MAX_BYTES: u64 = 256 << 20;
 const DAMAGED: &str = "damaged";
 
-/// A path whose components may start with `*`, and what follows if such a file is set aside. The first match counts.
+/// A path whose components may have a `*`, and what follows if such a file is set aside. The first match counts.
 const FILES: [(&str, Option<&str>); 15] = [
     ("compose/handover/*.json", None),
     (
@@ -39,7 +39,7 @@ const FILES: [(&str, Option<&str>); 15] = [
         Some("restart the daemon, and run `orc up` for each project with routes"),
     ),
     (
-        "ingress/local-ca",
+        "ingress/local-ca*",
         Some("restart the daemon, and trust its new CA"),
     ),
     (
@@ -149,7 +149,7 @@ fn verify(path: &Path) -> Result<()> {
             path, MAX_BYTES,
         )?))
         .map(drop)
-    } else if name == "local-ca" || name.starts_with("certificate-") {
+    } else if name.starts_with("local-ca") || name.starts_with("certificate-") {
         let text = fs::read_limited(path, MAX_BYTES)?;
         orc_proxy::check_certificate(&KeyPair::from_bundle(&String::from_utf8_lossy(&text)))
     } else {
@@ -161,7 +161,7 @@ fn expand(root: &Path, pattern: &str) -> Vec<PathBuf> {
     pattern
         .split('/')
         .fold(vec![root.to_owned()], |parents, part| {
-            let Some(suffix) = part.strip_prefix('*') else {
+            let Some((prefix, suffix)) = part.split_once('*') else {
                 return parents
                     .iter()
                     .map(|parent| parent.join(part))
@@ -172,7 +172,10 @@ fn expand(root: &Path, pattern: &str) -> Vec<PathBuf> {
                 .iter()
                 .flat_map(|parent| fs::list(parent).unwrap_or_default());
             let matches = |name: &str| {
-                name.ends_with(suffix) && !name.starts_with('.') && !name.ends_with(DAMAGED)
+                name.starts_with(prefix)
+                    && name.ends_with(suffix)
+                    && !name.starts_with('.')
+                    && !name.ends_with(DAMAGED)
             };
             entries
                 .filter(|path| {

@@ -85,6 +85,10 @@ pub struct Builder<'a> {
     claims: BTreeMap<Matcher, Claim>,
     /// The hosts with an automatic certificate, and the routes that asked for it.
     automatic: BTreeMap<String, BTreeSet<String>>,
+    /// The SPIFFE ID that the service of each upstream would have.
+    spiffe_ids: BTreeMap<String, String>,
+    /// The upstreams that must show theirs.
+    identified: BTreeSet<String>,
     https_only: Vec<usize>,
     /// See [`Self::reserve`].
     reserved: Vec<Route>,
@@ -115,6 +119,8 @@ impl<'a> Builder<'a> {
             replicas: BTreeMap::new(),
             claims: taken.iter().map(claim).collect(),
             automatic: BTreeMap::new(),
+            spiffe_ids: BTreeMap::new(),
+            identified: BTreeSet::new(),
             https_only: Vec::new(),
             reserved: Vec::new(),
         }
@@ -136,6 +142,10 @@ impl<'a> Builder<'a> {
     /// The upstream of a service. That of a missing service has no endpoints.
     pub fn upstream(&mut self, owner: Owner<'_>, service: &str, port: &str) -> String {
         let (name, found) = self.services.find(owner.scope, service, port);
+        self.spiffe_ids.insert(
+            name.clone(),
+            orc_identity::Subject::service(owner.scope, service).id(),
+        );
         let replicas = found.unwrap_or_else(|error| {
             self.error(owner.name, error);
             Replicas::default()
@@ -196,6 +206,50 @@ impl<'a> Builder<'a> {
                 && !routes.iter().any(|other| other.matcher == *own)
             {
                 routes.push(route);
+            }
+        }
+    }
+
+    /// Like [`Self::with_tls`], with service identities. It trusts no CA until [`Self::finish`] adds the bundle.
+    pub(crate) fn with_identity(&mut self, owner: Owner<'_>, upstream: &str) -> String {
+        let tls = BackendTls {
+            ca: Some(String::new()),
+            names: vec![self.spiffe_ids.get(upstream).cloned().unwrap_or_default()],
+            ..BackendTls::default()
+        };
+        let name = self.with_tls(owner, upstream, tls);
+        self.identified.insert(name.clone());
+        name
+    }
+
+    /// Whether [`Self::finish`] needs the proxy's own identity.
+    pub fn needs_identity(&self) -> bool {
+        !self.identified.is_empty()
+    }
+
+    fn add_identity(&mut self, issuer: &Issuer) {
+        match issuer.identity() {
+            Ok((bundle, pair)) => {
+                for name in &self.identified {
+                    if let Some(tls) = self
+                        .replicas
+                        .get_mut(name)
+                        .and_then(|replicas| replicas.tls.as_mut())
+                    {
+                        (tls.ca, tls.identity) = (Some(bundle.to_owned()), Some(pair.clone()));
+                    }
+                }
+            }
+            Err(error) => {
+                for status in self.statuses.values_mut() {
+                    if status
+                        .upstreams
+                        .iter()
+                        .any(|name| self.identified.contains(name))
+                    {
+                        status.errors.push(error.to_owned());
+                    }
+                }
             }
         }
     }
@@ -374,13 +428,14 @@ impl<'a> Builder<'a> {
         sort(&mut table.routes);
         let report = RouteReport {
             routes: self.statuses.into_values().collect(),
-            authorities: issuer.and_then(Issuer::authority).into_iter().collect(),
+            authorities: issuer.map(Issuer::authorities).unwrap_or_default(),
             warnings: Vec::new(),
         };
         (table, report)
     }
 
     fn add_issued(&mut self, issuer: &Issuer) {
+        self.add_identity(issuer);
         self.table.challenges = issuer.challenges();
         for (host, names) in std::mem::take(&mut self.automatic) {
             let (pair, error) = issuer.get(&host);

@@ -1,10 +1,14 @@
 //! Automatic certificates: from a local CA for `*.localhost`, and from ACME for other hosts.
 
+mod account;
 mod acme;
+mod dns;
 mod identity;
 mod issuer;
 mod local_ca;
 mod renewal;
+mod rfc2136;
+mod transport;
 mod vault;
 
 pub use crate::certificates::issuer::Issuer;

@@ -1,5 +1,7 @@
 //! The settings that all routes of a host or of a cluster share.
 
+pub(crate) mod acme;
+
 use orc_base::{Error, Result};
 use orc_host::ingress::access::AddressRange;
 use orc_host::ingress::table::RouteTable;
@@ -7,6 +9,18 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::acme::{DnsZone, Domain, ExternalAccount, ProxyChallenge, is_in};
+
+/// No public CA issues for these: RFC 8375, RFC 6761, and RFC 6762 with its appendix G.
+const PRIVATE_DOMAINS: [&str; 7] = [
+    "home.arpa",
+    "test",
+    "local",
+    "internal",
+    "lan",
+    "home",
+    "corp",
+];
 const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// The key `ingress` of the daemon's configuration, or the annotation `orc.dev/ingress` of the IngressClass.
@@ -19,6 +33,11 @@ pub struct Config {
     pub acme_email: Option<String>,
     /// Further roots in PEM, for a private ACME server.
     pub acme_ca: Option<String>,
+    pub(crate) acme_eab: Option<ExternalAccount>,
+    pub(crate) acme_dns: Vec<DnsZone>,
+    /// For the hosts outside those zones.
+    pub(crate) acme_challenge: ProxyChallenge,
+    local_domains: Option<Vec<Domain>>,
     /// The URL to which spans are posted.
     pub otlp_endpoint: Option<String>,
     /// See [`RouteTable::trusted_proxies`].
@@ -35,6 +54,10 @@ impl Default for Config {
             acme_directory: LETS_ENCRYPT.into(),
             acme_email: None,
             acme_ca: None,
+            acme_eab: None,
+            acme_dns: Vec::new(),
+            acme_challenge: ProxyChallenge::Http,
+            local_domains: None,
             otlp_endpoint: None,
             trusted_proxies: None,
             proxy_protocol: None,
@@ -56,9 +79,33 @@ impl Config {
         table.access_log = self.access_log.unwrap_or(table.access_log);
     }
 
+    /// The innermost zone of `acme-dns` that has a host.
+    pub(crate) fn dns_zone(&self, host: &str) -> Option<&DnsZone> {
+        let zones = self
+            .acme_dns
+            .iter()
+            .filter(|zone| is_in(host, &zone.zone.0));
+        zones.max_by_key(|zone| zone.zone.0.len())
+    }
+
+    /// The domain whose local CA signs for a host. Another ACME server may be a private one that knows private names.
+    pub(crate) fn local_domain(&self, host: &str) -> Option<&str> {
+        let mut domains = vec!["localhost"];
+        match &self.local_domains {
+            Some(listed) => domains.extend(listed.iter().map(|domain| domain.0.as_str())),
+            None if self.acme_directory.contains(".api.letsencrypt.org/") => {
+                domains.extend(PRIVATE_DOMAINS);
+            }
+            None => {}
+        }
+        domains.into_iter().find(|domain| is_in(host, domain))
+    }
+
     /// Reads and checks a mapping.
     pub fn parse(value: &Value) -> Result<Self> {
-        let config = Self::deserialize(value).map_err(|error| Error::invalid(error.to_string()))?;
+        let config = serde_path_to_error::deserialize::<_, Self>(value)
+            .map_err(|error| Error::invalid(error.to_string()))?;
+        config.acme_dns.iter().try_for_each(DnsZone::check)?;
         let has_scheme =
             |url: &str, scheme| Url::parse(url).is_ok_and(|url| url.scheme() == scheme);
         if !has_scheme(&config.acme_directory, "https") {
@@ -75,4 +122,15 @@ impl Config {
         }
         Ok(config)
     }
+}
+
+#[test]
+fn private_names_use_the_local_ca_unless_a_private_server_may_know_them() {
+    let mut config = Config::default();
+    assert_eq!(config.local_domain("nas.home.arpa"), Some("home.arpa"));
+    assert_eq!(config.local_domain("*.lab.internal"), Some("internal"));
+    assert_eq!(config.local_domain("myhome.arpa"), None);
+    config.acme_directory = "https://ca.internal/directory".into();
+    assert_eq!(config.local_domain("nas.internal"), None);
+    assert_eq!(config.local_domain("a.localhost"), Some("localhost"));
 }

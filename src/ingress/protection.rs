@@ -66,6 +66,12 @@ impl Builder<'_> {
         let tls = match &settings.backend_tls {
             Some(settings::BackendTls::Declared(trust)) => self.backend_tls(owner, trust)?,
             Some(settings::BackendTls::Resolved(tls)) => tls.clone(),
+            Some(settings::BackendTls::Identity) => {
+                for backend in &mut route.backends {
+                    backend.upstream = self.with_identity(owner, &backend.upstream);
+                }
+                return Ok(());
+            }
             None => return Ok(()),
         };
         for backend in &mut route.backends {

@@ -210,6 +210,12 @@ impl Server {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream)
             .await
             .ok()?;
+        let challenge =
+            crate::acme_alpn::config(&start.client_hello(), &self.state.table().challenges);
+        if let Some(config) = challenge {
+            drop(start.into_stream(config).await);
+            return None;
+        }
         client.server_name = start
             .client_hello()
             .server_name()

@@ -13,6 +13,7 @@
 //! thread, where `decision` matches its requests against the `table` and `forward` sends them to an `endpoint`.
 
 mod access_log;
+mod acme_alpn;
 mod admission;
 mod attempt;
 mod backend_tls;
@@ -53,6 +54,7 @@ mod trace;
 mod upstream;
 mod workers;
 
+pub use crate::acme_alpn::alpn_challenge_name;
 pub use crate::control::Control;
 pub use crate::ports::Options;
 pub use crate::process::run;

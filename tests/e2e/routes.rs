@@ -4,7 +4,7 @@ use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
 use crate::support::session::replay;
 
-fn play(lab: &Lab, sessions: &[&str]) {
+pub(super) fn play(lab: &Lab, sessions: &[&str]) {
     let texts = [include_str!("routes/prelude.txt")].iter().chain(sessions);
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));

@@ -54,6 +54,7 @@ pub async fn run(
         Issuer::of_cluster(
             Arc::new(Secrets(objects.clone())),
             orc_ingress::host_vault(dirs),
+            dirs.data().join("acme-hooks"),
         ),
         Nodes::default(),
     );
@@ -198,6 +199,9 @@ impl Controller<'_> {
                 .refresh(builder.automatic_hosts(), config, now)
                 .await;
         }
+        self.issuer
+            .refresh_identity(builder.needs_identity(), now)
+            .await;
         let (mut table, mut report) = builder.finish(Some(self.issuer));
         match config {
             Ok(Config { otlp_endpoint, .. }) => table.otlp_endpoint = otlp_endpoint,

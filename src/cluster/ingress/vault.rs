@@ -69,6 +69,23 @@ impl Vault for Secrets {
             .collect())
     }
 
+    async fn credential(&self, source: &str) -> Result<String> {
+        let secret = self
+            .0
+            .get(&Target::new(&SECRET, "kube-system", source), "")
+            .await;
+        let problem = match &secret {
+            Ok(secret) => match secret.text(&["data", "key"]) {
+                "" => "it has no such entry".to_owned(),
+                text => return Ok(decode(text)),
+            },
+            Err(status) => status.reason().to_string(),
+        };
+        Err(orc_base::Error::unavailable(format!(
+            "read the entry `key` of that Secret in kube-system: {problem}"
+        )))
+    }
+
     async fn identity_authority(&self) -> Result<Authority> {
         orc_kube::pki::workload::authority(&*self.0).await
     }

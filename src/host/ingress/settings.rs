@@ -137,6 +137,8 @@ pub struct ClientCertificate {
 /// TLS to the service.
 #[derive(Debug, Clone, PartialEq)]
 pub enum BackendTls {
+    /// `identity`: mutual TLS with the service's SPIFFE certificate.
+    Identity,
     /// A mapping.
     Declared(BackendTrust),
     /// From another notation, with its secrets already read.
@@ -145,13 +147,23 @@ pub enum BackendTls {
 
 impl<'de> Deserialize<'de> for BackendTls {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        BackendTrust::deserialize(deserializer).map(Self::Declared)
+        let value = serde_json::Value::deserialize(deserializer)?;
+        if value == "identity" {
+            return Ok(Self::Identity);
+        }
+        BackendTrust::deserialize(value)
+            .map(Self::Declared)
+            .map_err(serde::de::Error::custom)
     }
 }
 
 /// How the service's certificate is verified.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
-#[serde(default, deny_unknown_fields, expecting = "{ca: SECRET, name: NAME}")]
+#[serde(
+    default,
+    deny_unknown_fields,
+    expecting = "`identity` or {ca: SECRET, name: NAME}"
+)]
 pub struct BackendTrust {
     /// A secret with the trusted CAs. By default those of the node.
     pub ca: Option<String>,
@@ -303,7 +315,7 @@ impl FromStr for Target {
 /// The source of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tls {
-    /// The local CA for `*.localhost`, and ACME for other hosts.
+    /// The local CA for private names, and ACME for other hosts.
     Auto,
     /// A secret with the chain and the key in PEM.
     Secret(String),

@@ -4,6 +4,7 @@
 //! the ACME server changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +15,16 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::certificates::account;
 use crate::certificates::acme;
+use crate::certificates::dns;
 use crate::certificates::identity::ProxyIdentity;
 use crate::certificates::local_ca;
 use crate::certificates::renewal::{FIRST_RETRY, Orders, Period, is_within};
+use crate::certificates::transport::RetryAfter;
 use crate::certificates::vault::{Vault, digest};
 use crate::config::Config;
 
-const AUTHORITY: &str = "local-ca";
 const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
 /// How often renewal information is fetched if the server does not say, and the limits if it does (RFC 9773, 4.3).
 const CHECK_INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -39,7 +42,10 @@ pub struct Issuer {
     host_vault: Option<Arc<dyn Vault>>,
     config: Config,
     identity: ProxyIdentity,
-    authority: Option<KeyPair>,
+    /// For a cluster: the directory with the DNS hooks that it may run.
+    hooks: Option<PathBuf>,
+    /// The local CAs, by domain.
+    authorities: BTreeMap<String, KeyPair>,
     hosts: BTreeMap<String, Certificate>,
     job: Option<(String, AbortOnDropHandle<Outcome>)>,
     wanted: watch::Sender<Challenges>,
@@ -92,7 +98,8 @@ impl Issuer {
             host_vault: None,
             config: Config::default(),
             identity: ProxyIdentity::default(),
-            authority: None,
+            hooks: None,
+            authorities: BTreeMap::new(),
             hosts: BTreeMap::new(),
             job: None,
             wanted: watch::Sender::default(),
@@ -101,20 +108,25 @@ impl Issuer {
     }
 
     /// One for a cluster. Unless that has a local CA, it takes the one of the leader's host, which the user may trust already.
-    pub fn of_cluster(vault: Arc<dyn Vault>, host_vault: Arc<dyn Vault>) -> Self {
+    pub fn of_cluster(vault: Arc<dyn Vault>, host_vault: Arc<dyn Vault>, hooks: PathBuf) -> Self {
         Self {
             host_vault: Some(host_vault),
+            hooks: Some(hooks),
             ..Self::new(vault)
         }
     }
 
-    /// Copies the host's local CA, if it has one, before another manager can become the leader.
+    /// Copies the host's local CAs, before another manager can become the leader.
     pub async fn adopt_authority(&self) -> Result<()> {
-        if let Some(host) = &self.host_vault
-            && let Some(text) = host.load(AUTHORITY).await?
-            && self.vault.load(AUTHORITY).await?.is_none()
-        {
-            self.vault.save(AUTHORITY, &text).await?;
+        let Some(host) = &self.host_vault else {
+            return Ok(());
+        };
+        for name in host.list(local_ca::PREFIX).await? {
+            if let Some(text) = host.load(&name).await?
+                && self.vault.load(&name).await?.is_none()
+            {
+                self.vault.save(&name, &text).await?;
+            }
         }
         Ok(())
     }
@@ -125,7 +137,7 @@ impl Issuer {
             (self.config, self.job) = (config.clone(), None);
             self.hosts
                 .values_mut()
-                .for_each(|held| held.is_loaded = false);
+                .for_each(|held| (held.is_loaded, held.failed_at) = (false, None));
         }
         self.job.take_if(|(host, _)| !hosts.contains(host));
         let removed = Vec::from_iter(
@@ -171,19 +183,24 @@ impl Issuer {
     }
 
     async fn step(&mut self, host: &str, held: &mut Certificate, now: Time) -> Result<()> {
-        if local_ca::is_local(host) {
-            if held.is_due(now) || now < held.validity.start {
-                held.set(local_ca::issue(self.load_authority(now).await?, host, now)?)?;
+        if let Some(domain) = self.config.local_domain(host).map(str::to_owned) {
+            if !held.is_loaded || held.is_due(now) || now < held.validity.start {
+                held.set(local_ca::issue(
+                    &self.load_authority(domain, now).await?,
+                    host,
+                    now,
+                )?)?;
+                held.is_loaded = true;
             }
             return Ok(());
         }
-        if host.is_empty() || host.starts_with('*') {
-            return Err(Error::unsupported(
-                "ACME over HTTP cannot issue wildcards: use `tls: {secret: NAME}`",
-            ));
-        }
         if !held.is_loaded {
             self.load(host, held, now).await?;
+        }
+        if host.is_empty() || host.starts_with('*') && self.config.dns_zone(host).is_none() {
+            return Err(Error::unsupported(
+                "ACME issues wildcards only by DNS-01: add the zone to `acme-dns`, or use `tls: {secret: NAME}`",
+            ));
         }
         let is_from_server = held.orders.issued_by.as_ref() == Some(&self.config.acme_directory);
         let needs_order = !is_from_server || held.is_due(now);
@@ -205,9 +222,14 @@ impl Issuer {
         } else if !is_within(now, MAX_CHECK_INTERVAL * 2, held.next_check)
             && let Some(pair) = held.pair.clone()
         {
-            let config = self.config.clone();
-            let check =
-                async move { Outcome::RenewalWindow(acme::renewal_window(&config, &pair).await) };
+            let (config, vault) = (self.config.clone(), self.vault.clone());
+            let check = async move {
+                // A change of the settings starts this check, so a new contact does not wait for the next order.
+                if let Err(error) = account::open(&config, &*vault, &RetryAfter::default()).await {
+                    tracing::warn!(%error, "open the ACME account");
+                }
+                Outcome::RenewalWindow(acme::renewal_window(&config, &pair).await)
+            };
             self.job = Some((host.to_owned(), AbortOnDropHandle::new(tokio::spawn(check))));
         }
         Ok(())
@@ -320,31 +342,39 @@ impl Issuer {
     fn start_order(&self, host: String, replaces: Option<KeyPair>) -> AbortOnDropHandle<Outcome> {
         let (config, vault) = (self.config.clone(), self.vault.clone());
         let (wanted, served) = (self.wanted.clone(), self.served.clone());
-        let publish = move |token: String, answer| {
-            wanted.send_replace([(token.clone(), answer)].into());
+        let publish = move |name: String, answer: String| {
+            wanted.send_replace([(name.clone(), answer.clone())].into());
             let mut served = served.subscribe();
-            async move { drop(served.wait_for(|served| served.contains_key(&token)).await) }
+            async move {
+                drop(
+                    served
+                        .wait_for(|served| served.get(&name) == Some(&answer))
+                        .await,
+                );
+            }
         };
-        let retry_after = acme::RetryAfter::default();
+        let hooks = self.hooks.clone();
+        let for_dns = config
+            .dns_zone(&host)
+            .map(|zone| zone.delay() + dns::UPDATE_TIMEOUT * 2);
+        let timeout = ORDER_TIMEOUT + for_dns.unwrap_or_default();
+        let retry_after = RetryAfter::default();
         let refused = retry_after.clone();
         let order = async move {
             let order = tokio::time::timeout(
-                ORDER_TIMEOUT,
+                timeout,
                 acme::order(
                     &config,
                     &*vault,
+                    hooks.as_deref(),
                     &host,
                     replaces.as_ref(),
                     &refused,
                     publish,
                 ),
             );
-            let late = |_| {
-                Error::timeout(format!(
-                    "the order took more than {}s",
-                    ORDER_TIMEOUT.as_secs()
-                ))
-            };
+            let late =
+                |_| Error::timeout(format!("the order took more than {}s", timeout.as_secs()));
             let pair = order.await.map_err(late)??;
             orc_proxy::check_certificate(&pair)?;
             vault
@@ -361,26 +391,31 @@ impl Issuer {
         }))
     }
 
-    async fn load_authority(&mut self, now: Time) -> Result<&KeyPair> {
-        let pair = match self.authority.take() {
-            Some(pair) => pair,
-            None => match self.vault.load(AUTHORITY).await? {
+    async fn load_authority(&mut self, domain: String, now: Time) -> Result<KeyPair> {
+        let name = local_ca::vault_name(&domain);
+        let mut pair = match self.authorities.get(&domain) {
+            Some(pair) => pair.clone(),
+            None => match self.vault.load(&name).await? {
                 Some(text) => KeyPair::from_bundle(&text),
                 None => {
-                    let pair =
-                        host_authority(self.host_vault.as_deref().unwrap_or(&*self.vault), now)
-                            .await?;
+                    let pair = host_authority(
+                        self.host_vault.as_deref().unwrap_or(&*self.vault),
+                        &domain,
+                        now,
+                    )
+                    .await?;
                     self.adopt_authority().await?;
                     pair
                 }
             },
         };
-        let extended = local_ca::extend(&pair, now)?;
-        if let Some(extended) = &extended {
-            self.vault.save(AUTHORITY, &bundle(extended)).await?;
+        if let Some(extended) = local_ca::extend(&pair, &domain, now)? {
+            self.vault.save(&name, &bundle(&extended)).await?;
             tracing::warn!("extended the local CA: update your trust store from `orc route ca`");
+            pair = extended;
         }
-        Ok(self.authority.insert(extended.unwrap_or(pair)))
+        self.authorities.insert(domain, pair.clone());
+        Ok(pair)
     }
 
     /// Keeps the proxy's own certificate valid while a route needs it.
@@ -391,7 +426,7 @@ impl Issuer {
     }
 
     /// The trust bundle of service identities and the proxy's client certificate, or why there are none.
-    pub fn identity(&self) -> Result<(&str, &KeyPair), &str> {
+    pub(crate) fn identity(&self) -> Result<(&str, &KeyPair), &str> {
         self.identity.get()
     }
 
@@ -404,8 +439,11 @@ impl Issuer {
         self.wanted.borrow().clone()
     }
 
-    pub(crate) fn authority(&self) -> Option<String> {
-        self.authority.as_ref().map(|pair| pair.chain.clone())
+    pub(crate) fn authorities(&self) -> Vec<String> {
+        self.authorities
+            .values()
+            .map(|pair| pair.chain.clone())
+            .collect()
     }
 
     /// `None` if the host has no automatic certificate.
@@ -414,7 +452,7 @@ impl Issuer {
         Some(match (&held.error, &held.pair) {
             (Some(error), _) => CertificateState::Failed(error.clone()),
             (None, None) => CertificateState::Ordering,
-            (None, Some(_)) if local_ca::is_local(host) => CertificateState::Local,
+            (None, Some(_)) if self.config.local_domain(host).is_some() => CertificateState::Local,
             (None, Some(_)) => CertificateState::Acme,
         })
     }
@@ -428,15 +466,16 @@ impl Issuer {
 }
 
 /// Loads or creates the local CA of a host.
-async fn host_authority(vault: &dyn Vault, now: Time) -> Result<KeyPair> {
+async fn host_authority(vault: &dyn Vault, domain: &str, now: Time) -> Result<KeyPair> {
     // The issuers of the host and of its cluster may both need it first.
     static CREATION: Mutex<()> = Mutex::const_new(());
     let _guard = CREATION.lock().await;
-    if let Some(text) = vault.load(AUTHORITY).await? {
+    let name = local_ca::vault_name(domain);
+    if let Some(text) = vault.load(&name).await? {
         return Ok(KeyPair::from_bundle(&text));
     }
-    let text = bundle(&local_ca::create(now)?);
-    vault.save(AUTHORITY, &text).await?;
+    let text = bundle(&local_ca::create(domain, now)?);
+    vault.save(&name, &text).await?;
     Ok(KeyPair::from_bundle(&text))
 }
 

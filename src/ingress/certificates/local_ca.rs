@@ -1,5 +1,5 @@
-//! The CA for `*.localhost`. Users add it to their trust store, so a name constraint keeps it from signing anything
-//! else.
+//! The CA of a private domain. Users add it to their trust store, so a name constraint keeps it from signing anything
+//! else. Each domain has its own, and a new one never widens what a user already trusts.
 
 use std::time::Duration;
 
@@ -11,24 +11,32 @@ use rcgen::{
 };
 
 use crate::certificates::renewal::{Period, with_leaf};
+use crate::certificates::vault::digest;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const CA_DAYS: u32 = 3650;
 const LEAF_DAYS: u32 = 90;
 
-pub(super) fn is_local(host: &str) -> bool {
-    host == "localhost" || host.ends_with(".localhost")
+/// What the vault's names of all local CAs start with.
+pub(super) const PREFIX: &str = "local-ca";
+
+pub(super) fn vault_name(domain: &str) -> String {
+    if domain == "localhost" {
+        PREFIX.to_owned()
+    } else {
+        format!("{PREFIX}-{}", digest(domain))
+    }
 }
 
-pub(super) fn create(now: Time) -> Result<KeyPair> {
+pub(super) fn create(domain: &str, now: Time) -> Result<KeyPair> {
     let key = rcgen::KeyPair::generate().map_err(failed)?;
     let name = format!("orc local CA {}", orc_base::Id::random().short());
-    self_sign(params(&name, now, CA_DAYS), &key)
+    self_sign(params(&name, now, CA_DAYS), domain, &key)
 }
 
 /// The CA with a wider validity period, if a certificate issued `now` would not fit into it. Its name and key stay,
 /// so a copy in a trust store works until its own end.
-pub(super) fn extend(authority: &KeyPair, now: Time) -> Result<Option<KeyPair>> {
+pub(super) fn extend(authority: &KeyPair, domain: &str, now: Time) -> Result<Option<KeyPair>> {
     let Period { start, end } = Period::of(authority)?;
     if start <= now && now.plus(DAY * LEAF_DAYS) <= end {
         return Ok(None);
@@ -47,12 +55,13 @@ pub(super) fn extend(authority: &KeyPair, now: Time) -> Result<Option<KeyPair>> 
     params.serial_number = Some(u64::from_be_bytes(orc_base::id::random_bytes()).into());
     self_sign(
         params,
+        domain,
         &rcgen::KeyPair::from_pem(&authority.key).map_err(failed)?,
     )
     .map(Some)
 }
 
-fn self_sign(mut params: CertificateParams, key: &rcgen::KeyPair) -> Result<KeyPair> {
+fn self_sign(mut params: CertificateParams, domain: &str, key: &rcgen::KeyPair) -> Result<KeyPair> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     let all_addresses = [
@@ -60,7 +69,7 @@ fn self_sign(mut params: CertificateParams, key: &rcgen::KeyPair) -> Result<KeyP
         CidrSubnet::V6([0; 16], [0; 16]),
     ];
     params.name_constraints = Some(NameConstraints {
-        permitted_subtrees: vec![GeneralSubtree::DnsName("localhost".into())],
+        permitted_subtrees: vec![GeneralSubtree::DnsName(domain.into())],
         excluded_subtrees: all_addresses.map(GeneralSubtree::IpAddress).into(),
     });
     let chain = params.self_signed(key).map_err(failed)?.pem();

@@ -128,7 +128,11 @@ impl Orders {
 }
 
 fn settings(config: &Config) -> String {
-    digest(&serde_json::json!([config.acme_email, config.acme_ca]).to_string())
+    let account = (&config.acme_email, &config.acme_ca, &config.acme_eab);
+    digest(&format!(
+        "{account:?} {:?} {:?}",
+        config.acme_dns, config.acme_challenge
+    ))
 }
 
 #[cfg(test)]

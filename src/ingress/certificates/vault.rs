@@ -1,7 +1,8 @@
 //! Where keys and certificates are kept.
 
 use async_trait::async_trait;
-use orc_base::Result;
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+use orc_base::{Context as _, Error, Result};
 use orc_identity::Authority;
 use sha2::{Digest as _, Sha256};
 
@@ -20,8 +21,24 @@ pub trait Vault: Send + Sync {
     /// Removes an entry that was listed.
     async fn remove(&self, name: &str) -> Result<()>;
 
+    /// Reads the user's file or Secret. Errors omit `source`, in case a key was pasted in its place.
+    async fn credential(&self, source: &str) -> Result<String>;
+
     /// The CA of service identities, which is created on first use.
     async fn identity_authority(&self) -> Result<Authority>;
+}
+
+/// An HMAC key. DNS servers write theirs in Base64, and CAs in its URL-safe variant.
+pub(super) async fn mac_key(vault: &dyn Vault, source: &str) -> Result<Vec<u8>> {
+    let text = vault.credential(source).await.context(|| "key-from")?;
+    let text = String::from_iter(text.trim_start_matches('\u{feff}').split_whitespace())
+        .replace('-', "+")
+        .replace('_', "/");
+    let key = BASE64_STANDARD_NO_PAD
+        .decode(text.trim_end_matches('='))
+        .ok()
+        .filter(|key| !key.is_empty());
+    key.ok_or_else(|| Error::invalid("key-from: the content must be only the key, in Base64"))
 }
 
 /// 32 hexadecimal digits that identify a text.

@@ -82,6 +82,7 @@ impl Ingress for HostIngress {
         let (mut report, cluster) = (state.report.clone(), state.cluster.report.clone());
         report.routes.extend(cluster.routes);
         report.authorities.extend(cluster.authorities);
+        report.authorities.sort();
         report.authorities.dedup();
         report.warnings.extend(cluster.warnings);
         report

@@ -257,6 +257,10 @@ impl HostIngress {
             .issuer
             .refresh(builder.automatic_hosts(), &self.config, now)
             .await;
+        state
+            .issuer
+            .refresh_identity(builder.needs_identity(), now)
+            .await;
         let (mut table, mut report) = builder.finish(Some(&state.issuer));
         report
             .warnings

@@ -133,6 +133,14 @@ impl Vault for Store {
         Ok(names.map(str::to_owned).collect())
     }
 
+    async fn credential(&self, source: &str) -> Result<String> {
+        let path = Some(Path::new(source)).filter(|path| path.is_absolute() && path.is_file());
+        let path = path.ok_or_else(|| {
+            orc_base::Error::not_found("expected the absolute path of an existing file")
+        })?;
+        Ok(String::from_utf8_lossy(&fs::read_limited(path, MAX_BYTES)?).into_owned())
+    }
+
     async fn identity_authority(&self) -> Result<Authority> {
         let dirs = self.dirs.clone();
         blocking(move || Authority::of_host(&dirs)).await

@@ -1,0 +1,96 @@
+//! Adds and deletes a TXT record with DNS UPDATE (RFC 2136), signed with TSIG (RFC 8945), over TCP.
+
+use hickory_proto::op::{Message, ResponseCode, update_message};
+use hickory_proto::rr::rdata::TXT;
+use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
+use hickory_proto::rr::{Name, RData, Record, RecordSet, TSigner};
+use orc_base::clock::SystemClock;
+use orc_base::{Clock as _, Context as _, Error, Result};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::config::acme::{Algorithm, Rfc2136};
+
+/// Short, because a name and its wildcard are validated with the same record name, one after the other.
+const TTL_SECONDS: u32 = 10;
+/// The permitted clock difference that RFC 8945 recommends.
+const FUDGE_SECONDS: u16 = 300;
+
+/// The primary server of a zone.
+pub(super) struct Primary {
+    address: String,
+    zone: Name,
+    signer: TSigner,
+}
+
+impl Primary {
+    pub(super) fn new(zone: &str, settings: &Rfc2136, key: Vec<u8>) -> Result<Self> {
+        let algorithm = match settings.algorithm {
+            Algorithm::Sha256 => TsigAlgorithm::HmacSha256,
+            Algorithm::Sha384 => TsigAlgorithm::HmacSha384,
+            Algorithm::Sha512 => TsigAlgorithm::HmacSha512,
+        };
+        Ok(Self {
+            address: settings.address(),
+            zone: absolute(zone)?,
+            signer: TSigner::new(key, algorithm, absolute(&settings.key_name)?, FUDGE_SECONDS)
+                .map_err(invalid)?,
+        })
+    }
+
+    /// Adds or deletes one value of a name in the zone, and leaves its others alone.
+    pub(super) async fn update(&self, name: &str, value: &str, is_present: bool) -> Result<()> {
+        let data = RData::TXT(TXT::try_new(std::iter::once(value.as_bytes())).map_err(invalid)?);
+        let records = RecordSet::from(Record::from_rdata(absolute(name)?, TTL_SECONDS, data));
+        let message = if is_present {
+            update_message::append(records, self.zone.clone(), false, false)
+        } else {
+            update_message::delete_by_rdata(records, self.zone.clone(), false)
+        };
+        self.send(message)
+            .await
+            .context(|| format!("DNS server {}", self.address))
+    }
+
+    async fn send(&self, mut message: Message) -> Result<()> {
+        let verifier = message
+            .finalize(&self.signer, SystemClock.now().secs().unsigned_abs())
+            .map_err(invalid)?;
+        let request = message.to_vec().map_err(invalid)?;
+        let length = u16::try_from(request.len()).map_err(invalid)?.to_be_bytes();
+        let mut stream = TcpStream::connect(self.address.as_str()).await?;
+        stream
+            .write_all(&[&length[..], &request[..]].concat())
+            .await?;
+        let mut bytes = vec![0; usize::from(stream.read_u16().await?)];
+        stream.read_exact(&mut bytes).await?;
+        let response = Message::from_vec(&bytes).map_err(invalid)?;
+        let code = response.metadata.response_code;
+        if code != ResponseCode::NoError {
+            let error = response
+                .signature
+                .and_then(|signature| signature.data.error);
+            let reason = error.map_or_else(|| format!("{code:?}"), |error| format!("{error:?}"));
+            return Err(Error::denied(format!(
+                "the update was refused with {}: check the zone, the TSIG key and this host's clock",
+                reason.to_uppercase()
+            )));
+        }
+        if verifier.is_none_or(|mut verifier| verifier.verify(&bytes).is_err()) {
+            return Err(Error::denied("the response has no valid TSIG signature"));
+        }
+        Ok(())
+    }
+}
+
+fn absolute(name: &str) -> Result<Name> {
+    Name::from_ascii(format!(
+        "{}.",
+        name.trim_end_matches('.').to_ascii_lowercase()
+    ))
+    .map_err(invalid)
+}
+
+fn invalid(error: impl std::fmt::Display) -> Error {
+    Error::invalid(error.to_string())
+}

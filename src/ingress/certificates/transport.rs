@@ -1,0 +1,104 @@
+//! HTTPS to the ACME server.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http_body_util::{BodyExt as _, Limited};
+use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, HttpClient};
+use orc_base::clock::SystemClock;
+use orc_base::{Clock as _, Context as _, Error, Result};
+use serde_json::Value;
+
+use crate::config::Config;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const MAX_RESPONSE: usize = 1 << 20;
+
+/// The `Retry-After` with which the server refused a request of an order. instant-acme's errors have no headers.
+pub(super) type RetryAfter = Arc<OnceLock<Duration>>;
+
+pub(super) fn account_builder(config: &Config, retry_after: &RetryAfter) -> Result<AccountBuilder> {
+    Ok(Account::builder_with_http(Box::new(Http(
+        client(config)?,
+        retry_after.clone(),
+    ))))
+}
+
+pub(super) async fn get(client: &reqwest::Client, url: &str) -> Result<(Value, Option<Duration>)> {
+    let response = client
+        .get(url)
+        .send()
+        .await
+        .and_then(reqwest::Response::error_for_status);
+    let mut response = response.map_err(failed)?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        body.extend_from_slice(&chunk);
+        if body.len() > MAX_RESPONSE {
+            return Err(Error::invalid(format!(
+                "the response from {url} exceeds {MAX_RESPONSE} bytes"
+            )));
+        }
+    }
+    Ok((
+        serde_json::from_slice(&body)?,
+        retry_after(response.headers()),
+    ))
+}
+
+fn retry_after(headers: &hyper::HeaderMap) -> Option<Duration> {
+    let header = headers.get(hyper::header::RETRY_AFTER)?.to_str().ok()?;
+    orc_base::http_time::retry_after(header, SystemClock.now())
+}
+
+pub(super) fn client(config: &Config) -> Result<reqwest::Client> {
+    let mut roots = orc_tls::system_roots();
+    if let Some(pem) = &config.acme_ca {
+        roots.extend(orc_tls::certificates(pem.as_bytes()).context(|| "acme-ca")?);
+    }
+    let tls = orc_tls::client(orc_tls::Trust::Roots(roots), None);
+    reqwest::Client::builder()
+        .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
+        .timeout(REQUEST_TIMEOUT)
+        .tls_backend_preconfigured(tls)
+        .build()
+        .map_err(failed)
+}
+
+struct Http(reqwest::Client, RetryAfter);
+
+impl HttpClient for Http {
+    fn request(
+        &self,
+        request: hyper::Request<BodyWrapper<Bytes>>,
+    ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
+        let (client, refused) = (self.0.clone(), self.1.clone());
+        Box::pin(async move {
+            let (parts, body) = request.into_parts();
+            let other = |error| instant_acme::Error::Other(Box::new(error));
+            let body = body
+                .collect()
+                .await
+                .map(|body| body.to_bytes())
+                .unwrap_or_default();
+            let request = hyper::Request::from_parts(parts, body)
+                .try_into()
+                .map_err(other)?;
+            let response = hyper::Response::from(client.execute(request).await.map_err(other)?);
+            if matches!(response.status().as_u16(), 429 | 503)
+                && let Some(delay) = retry_after(response.headers())
+            {
+                refused.get_or_init(|| delay);
+            }
+            Ok(response.map(|body| Limited::new(body, MAX_RESPONSE)).into())
+        })
+    }
+}
+
+/// With the innermost cause, since that of a failed request says what happened.
+pub(super) fn failed(error: impl std::error::Error) -> Error {
+    let cause = std::iter::successors(error.source(), |cause| cause.source()).last();
+    Error::unavailable(cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))
+}
