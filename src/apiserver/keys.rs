@@ -81,7 +81,7 @@ const TABLE: &[(Setter, Reach, &str)] = &[
         Setter::Writer,
         Reach::Namespace,
         "orc.dev/client-address orc.dev/loopback-ports orc.dev/made-from orc.dev/policy-peers orc.dev/resolves-to-vip
-         orc.dev/route orc.dev/share-hosts orc.dev/task-names orc.dev/virtual-ip",
+         orc.dev/route orc.dev/share-auth orc.dev/share-hosts orc.dev/task-names orc.dev/virtual-ip",
     ),
     // Secrets, configs, networks and volumes.
     (

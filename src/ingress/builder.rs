@@ -52,6 +52,8 @@ pub struct Replicas {
     pub is_starting: bool,
     /// It is scaled to zero, and a request starts it.
     pub is_idle: bool,
+    /// Why none may get requests.
+    pub problem: Option<Error>,
 }
 
 /// The replicas of a new version.
@@ -139,6 +141,20 @@ impl<'a> Builder<'a> {
         push_new(&mut self.status(name).errors, message.to_string());
     }
 
+    /// Adds a remark to the status of a route.
+    pub fn note(&mut self, name: &str, message: &str) {
+        push_new(&mut self.status(name).notes, message.to_owned());
+    }
+
+    /// The route that was added with these conditions.
+    pub fn holder(&self, matcher: &Matcher) -> Option<&Route> {
+        self.claims.get(matcher)?;
+        self.table
+            .routes
+            .iter()
+            .find(|route| route.matcher == *matcher)
+    }
+
     /// The upstream of a service. That of a missing service has no endpoints.
     pub fn upstream(&mut self, owner: Owner<'_>, service: &str, port: &str) -> String {
         let (name, found) = self.services.find(owner.scope, service, port);
@@ -150,6 +166,9 @@ impl<'a> Builder<'a> {
             self.error(owner.name, error);
             Replicas::default()
         });
+        if let Some(problem) = &replicas.problem {
+            self.error(owner.name, problem);
+        }
         self.replicas.entry(name.clone()).or_insert(replicas);
         name
     }
@@ -181,7 +200,7 @@ impl<'a> Builder<'a> {
 
     /// Adds a protected route to `entry` at the end, if its requests could otherwise reach the same service through
     /// another route of its host.
-    pub(crate) fn reserve(&mut self, owner: Owner<'_>, mut route: Route, entry: Entry) {
+    pub fn reserve(&mut self, owner: Owner<'_>, mut route: Route, entry: Entry) {
         (route.name, route.matcher.entry) = (owner.name.to_owned(), entry);
         self.reserved.push(route);
     }
@@ -198,7 +217,9 @@ impl<'a> Builder<'a> {
             let (own, routes) = (&route.matcher, &mut self.table.routes);
             let exposes = |other: &Route| {
                 other.matcher.entry == own.entry
-                    && other.matcher.host == own.host
+                    && own
+                        .host
+                        .ends_with(other.matcher.host.trim_start_matches('*'))
                     && services(other).any(|one| services(&route).any(|service| service == one))
             };
             if !self.claims.contains_key(own)

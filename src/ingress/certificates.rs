@@ -12,4 +12,5 @@ mod transport;
 mod vault;
 
 pub use crate::certificates::issuer::Issuer;
+pub use crate::certificates::renewal::dns_names;
 pub use crate::certificates::vault::{Vault, digest};

@@ -17,6 +17,6 @@ pub use orc_proxy::{check_ca, check_certificate, check_route};
 pub use crate::activity::Activity;
 pub use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services};
 pub use crate::canary::Trial;
-pub use crate::certificates::{Issuer, Vault, digest};
+pub use crate::certificates::{Issuer, Vault, digest, dns_names};
 pub use crate::config::Config;
 pub use crate::local::{HostIngress, Machine, Redirect, host_vault};

@@ -55,6 +55,7 @@ impl Builder<'_> {
         if let Some(settings::ClientCertificate { ca, optional }) = &settings.client_certificate {
             let client = ClientCertificate {
                 ca: self.authorities(owner, ca)?,
+                max_intermediates: None,
                 missing: if optional.0 {
                     MissingCertificate::Allow
                 } else {

@@ -238,6 +238,7 @@ pub(crate) fn settings(networks: &Networks) -> Settings {
     Settings {
         service_network: networks.all_services(),
         ipv6_prefix: networks.ipv6,
+        review_routes: orc_cluster::ingress::review,
         own_ports: [control, networks.data_port.unwrap_or(data), clients],
         ..defaults
     }

@@ -26,6 +26,7 @@ pub(crate) struct Requirement {
     roots: Certificates,
     verifier: Arc<dyn ClientCertVerifier>,
     pub(crate) missing: MissingCertificate,
+    max_intermediates: usize,
 }
 
 /// The result of a handshake that asked for a certificate.
@@ -73,6 +74,7 @@ impl Requirement {
             verifier: verifier(roots.clone(), true)?,
             roots,
             missing: spec.missing,
+            max_intermediates: spec.max_intermediates.unwrap_or(usize::MAX),
         })
     }
 
@@ -92,8 +94,9 @@ impl Requirement {
             .as_ref()
             .is_some_and(|(by, at)| Arc::ptr_eq(by, &self.verifier) && *at == now)
         {
+            let count = self.max_intermediates.min(presented.chain.len() - 1);
             self.verifier
-                .verify_client_cert(&presented.chain[0], &presented.chain[1..], now)
+                .verify_client_cert(&presented.chain[0], &presented.chain[1..][..count], now)
                 .map_err(|_| StatusCode::FORBIDDEN)?;
             *accepted = Some((self.verifier.clone(), now));
         }

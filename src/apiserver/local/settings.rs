@@ -5,8 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::subnet::Subnet;
+use orc_kube::Object;
 
 use crate::config::Config;
+
+/// Given an object, its old version and the IngressClasses, refuses it or returns warnings.
+type ReviewRoutes = fn(&Object, Option<&Object>, &[Object]) -> orc_base::Result<Vec<String>>;
 
 /// What a cluster chooses once.
 #[derive(Debug, Clone)]
@@ -25,6 +29,8 @@ pub struct Settings {
     pub patience: Duration,
     /// What this manager's configuration file says.
     pub config: Arc<Config>,
+    /// The ingress controller's admission check.
+    pub review_routes: ReviewRoutes,
 }
 
 impl Default for Settings {
@@ -38,6 +44,7 @@ impl Default for Settings {
             bookmarks: Duration::from_secs(60),
             patience: Duration::from_secs(3),
             config: Arc::default(),
+            review_routes: |_, _, _| Ok(Vec::new()),
         }
     }
 }

@@ -55,25 +55,63 @@ async fn create(objects: &dyn Objects, kind: &'static ObjectKind, class: Object)
     }
 }
 
-/// Whether orc serves an Ingress.
-pub(super) fn is_served(view: &View, ingress: &Object) -> bool {
-    let name = ingress
+pub(super) fn name(ingress: &Object) -> Option<&str> {
+    ingress
         .annotation("kubernetes.io/ingress.class")
-        .or(ingress.get(&["spec", "ingressClassName"]).as_str());
+        .or(ingress.get(&["spec", "ingressClassName"]).as_str())
+}
+
+fn own_class<'v>(view: &'v View, ingress: &Object) -> Option<&'v Object> {
     let mut own = view
         .all(INGRESS_CLASS.kind)
         .filter(|class| class.text(&["spec", "controller"]) == CONTROLLER);
-    own.any(|class| {
-        name.map_or(class.annotation(IS_DEFAULT) == Some("true"), |name| {
+    own.find(|class| {
+        name(ingress).map_or(class.annotation(IS_DEFAULT) == Some("true"), |name| {
             name == class.name()
         })
     })
 }
 
+/// Whether orc serves an Ingress.
+pub(super) fn is_served(view: &View, ingress: &Object) -> bool {
+    own_class(view, ingress).is_some()
+}
+
+/// Whether an Ingress names a class that does not exist. Controllers that go by the annotation need none.
+pub(super) fn is_orphan(view: &View, ingress: &Object) -> bool {
+    let is_taken = ingress.at(&["spec", "ingressClassName"]).is_none()
+        && !ingress
+            .list(&["status", "loadBalancer", "ingress"])
+            .is_empty();
+    !is_taken
+        && name(ingress).is_some_and(|name| {
+            !name.is_empty() && view.get(INGRESS_CLASS.kind, "", name).is_none()
+        })
+}
+
+/// Fails if the class is missing, or has parameters, which may restrict access.
+pub(super) fn check(view: &View, ingress: &Object) -> Result<()> {
+    match own_class(view, ingress) {
+        Some(class) if class.at(&["spec", "parameters"]).is_none() => Ok(()),
+        Some(class) => Err(Error::invalid(format!(
+            "the `parameters` of IngressClass {} are not supported",
+            class.name()
+        ))),
+        None => Err(Error::not_found(format!(
+            "the IngressClass {} does not exist: for orc to serve it, create it with `spec.controller: {CONTROLLER}`",
+            name(ingress).unwrap_or_default()
+        ))),
+    }
+}
+
 /// The settings in the annotation of the IngressClass.
 pub(super) fn config(view: &View) -> Result<Config> {
-    let class = view.get(INGRESS_CLASS.kind, "", NAME);
-    let Some(text) = class.and_then(|class| class.annotation(CONTROLLER)) else {
+    view.get(INGRESS_CLASS.kind, "", NAME)
+        .map_or_else(|| Ok(Config::default()), parse_config)
+}
+
+pub(super) fn parse_config(class: &Object) -> Result<Config> {
+    let Some(text) = class.annotation(CONTROLLER) else {
         return Ok(Config::default());
     };
     let value = orc_kube::json::from_yaml(text).map_err(Error::invalid);

@@ -6,8 +6,13 @@ use orc_ingress::Builder;
 use orc_kube::Object;
 use serde_json::{Value, json};
 
+use crate::ingress::gateway::{self, Gateway, ROUTE_KINDS};
+use crate::ingress::hosts::{Hosts, Record};
+use crate::ingress::ingresses::{self, Ingresses};
+use crate::ingress::parents::Parents;
+use crate::ingress::source::route_name;
 use crate::ingress::view::View;
-use crate::ingress::{class, gateway, http_route, ingresses, workloads};
+use crate::ingress::{backend_tls, class, internal, workloads};
 
 /// The objects that may declare routes, oldest first.
 pub(super) fn sources(view: &View) -> Vec<&Object> {
@@ -16,58 +21,104 @@ pub(super) fn sources(view: &View) -> Vec<&Object> {
         .filter(|service| service.annotation(ROUTE).is_some());
     let ingresses = view
         .all("Ingress")
-        .filter(|ingress| class::is_served(view, ingress));
-    let mut all: Vec<&Object> = ingresses
-        .chain(services)
-        .chain(view.all("HTTPRoute"))
-        .collect();
-    all.sort_by_key(|object| object.creation_time());
+        .filter(|ingress| class::is_served(view, ingress) || class::is_orphan(view, ingress));
+    let routes = ROUTE_KINDS.into_iter().flat_map(|kind| view.all(kind));
+    let mut all: Vec<&Object> = ingresses.chain(services).chain(routes).collect();
+    // An Ingress without a controller must not displace one that is served.
+    all.sort_by_cached_key(|object| {
+        (
+            object.kind() == "Ingress" && !class::is_served(view, object),
+            object.creation_time(),
+        )
+    });
     all
 }
 
-/// Adds the routes, and returns the members that each object's status should have.
+fn assign_hosts<'a>(
+    view: &View,
+    parents: &Parents<'a>,
+    sources: &[&'a Object],
+    record: Option<&Record>,
+) -> Hosts {
+    let of_gateways = parents
+        .gateways
+        .iter()
+        .map(|gateway| (gateway.object, gateway.claims().collect()));
+    let of_routes = sources.iter().map(|&object| match object.kind() {
+        "Ingress" if class::is_served(view, object) => (object, ingresses::claims(object)),
+        _ => (object, parents.claims(object)),
+    });
+    let mut all: Vec<(&Object, Vec<_>)> = of_gateways.chain(of_routes).collect();
+    all.sort_by_cached_key(|(object, _)| object.creation_time());
+    Hosts::assign(
+        view,
+        all.into_iter().flat_map(|(_, claims)| claims).collect(),
+        record,
+    )
+}
+
+/// Adds the routes. Returns the members that each object's status should have, and the owners of the hosts.
 pub(super) fn compile<'a>(
     builder: &mut Builder<'_>,
     view: &'a View,
+    record: Option<&Record>,
     now: Time,
-) -> Vec<(&'a Object, Value)> {
-    let (mut listeners, mut statuses) = (gateway::listeners(builder, view), Vec::new());
-    let addresses: Value = view
+) -> (Vec<(&'a Object, Value)>, Hosts) {
+    let mut gateways: Vec<_> = gateway::gateways(view)
+        .map(|object| Gateway::read(view, object))
+        .collect();
+    gateways.sort_by_key(|gateway| gateway.object.creation_time());
+    let (mut parents, sources, mut statuses) =
+        (Parents::new(view, gateways), sources(view), Vec::new());
+    let hosts = assign_hosts(view, &parents, &sources, record);
+    parents
+        .gateways
+        .iter_mut()
+        .for_each(|gateway| gateway.open(builder, &hosts));
+    let served = sources
+        .iter()
+        .copied()
+        .filter(|object| object.kind() == "Ingress" && class::is_served(view, object));
+    let ingresses = Ingresses::new(view, &hosts, served);
+    let addresses: Vec<Value> = view
         .node_addresses()
         .iter()
         .map(|ip| json!({ "ip": ip }))
         .collect();
-    for object in sources(view) {
+    for object in sources {
         match object.kind() {
             "Ingress" => {
-                ingresses::add_ingress(builder, view, object);
-                statuses.push((object, json!({ "loadBalancer": { "ingress": addresses } })));
+                let is_served =
+                    ingresses.add(builder, object) && !view.taken_ports.contains_key(&80);
+                let status = json!({ "loadBalancer": { "ingress": if is_served { addresses.clone() } else { Vec::new() } } });
+                statuses.extend(class::is_served(view, object).then_some((object, status)));
             }
-            "Service" => ingresses::add_service(builder, object),
-            _ => statuses.push((
-                object,
-                http_route::add(builder, view, &mut listeners, object, now),
-            )),
+            "Service" => internal::add(builder, &hosts, object),
+            _ => statuses.push((object, parents.add(builder, &hosts, object, now))),
         }
     }
-    statuses.extend(
-        gateway::gateways(view)
-            .map(|one| (one, gateway::gateway_status(view, one, &listeners, now))),
-    );
-    for class in gateway::classes(view) {
-        let conditions =
-            gateway::conditions(class, class.get(&["status"]), &[("Accepted", None)], now);
-        statuses.push((class, json!({ "conditions": conditions })));
+    for gateway in &parents.gateways {
+        gateway.add_named_certificates(builder, &hosts);
+        statuses.push((gateway.object, gateway.status(view, now)));
     }
+    statuses.extend(
+        gateway::classes(view).map(|class| (class, gateway::class_status(view, class, now))),
+    );
+    statuses.extend(view.all(backend_tls::KIND).map(|policy| {
+        (
+            policy,
+            backend_tls::status(view, policy, &parents.ancestors, now),
+        )
+    }));
     for deployment in view.all("Deployment") {
         let errors = workloads::canary(deployment)
             .err()
             .into_iter()
             .chain(workloads::idle_timeout(deployment).err());
-        errors.for_each(|error| builder.error(&ingresses::route_name(deployment), error));
+        errors.for_each(|error| builder.error(&route_name(deployment), error));
     }
     statuses.retain(|(object, status)| differs(object.get(&["status"]), status));
-    statuses
+    (statuses, hosts)
 }
 
 /// Whether a merge patch changes anything. An empty list is the same as none.

@@ -1,32 +1,36 @@
-//! The listeners of Gateways, and the status of the Gateway API's objects. Pure.
-//!
-//! All Gateways of orc's classes share ports 80 and 443 of the nodes.
+//! Gateways and their listeners. All Gateways of orc's classes share ports 80 and 443 of the nodes. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use orc_base::Time;
+use orc_host::ingress::access::{ClientCertificate, KeyPair, MissingCertificate};
+
 use orc_host::ingress::table::Entry;
-use orc_ingress::Builder;
-use orc_kube::json::{items, text};
+use orc_ingress::{Builder, dns_names};
+use orc_kube::json::{fields, holds, items, text};
 use orc_kube::{LabelSelector, Object};
 use serde_json::{Value, json};
 
 use crate::ingress::class::CONTROLLER;
-use crate::ingress::ingresses::{route_name, settings};
+use crate::ingress::foreign;
+use crate::ingress::hosts::{Claim, Hosts, covers, covers_one_label};
+use crate::ingress::references::{ca_bundle, is_kind, key_pair};
+use crate::ingress::source::{route_name, settings};
+use crate::ingress::status::{Condition, Refusal, conditions, unsupported};
 use crate::ingress::view::{GATEWAY_GROUP, View};
 
-/// The reason and message of a condition that is false.
-pub(super) type Refusal = (&'static str, String);
-
-/// A listener of one of orc's Gateways.
-pub(super) struct Listener<'a> {
-    pub(super) gateway: &'a Object,
-    pub(super) spec: &'a Value,
-    pub(super) entry: Result<Entry, Refusal>,
-    /// Its hosts get automatic certificates.
-    pub(super) is_automatic: bool,
-    pub(super) attached: usize,
-    unresolved: Option<Refusal>,
-    has_certificate: bool,
-}
+pub(super) const ROUTE_KINDS: [&str; 2] = ["HTTPRoute", "GRPCRoute"];
+/// The limit of the API.
+const MAX_ADDRESSES: usize = 16;
+/// The API requires them to be sorted.
+const FEATURES: &str = "BackendTLSPolicy BackendTLSPolicySANValidation GRPCRoute Gateway GatewayAddressEmpty \
+    GatewayBackendClientCertificate GatewayFrontendClientCertificateValidation GatewayHTTPListenerIsolation HTTPRoute \
+    HTTPRouteBackendProtocolH2C HTTPRouteBackendProtocolWebSocket HTTPRouteBackendTimeout HTTPRouteCORS \
+    HTTPRouteHostRewrite HTTPRouteMethodMatching HTTPRouteParentRefPort HTTPRoutePathRedirect HTTPRoutePathRewrite \
+    HTTPRoutePortRedirect HTTPRouteQueryParamMatching HTTPRouteRequestMirror HTTPRouteRequestMultipleMirrors \
+    HTTPRouteRequestPercentageMirror HTTPRouteRequestTimeout HTTPRouteResponseHeaderModification \
+    HTTPRouteSchemeRedirect ReferenceGrant";
 
 pub(super) fn classes(view: &View) -> impl Iterator<Item = &Object> {
     view.all("GatewayClass")
@@ -40,242 +44,458 @@ pub(super) fn gateways(view: &View) -> impl Iterator<Item = &Object> {
     view.all("Gateway").filter(is_own)
 }
 
-/// Reads all listeners, and adds their certificates.
-pub(super) fn listeners<'a>(builder: &mut Builder<'_>, view: &'a View) -> Vec<Listener<'a>> {
-    let mut gateways: Vec<&Object> = gateways(view).collect();
-    gateways.sort_by_key(|gateway| gateway.creation_time());
-    let mut all = Vec::new();
-    for gateway in gateways {
-        let name = route_name(gateway);
-        let settings = settings(gateway).inspect_err(|error| builder.error(&name, error));
-        let is_automatic = settings.is_ok_and(|settings| settings.tls.is_some());
-        for spec in gateway.list(&["spec", "listeners"]) {
-            let entry = entry(spec).inspect_err(|(_, message)| builder.error(&name, message));
-            let mut listener = Listener {
-                gateway,
-                spec,
-                entry,
-                is_automatic,
-                attached: 0,
-                unresolved: None,
-                has_certificate: true,
-            };
-            if listener.entry == Ok(Entry::Https) && !is_automatic {
-                listener.unresolved = add_certificate(builder, view, &listener).err();
-                listener
-                    .unresolved
-                    .iter()
-                    .for_each(|(_, message)| builder.error(&name, message));
-                listener.has_certificate = listener.unresolved.is_none();
-            }
-            if items(&spec["allowedRoutes"], "kinds")
+fn parameters(spec: &Value) -> Option<Refusal> {
+    holds(spec, "parametersRef").then(|| {
+        (
+            "InvalidParameters",
+            "`parametersRef` is not supported".into(),
+        )
+    })
+}
+
+pub(super) fn class_status(view: &View, class: &Object, now: Time) -> Value {
+    let accepted = Condition::unless("Accepted", parameters(class.get(&["spec"])));
+    let mut status =
+        json!({ "conditions": conditions(class, class.get(&["status"]), &[accepted], now) });
+    // Older definitions would drop the field, or have it as a list of strings.
+    let definition = view.get(
+        "CustomResourceDefinition",
+        "",
+        &format!("gatewayclasses.{GATEWAY_GROUP}"),
+    );
+    let mut versions = definition
+        .into_iter()
+        .flat_map(|one| one.list(&["spec", "versions"]));
+    if versions.all(|version| {
+        let known = version.pointer("/schema/openAPIV3Schema/properties/status/properties");
+        known.is_none_or(|known| known["supportedFeatures"]["items"]["type"] == "object")
+    }) {
+        status["supportedFeatures"] = FEATURES
+            .split(' ')
+            .map(|name| json!({ "name": name }))
+            .collect();
+    }
+    status
+}
+
+/// One of orc's Gateways.
+pub(super) struct Gateway<'a> {
+    pub(super) object: &'a Object,
+    pub(super) listeners: Vec<Listener<'a>>,
+    /// Empty for all.
+    pub(super) addresses: Vec<IpAddr>,
+    /// Its HTTPS hosts get automatic certificates.
+    pub(super) is_automatic: bool,
+    /// The client certificate for backends with a BackendTLSPolicy.
+    pub(super) identity: Result<Option<KeyPair>, Refusal>,
+    refusal: Option<Refusal>,
+    unusable_address: Option<Refusal>,
+}
+
+pub(super) struct Listener<'a> {
+    pub(super) spec: &'a Value,
+    /// An error means that no request can arrive.
+    pub(super) entry: Result<Entry, Refusal>,
+    pub(super) client_certificate: Option<ClientCertificate>,
+    /// The names and the hosts of its routes.
+    pub(super) routes: BTreeSet<String>,
+    pub(super) hosts: BTreeSet<&'a str>,
+    /// Each with its DNS names.
+    certificates: Vec<(KeyPair, Vec<String>)>,
+    refusal: Option<Refusal>,
+    unresolved: Option<Refusal>,
+}
+
+impl<'a> Gateway<'a> {
+    pub(super) fn read(view: &View, object: &'a Object) -> Self {
+        let spec = object.get(&["spec"]);
+        let is_automatic = settings(object).is_ok_and(|settings| settings.tls.is_some());
+        let identity = spec
+            .pointer("/tls/backend/clientCertificateRef")
+            .or(spec.pointer("/backendTLS/clientCertificateRef"));
+        let mut gateway = Self {
+            object,
+            listeners: items(spec, "listeners")
                 .iter()
-                .any(|kind| kind["kind"] != "HTTPRoute")
-            {
-                listener.unresolved =
-                    Some(("InvalidRouteKinds", "only HTTPRoute is supported".into()));
+                .map(|spec| Listener::read(view, object, spec, is_automatic))
+                .collect(),
+            addresses: Vec::new(),
+            is_automatic,
+            identity: identity
+                .map(|reference| key_pair(view, object, reference, "InvalidClientCertificateRef"))
+                .transpose(),
+            refusal: check(view, object).err(),
+            unusable_address: None,
+        };
+        let requested = items(spec, "addresses")
+            .iter()
+            .map(|address| text(address, "value"));
+        for value in requested.filter(|value| !value.is_empty()) {
+            let address = value.parse::<IpAddr>().ok();
+            gateway.addresses.extend(address);
+            if !address.is_some_and(|address| view.is_node_address(address)) {
+                gateway.unusable_address = Some((
+                    "AddressNotUsable",
+                    format!("{value} is not the advertised address of a node"),
+                ));
             }
-            all.push(listener);
+        }
+        gateway.addresses.sort_unstable();
+        gateway
+    }
+
+    pub(super) fn claim(&self, host: &str) -> Claim {
+        Claim::through(host, self.object.namespace(), self.object)
+    }
+
+    pub(super) fn claims(&self) -> impl Iterator<Item = Claim> {
+        let open = self
+            .listeners
+            .iter()
+            .filter(|listener| listener.entry.is_ok() && !listener.hostname().is_empty());
+        open.map(|listener| self.claim(listener.hostname()))
+    }
+
+    /// Why the routes of a listener answer 503.
+    pub(super) fn problem(&self, listener: &Listener<'_>) -> Option<Refusal> {
+        let own = listener.entry.as_ref().err().or(listener.refusal.as_ref());
+        own.or(self.refusal.as_ref())
+            .or(self.unusable_address.as_ref())
+            .cloned()
+    }
+
+    /// Closes the listeners for other namespaces' hosts, adds the certificates of the rest, and reports all problems.
+    pub(super) fn open(&mut self, builder: &mut Builder<'_>, hosts: &Hosts) {
+        let name = route_name(self.object);
+        for listener in &mut self.listeners {
+            let host = listener.hostname();
+            match hosts.check(&Claim::through(host, self.object.namespace(), self.object)) {
+                Err(_) if host.is_empty() => {}
+                Err(error) => listener.entry = Err(("HostnameConflict", error.to_string())),
+                Ok(()) => {
+                    if let Some(pair) = listener
+                        .certificate(host)
+                        .or(listener.certificates.first().map(|(pair, _)| pair))
+                    {
+                        builder.certificate(&name, host, Ok(pair.clone()));
+                    }
+                }
+            }
+        }
+        let problems = self
+            .listeners
+            .iter()
+            .flat_map(|listener| [self.problem(listener), listener.unresolved.clone()]);
+        for (_, message) in problems.flatten().chain(self.identity.clone().err()) {
+            builder.error(&name, message);
         }
     }
-    all
-}
 
-fn entry(spec: &Value) -> Result<Entry, Refusal> {
-    match (text(spec, "protocol"), spec["port"].as_u64()) {
-        ("HTTP", Some(80)) => Ok(Entry::Http),
-        ("HTTPS", Some(443)) => Ok(Entry::Https),
-        ("HTTP" | "HTTPS", _) => Err((
-            "PortUnavailable",
-            "listeners must use port 80 for HTTP and 443 for HTTPS".into(),
-        )),
-        (other, _) => Err((
-            "UnsupportedProtocol",
-            format!("the protocol {other} is not supported"),
-        )),
+    /// Selects certificates by server name, for the hosts that have none yet.
+    pub(super) fn add_named_certificates(&self, builder: &mut Builder<'_>, hosts: &Hosts) {
+        for listener in self
+            .listeners
+            .iter()
+            .filter(|listener| listener.entry.is_ok())
+        {
+            let names = listener
+                .certificates
+                .iter()
+                .flat_map(|(_, names)| names)
+                .map(String::as_str);
+            let own = names.filter(|name| {
+                covers(listener.hostname(), name)
+                    && hosts.is_sole_user(name, self.object.namespace())
+            });
+            for host in own.chain(listener.hosts.iter().copied()) {
+                if let Some(pair) = listener.certificate(host) {
+                    builder.certificate(&route_name(self.object), host, Ok(pair.clone()));
+                }
+            }
+        }
+    }
+
+    fn not_programmed(&self, listener: &Listener<'_>) -> Option<Refusal> {
+        let lacks_certificate = listener.entry == Ok(Entry::Https)
+            && !self.is_automatic
+            && listener.certificates.is_empty();
+        let problem = self
+            .problem(listener)
+            .or(listener.unresolved.clone().filter(|_| lacks_certificate));
+        problem.map(|(_, message)| ("Invalid", message))
+    }
+
+    fn listener_status(&self, listener: &Listener<'_>, now: Time) -> Value {
+        let name = &listener.spec["name"];
+        let old = self
+            .object
+            .list(&["status", "listeners"])
+            .iter()
+            .find(|one| one["name"] == *name);
+        let mut wanted = vec![
+            Condition::unless("Accepted", listener.not_accepted()),
+            Condition::unless("ResolvedRefs", listener.unresolved.clone()),
+            Condition::unless("Programmed", self.not_programmed(listener)),
+        ];
+        if let Err(conflict @ ("HostnameConflict", _)) = &listener.entry {
+            wanted.push(Condition::because("Conflicted", conflict.clone()));
+        }
+        let kinds = ROUTE_KINDS.into_iter().filter(|kind| listener.takes(kind));
+        json!({
+            "name": name,
+            "supportedKinds": kinds.map(|kind| json!({ "group": GATEWAY_GROUP, "kind": kind })).collect::<Value>(),
+            "attachedRoutes": listener.routes.len(),
+            "conditions": conditions(self.object, old.unwrap_or(&Value::Null), &wanted, now),
+        })
+    }
+
+    pub(super) fn status(&self, view: &View, now: Time) -> Value {
+        let listeners = || self.listeners.iter();
+        let invalid = listeners().find_map(|listener| {
+            self.not_programmed(listener)
+                .filter(|_| self.unusable_address.is_none())
+                .or(listener.not_accepted())
+        });
+        let accepted = match (
+            self.refusal.clone(),
+            invalid.map(|(_, message)| ("ListenersNotValid", message)),
+        ) {
+            (None, Some(cause))
+                if listeners().any(|listener| listener.not_accepted().is_none()) =>
+            {
+                Condition::because("Accepted", cause)
+            }
+            (refusal, cause) => Condition::unless("Accepted", refusal.or(cause)),
+        };
+        let problems: Option<Vec<Refusal>> = listeners()
+            .map(|listener| self.not_programmed(listener))
+            .collect();
+        let not_programmed = self
+            .unusable_address
+            .clone()
+            .or(problems.and_then(|all| all.into_iter().next()));
+        let unresolved = listeners()
+            .find_map(|listener| Some(("ListenersNotResolved", listener.unresolved.clone()?.1)));
+        let mut wanted = vec![
+            accepted,
+            Condition::unless("Programmed", not_programmed),
+            Condition::unless("ResolvedRefs", self.identity.clone().err().or(unresolved)),
+        ];
+        if listeners()
+            .flat_map(|listener| &listener.client_certificate)
+            .any(|check| check.missing == MissingCertificate::Allow)
+        {
+            let cause = (
+                "ConfigurationChanged",
+                "clients without a certificate are served".into(),
+            );
+            wanted.push(Condition::because("InsecureFrontendValidationMode", cause));
+        }
+        let is_bound = |ip: &&str| {
+            self.unusable_address.is_none()
+                && (self.addresses.is_empty()
+                    || ip.parse().is_ok_and(|ip| self.addresses.contains(&ip)))
+        };
+        let addresses = view
+            .node_addresses()
+            .into_iter()
+            .filter(is_bound)
+            .take(MAX_ADDRESSES);
+        json!({
+            "addresses": addresses.map(|ip| json!({ "type": "IPAddress", "value": ip })).collect::<Value>(),
+            "conditions": conditions(self.object, self.object.get(&["status"]), &wanted, now),
+            "listeners": listeners().map(|listener| self.listener_status(listener, now)).collect::<Value>(),
+        })
     }
 }
 
-fn add_certificate(
-    builder: &mut Builder<'_>,
-    view: &View,
-    listener: &Listener<'_>,
-) -> Result<(), Refusal> {
-    let invalid = |message: String| ("InvalidCertificateRef", message);
-    let reference = items(&listener.spec["tls"], "certificateRefs").first();
-    let reference = reference.filter(|reference| is_kind(reference, ("", "Secret")));
-    let reference = reference.ok_or_else(|| {
-        invalid("an HTTPS listener needs a Secret in `tls.certificateRefs`".into())
-    })?;
-    let namespace = permitted(view, listener.gateway, reference, "Secret")?;
-    let pair = view
-        .certificate(namespace, text(reference, "name"))
-        .map_err(|error| invalid(error.to_string()))?;
-    builder.certificate(
-        &route_name(listener.gateway),
-        text(listener.spec, "hostname"),
-        Ok(pair),
-    );
+fn check(view: &View, gateway: &Object) -> Result<(), Refusal> {
+    let spec = gateway.get(&["spec"]);
+    let class = view.get("GatewayClass", "", text(spec, "gatewayClassName"));
+    if let Some(refusal) = parameters(&spec["infrastructure"])
+        .or(class.and_then(|class| parameters(class.get(&["spec"]))))
+    {
+        return Err(refusal);
+    }
+    if items(spec, "addresses")
+        .iter()
+        .any(|address| !matches!(text(address, "type"), "" | "IPAddress"))
+    {
+        return Err((
+            "UnsupportedAddress",
+            "only addresses of the type IPAddress are supported".into(),
+        ));
+    }
+    let own = foreign::check(gateway, |_| false)
+        .and_then(|_| settings(gateway))
+        .map_err(|error| ("Invalid", error.to_string()))?;
+    if own.is_protected()
+        || own.allow.is_some()
+        || own.rate_limit.is_some()
+        || own.backend_tls.is_some()
+        || own.max_body_size.is_some()
+        || !own.headers.is_empty()
+    {
+        return Err((
+            "Invalid",
+            "the annotation of a Gateway takes only `tls`: put the other settings on its routes"
+                .into(),
+        ));
+    }
     Ok(())
 }
 
-/// Whether a reference is to this group and kind, which are also its defaults.
-pub(super) fn is_kind(reference: &Value, (group, kind): (&str, &str)) -> bool {
-    let is = |field: &str, wanted| {
-        reference[field]
-            .as_str()
-            .is_none_or(|given| given == wanted)
-    };
-    is("group", group) && is("kind", kind)
-}
-
-/// The namespace of a reference. Another namespace must allow it with a ReferenceGrant.
-pub(super) fn permitted<'a>(
-    view: &View,
-    from: &'a Object,
-    reference: &'a Value,
-    kind: &str,
-) -> Result<&'a str, Refusal> {
-    let (namespace, name) = (
-        reference["namespace"].as_str().unwrap_or(from.namespace()),
-        text(reference, "name"),
-    );
-    let allows = |grant: &Object| {
-        let is_from = |one: &Value| {
-            one["group"] == GATEWAY_GROUP
-                && one["kind"] == from.kind()
-                && one["namespace"] == from.namespace()
+impl<'a> Listener<'a> {
+    fn read(view: &View, gateway: &Object, spec: &'a Value, is_automatic: bool) -> Self {
+        let mut listener = Self {
+            spec,
+            entry: entry(view, spec),
+            client_certificate: None,
+            routes: BTreeSet::new(),
+            hosts: BTreeSet::new(),
+            certificates: Vec::new(),
+            refusal: None,
+            unresolved: None,
         };
-        let is_to = |one: &Value| {
-            is_kind(one, ("", kind)) && one["name"].as_str().is_none_or(|only| only == name)
+        if listener.entry == Ok(Entry::Https) {
+            listener.refusal = listener.read_validation(view, gateway).err();
+            if !is_automatic {
+                listener.read_certificates(view, gateway);
+            }
+        }
+        let is_supported = |one: &Value| {
+            ROUTE_KINDS
+                .into_iter()
+                .any(|kind| is_kind(one, (GATEWAY_GROUP, kind)))
         };
-        grant.list(&["spec", "from"]).iter().any(is_from)
-            && grant.list(&["spec", "to"]).iter().any(is_to)
-    };
-    if namespace == from.namespace() || view.inside("ReferenceGrant", namespace).any(allows) {
-        return Ok(namespace);
+        if !items(&spec["allowedRoutes"], "kinds")
+            .iter()
+            .all(is_supported)
+        {
+            listener.unresolved = Some((
+                "InvalidRouteKinds",
+                "only HTTPRoute and GRPCRoute are supported".into(),
+            ));
+        }
+        listener
     }
-    Err((
-        "RefNotPermitted",
-        format!("no ReferenceGrant allows the reference to {kind} {namespace}/{name}"),
-    ))
-}
 
-impl Listener<'_> {
-    fn takes_http_routes(&self) -> bool {
+    fn read_certificates(&mut self, view: &View, gateway: &Object) {
+        let references = items(&self.spec["tls"], "certificateRefs");
+        if references.is_empty() {
+            self.unresolved = Some((
+                "InvalidCertificateRef",
+                "an HTTPS listener needs a Secret in `tls.certificateRefs`".into(),
+            ));
+        }
+        for reference in references {
+            match key_pair(view, gateway, reference, "InvalidCertificateRef") {
+                Ok(pair) => self.certificates.push((pair.clone(), dns_names(&pair))),
+                Err(refusal) => self.unresolved = Some(refusal),
+            }
+        }
+    }
+
+    fn read_validation(&mut self, view: &View, gateway: &Object) -> Result<(), Refusal> {
+        let (tls, frontend) = (&self.spec["tls"], gateway.get(&["spec", "tls", "frontend"]));
+        // The definitions require `options` of a listener without `certificateRefs`, so orc's own are accepted.
+        if let Some((key, _)) =
+            fields(tls, "options").find(|(key, _)| key.split('/').next() != Some("orc.dev"))
+        {
+            return Err(unsupported(format!(
+                "the TLS option {key} is not supported"
+            )));
+        }
+        if !matches!(text(tls, "mode"), "" | "Terminate") {
+            return Err(unsupported("`tls.mode` must be Terminate"));
+        }
+        let of_port = items(frontend, "perPort")
+            .iter()
+            .find(|one| one["port"] == self.spec["port"]);
+        let of_gateway = of_port
+            .map_or(&frontend["default"], |one| &one["tls"])
+            .get("validation");
+        // Experimental definitions used to have it in the listener.
+        let Some(validation) = tls.get("frontendValidation").or(of_gateway) else {
+            return Ok(());
+        };
+        let (ca, unresolved) = ca_bundle(view, gateway, validation, "InvalidCACertificateKind");
+        self.unresolved = unresolved;
+        let missing = if validation["mode"] == "AllowInsecureFallback" {
+            MissingCertificate::Allow
+        } else {
+            MissingCertificate::FailHandshake
+        };
+        self.client_certificate = Some(ClientCertificate {
+            ca: ca?,
+            missing,
+            ..ClientCertificate::default()
+        });
+        Ok(())
+    }
+
+    pub(super) fn hostname(&self) -> &'a str {
+        text(self.spec, "hostname")
+    }
+
+    fn certificate(&self, host: &str) -> Option<&KeyPair> {
+        let find = |matches: fn(&str, &str) -> bool| {
+            self.certificates
+                .iter()
+                .find(|(_, names)| names.iter().any(|name| matches(name, host)))
+        };
+        find(|name, host| name == host)
+            .or(find(covers_one_label))
+            .map(|(pair, _)| pair)
+    }
+
+    fn not_accepted(&self) -> Option<Refusal> {
+        self.entry.clone().err().or(self.refusal.clone())
+    }
+
+    fn takes(&self, kind: &str) -> bool {
         let kinds = items(&self.spec["allowedRoutes"], "kinds");
         self.entry.is_ok()
-            && (kinds.is_empty() || kinds.iter().any(|kind| kind["kind"] == "HTTPRoute"))
+            && (kinds.is_empty() || kinds.iter().any(|one| is_kind(one, (GATEWAY_GROUP, kind))))
     }
 
-    pub(super) fn allows(&self, view: &View, namespace: &str) -> bool {
+    pub(super) fn allows(&self, view: &View, gateway: &Object, route: &Object) -> bool {
         let namespaces = &self.spec["allowedRoutes"]["namespaces"];
-        self.takes_http_routes()
+        self.takes(route.kind())
             && match text(namespaces, "from") {
                 "All" => true,
                 "Selector" => {
                     let selector = LabelSelector::from_json(namespaces.get("selector"))
                         .ok()
                         .flatten();
-                    let found = view.get("Namespace", "", namespace);
+                    let found = view.get("Namespace", "", route.namespace());
                     selector
                         .zip(found)
                         .is_some_and(|(selector, found)| selector.matches(&found.labels()))
                 }
-                _ => namespace == self.gateway.namespace(),
+                "" | "Same" => route.namespace() == gateway.namespace(),
+                _ => false,
             }
     }
+}
 
-    fn problem(&self) -> Option<Refusal> {
-        let refusal = self
-            .entry
-            .as_ref()
-            .err()
-            .or(self.unresolved.as_ref().filter(|_| !self.has_certificate));
-        refusal.map(|(_, message)| ("Invalid", message.clone()))
+fn entry(view: &View, spec: &Value) -> Result<Entry, Refusal> {
+    let (entry, port) = match text(spec, "protocol") {
+        "HTTP" => (Entry::Http, 80),
+        "HTTPS" => (Entry::Https, 443),
+        other => {
+            return Err((
+                "UnsupportedProtocol",
+                format!("the protocol {other} is not supported"),
+            ));
+        }
+    };
+    match view.taken_ports.get(&port) {
+        _ if spec["port"] != port => Err((
+            "PortUnavailable",
+            "listeners must use port 80 for HTTP and 443 for HTTPS".into(),
+        )),
+        Some(why) => Err(("PortUnavailable", why.clone())),
+        None => Ok(entry),
     }
-}
-
-/// Conditions that are true unless they have a refusal. Those whose status stays keep their time.
-pub(super) fn conditions(
-    object: &Object,
-    old: &Value,
-    wanted: &[(&str, Option<Refusal>)],
-    now: Time,
-) -> Value {
-    let condition = |(kind, refusal): &(&str, Option<Refusal>)| {
-        let status = if refusal.is_none() { "True" } else { "False" };
-        let (reason, message) = refusal
-            .as_ref()
-            .map_or((*kind, ""), |(reason, message)| (*reason, message));
-        let same = items(old, "conditions")
-            .iter()
-            .find(|one| one["type"] == *kind && one["status"] == status);
-        let time = same.map_or_else(
-            || orc_kube::seconds(now).into(),
-            |same| same["lastTransitionTime"].clone(),
-        );
-        json!({
-            "type": kind, "status": status, "reason": reason, "message": message,
-            "observedGeneration": object.generation(), "lastTransitionTime": time,
-        })
-    };
-    wanted.iter().map(condition).collect()
-}
-
-pub(super) fn gateway_status(
-    view: &View,
-    gateway: &Object,
-    listeners: &[Listener<'_>],
-    now: Time,
-) -> Value {
-    let old = gateway.get(&["status"]);
-    let own = || {
-        listeners
-            .iter()
-            .filter(|listener| listener.gateway.uid() == gateway.uid())
-    };
-    let status = |listener: &Listener<'_>| {
-        let name = &listener.spec["name"];
-        let old = items(old, "listeners")
-            .iter()
-            .find(|one| one["name"] == *name)
-            .unwrap_or(&Value::Null);
-        let wanted = [
-            ("Accepted", listener.entry.clone().err()),
-            ("ResolvedRefs", listener.unresolved.clone()),
-            ("Programmed", listener.problem()),
-        ];
-        let kinds = listener
-            .takes_http_routes()
-            .then(|| json!({ "group": GATEWAY_GROUP, "kind": "HTTPRoute" }));
-        json!({
-            "name": name, "supportedKinds": kinds.as_slice(), "attachedRoutes": listener.attached,
-            "conditions": conditions(gateway, old, &wanted, now),
-        })
-    };
-    let refusal = |reason, holds: bool| holds.then(|| (reason, "no listener is valid".to_owned()));
-    let wanted = [
-        (
-            "Accepted",
-            refusal(
-                "ListenersNotValid",
-                own().all(|listener| listener.entry.is_err()),
-            ),
-        ),
-        (
-            "Programmed",
-            refusal(
-                "Invalid",
-                own().all(|listener| listener.problem().is_some()),
-            ),
-        ),
-    ];
-    // The API allows 16.
-    let addresses = view.node_addresses().into_iter().take(16);
-    json!({
-        "addresses": addresses.map(|ip| json!({ "type": "IPAddress", "value": ip })).collect::<Value>(),
-        "conditions": conditions(gateway, old, &wanted, now),
-        "listeners": own().map(status).collect::<Value>(),
-    })
 }

@@ -1,275 +1,152 @@
-//! The routes of an HTTPRoute, whose parents are Gateways or, for calls between services, Services. Pure.
+//! The rules of an HTTPRoute or GRPCRoute. Pure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use orc_base::Time;
 use orc_base::units::parse_duration;
 use orc_host::ingress::settings::RouteSettings;
 use orc_host::ingress::table::{
-    Backend, Entry, Filters, HeaderEdits, Matcher, Mirror, PathMatch, Redirect, Rewrite, Route,
+    Backend, Cors, Filters, HeaderEdits, Matcher, Mirror, PathMatch, Redirect, Rewrite, Route,
     TextMatch,
 };
-use orc_ingress::{Builder, Owner, Services as _};
+use orc_ingress::{Builder, Owner, check_route};
 use orc_kube::Object;
-use orc_kube::json::{items, strings, text};
-use serde_json::{Value, json};
+use orc_kube::json::{holds, items, strings, text};
+use serde_json::Value;
 
-use crate::ingress::class::CONTROLLER;
-use crate::ingress::gateway::{Listener, Refusal, conditions, is_kind, permitted};
-use crate::ingress::ingresses::{route_name, settings};
-use crate::ingress::view::{GATEWAY_GROUP, View};
+use crate::ingress::foreign;
+use crate::ingress::references::{is_kind, permitted};
+use crate::ingress::rules::escape;
+use crate::ingress::source::settings;
+use crate::ingress::status::{Refusal, unsupported};
+use crate::ingress::view::View;
 
 /// The limit of the API.
 const MAX_WEIGHT: u64 = 1_000_000;
 
-/// Where a route is served.
-struct Attachment {
-    entry: Entry,
-    host: String,
-    has_automatic_certificate: bool,
+/// What is the same for all parents.
+#[derive(Default)]
+pub(super) struct Rules<'a> {
+    pub(super) matches: Vec<Match>,
+    pub(super) settings: RouteSettings,
+    /// The namespace, name and port of each upstream's Service.
+    pub(super) services: BTreeMap<String, (&'a str, &'a str, String)>,
+    pub(super) unresolved: Option<Refusal>,
 }
 
-/// Adds the routes, and returns the object's status. That of other controllers' parents stays.
-pub(super) fn add(
-    builder: &mut Builder<'_>,
-    view: &View,
-    listeners: &mut [Listener<'_>],
-    object: &Object,
-    now: Time,
-) -> Value {
-    let name = route_name(object);
-    let owner = Owner {
-        name: &name,
-        scope: object.namespace(),
-    };
-    let mut translation = Translation {
-        builder,
-        view,
-        object,
-        owner,
-        unresolved: None,
-    };
-    let parents = object.list(&["spec", "parentRefs"]).iter();
-    let parents: Vec<_> = parents
-        .filter_map(|parent| Some((parent, translation.attach(listeners, parent)?)))
-        .collect();
-    let old = object.list(&["status", "parents"]);
-    let mut statuses: Vec<Value> = old
-        .iter()
-        .filter(|one| one["controllerName"] != CONTROLLER)
-        .cloned()
-        .collect();
-    let routes = if parents.is_empty() {
-        Ok((Vec::new(), RouteSettings::default()))
-    } else {
-        translation.routes()
-    };
-    let Translation {
-        builder,
-        unresolved,
-        ..
-    } = translation;
-    for (parent, attachments) in parents {
-        let refusal = attachments
-            .as_ref()
-            .err()
-            .or(routes.as_ref().err())
-            .cloned();
-        refusal
-            .iter()
-            .chain(&unresolved)
-            .for_each(|(_, message)| builder.error(&name, message));
-        if let (Ok(attachments), Ok((routes, settings))) = (attachments, &routes) {
-            attachments
-                .iter()
-                .for_each(|place| serve(builder, owner, place, routes, settings));
-        }
-        let old = old
-            .iter()
-            .find(|one| one["parentRef"] == *parent)
-            .unwrap_or(&Value::Null);
-        let conditions = conditions(
-            object,
-            old,
-            &[("Accepted", refusal), ("ResolvedRefs", unresolved.clone())],
-            now,
-        );
-        statuses.push(
-            json!({ "parentRef": parent, "controllerName": CONTROLLER, "conditions": conditions }),
-        );
-    }
-    json!({ "parents": statuses })
+pub(super) struct Match {
+    pub(super) route: Route,
+    /// That of the first backend.
+    pub(super) port: String,
+    pub(super) refusal: Option<Refusal>,
 }
 
-fn serve(
-    builder: &mut Builder<'_>,
-    owner: Owner<'_>,
-    place: &Attachment,
-    routes: &[Route],
-    settings: &RouteSettings,
-) {
-    if place.has_automatic_certificate {
-        builder.automatic_certificate(owner.name, &place.host);
-    }
-    for mut route in routes.iter().cloned() {
-        route.matcher.entry = place.entry.clone();
-        route.matcher.host.clone_from(&place.host);
-        route.matcher.deep_wildcard = place.host.starts_with('*');
-        builder.add(
-            owner,
-            route,
-            false,
-            settings.https_redirect.0 && place.entry == Entry::Http,
-        );
-    }
-}
-
-struct Translation<'a, 'b> {
-    builder: &'a mut Builder<'b>,
-    view: &'a View,
-    object: &'a Object,
-    owner: Owner<'a>,
-    unresolved: Option<Refusal>,
-}
-
-impl Translation<'_, '_> {
-    /// `None` for a parent that is not orc's.
-    fn attach(
-        &mut self,
-        listeners: &mut [Listener<'_>],
-        parent: &Value,
-    ) -> Option<Result<Vec<Attachment>, Refusal>> {
-        let (namespace, name) = (
-            parent["namespace"].as_str().unwrap_or(self.owner.scope),
-            text(parent, "name"),
-        );
-        let is_section = |spec: &Value| {
-            let is = |field: &str, own: &str| {
-                parent.get(field).is_none_or(|wanted| *wanted == spec[own])
-            };
-            is("sectionName", "name") && is("port", "port")
+impl<'a> Rules<'a> {
+    pub(super) fn read(
+        builder: &mut Builder<'_>,
+        view: &View,
+        object: &'a Object,
+        owner: Owner<'_>,
+    ) -> Self {
+        let settings = foreign::check(object, |_| false).and_then(|https_only| {
+            let mut settings = settings(object)?;
+            settings.https_redirect.0 |= https_only;
+            Ok(settings)
+        });
+        let invalid = settings.as_ref().err().map(unsupported);
+        let rules = Self {
+            settings: settings.unwrap_or_default(),
+            ..Self::default()
         };
-        if parent["kind"] == "Service"
-            && namespace == self.owner.scope
-            && matches!(text(parent, "group"), "" | "core")
-        {
-            let ports = self
-                .view
-                .get("Service", namespace, name)?
-                .list(&["spec", "ports"])
-                .iter();
-            let internal = |port: &Value| Attachment {
-                entry: Entry::Internal(self.builder.upstream(
-                    self.owner,
-                    name,
-                    &port["port"].to_string(),
-                )),
-                host: String::new(),
-                has_automatic_certificate: false,
-            };
-            return Some(Ok(ports
-                .filter(|port| is_section(port))
-                .map(internal)
-                .collect()));
-        }
-        let is_parent =
-            |gateway: &Object| gateway.namespace() == namespace && gateway.name() == name;
-        let mut own = listeners
-            .iter_mut()
-            .filter(|listener| is_parent(listener.gateway))
-            .peekable();
-        own.peek()
-            .filter(|_| is_kind(parent, (GATEWAY_GROUP, "Gateway")))?;
-        let (mut attachments, mut refusal) = (
-            Vec::new(),
-            ("NoMatchingParent", "no listener has this name and port"),
-        );
-        for listener in own.filter(|listener| is_section(listener.spec)) {
-            let (true, Ok(entry)) = (
-                listener.allows(self.view, self.owner.scope),
-                &listener.entry,
-            ) else {
-                refusal = (
-                    "NotAllowedByListeners",
-                    "the listener does not allow this route",
-                );
-                continue;
-            };
-            refusal = (
-                "NoMatchingListenerHostname",
-                "no host name matches the listener's",
-            );
-            let hosts = intersect(
-                text(listener.spec, "hostname"),
-                strings(self.object.get(&["spec"]), "hostnames").collect(),
-            );
-            listener.attached += usize::from(!hosts.is_empty());
-            attachments.extend(hosts.into_iter().map(|host| Attachment {
-                entry: entry.clone(),
-                host: host.to_owned(),
-                has_automatic_certificate: listener.is_automatic && *entry == Entry::Https,
-            }));
-        }
-        Some(if attachments.is_empty() {
-            Err((refusal.0, refusal.1.to_owned()))
-        } else {
-            Ok(attachments)
-        })
-    }
-
-    fn routes(&mut self) -> Result<(Vec<Route>, RouteSettings), Refusal> {
-        let settings = settings(self.object).map_err(unsupported)?;
-        let mut routes = Vec::new();
-        for rule in self.object.list(&["spec", "rules"]) {
+        let mut translation = Translation {
+            builder,
+            view,
+            object,
+            owner,
+            rules,
+        };
+        for rule in object.list(&["spec", "rules"]) {
             let mut route = Route::default();
-            let references = items(rule, "backendRefs");
-            for reference in references {
-                if !items(reference, "filters").is_empty() {
-                    return Err(unsupported(
-                        "filters of a backend are not supported: put them in the rule",
-                    ));
-                }
-                let weight = reference["weight"].as_u64().unwrap_or(1).min(MAX_WEIGHT) as u32;
-                route.backends.push(Backend {
-                    upstream: self.upstream(reference),
-                    weight,
-                    stable: None,
-                });
-            }
-            for filter in items(rule, "filters") {
-                self.filter(filter, &mut route.filters)?;
-            }
-            let timeout = |field: &str| {
-                parse_duration(text(&rule["timeouts"], field))
-                    .ok()
-                    .filter(|time| !time.is_zero())
-            };
-            (route.policy.timeout, route.policy.attempt_timeout) =
-                (timeout("request"), timeout("backendRequest"));
-            route.policy.retries = rule["retry"]["attempts"].as_u64().unwrap_or(0).min(10) as u8;
-            let port = references
-                .first()
-                .map(|first| first["port"].to_string())
-                .unwrap_or_default();
-            let matches = items(rule, "matches");
-            for conditions in matches
-                .iter()
-                .chain(matches.is_empty().then_some(&Value::Null))
-            {
-                let mut route = Route {
-                    matcher: matcher(conditions),
+            let refusal = invalid.clone().or(translation.rule(rule, &mut route).err());
+            for matcher in matchers(rule) {
+                let route = Route {
+                    matcher,
                     ..route.clone()
                 };
-                self.builder.apply(self.owner, &mut route, &settings, &port);
-                routes.push(route);
+                let refusal = refusal
+                    .clone()
+                    .or_else(|| check_route(&route).err().map(unsupported));
+                translation.rules.matches.push(Match {
+                    route,
+                    port: rule["backendRefs"][0]["port"].to_string(),
+                    refusal,
+                });
             }
         }
-        Ok((routes, settings))
+        translation.rules
+    }
+}
+
+/// Checks the regular expressions and header names, which the API's definitions do not.
+pub(super) fn check_syntax(object: &Object) -> orc_base::Result<()> {
+    let mut all = object.list(&["spec", "rules"]).iter().flat_map(matchers);
+    all.try_for_each(|matcher| {
+        check_route(&Route {
+            matcher,
+            ..Route::default()
+        })
+    })
+}
+
+struct Translation<'a, 'b, 's> {
+    builder: &'b mut Builder<'s>,
+    view: &'b View,
+    object: &'a Object,
+    owner: Owner<'b>,
+    rules: Rules<'a>,
+}
+
+impl<'a> Translation<'a, '_, '_> {
+    fn rule(&mut self, rule: &'a Value, route: &mut Route) -> Result<(), Refusal> {
+        let references = items(rule, "backendRefs");
+        for reference in references {
+            let weight = reference["weight"].as_u64().unwrap_or(1).min(MAX_WEIGHT) as u32;
+            route.backends.push(Backend {
+                upstream: self.upstream(reference),
+                weight,
+                stable: None,
+            });
+        }
+        if references
+            .iter()
+            .any(|reference| holds(reference, "filters"))
+        {
+            return Err(unsupported(
+                "filters of a backend are not supported: put them in the rule",
+            ));
+        }
+        for filter in items(rule, "filters") {
+            self.filter(filter, &mut route.filters)?;
+        }
+        // Zero disables a timeout. The proxy's default must not cut short the one for the backend.
+        let [request, attempt] = ["request", "backendRequest"]
+            .map(|field| parse_duration(text(&rule["timeouts"], field)).ok());
+        route.policy.timeout = request.or(attempt
+            .filter(|_| self.rules.settings.timeout.is_none())
+            .map(|_| Duration::ZERO));
+        route.policy.attempt_timeout = attempt.filter(|time| !time.is_zero());
+        route.policy.retries = rule["retry"]["attempts"].as_u64().unwrap_or(0).min(10) as u8;
+        if holds(rule, "sessionPersistence") {
+            self.builder
+                .note(self.owner.name, "`sessionPersistence` has no effect");
+        }
+        Ok(())
     }
 
     /// An invalid reference has no upstream, so its share of the requests gets 500.
-    fn upstream(&mut self, reference: &Value) -> String {
+    fn upstream(&mut self, reference: &'a Value) -> String {
         let (name, port) = (text(reference, "name"), reference["port"].to_string());
+        let (view, object) = (self.view, self.object);
         let resolve = || {
             if !is_kind(reference, ("", "Service")) {
                 return Err((
@@ -277,29 +154,36 @@ impl Translation<'_, '_> {
                     format!("the backend {name} is not a Service"),
                 ));
             }
-            let namespace = permitted(self.view, self.object, reference, "Service")?;
-            let found = self.view.find(namespace, name, &port).1;
-            found
-                .map(|_| namespace)
-                .map_err(|error| ("BackendNotFound", error.to_string()))
+            let namespace = permitted(view, object, reference, "Service")?;
+            let (service, _) = view
+                .service_port(namespace, name, &port)
+                .map_err(|error| ("BackendNotFound", error.to_string()))?;
+            foreign::check_backend(Some(service)).map_err(unsupported)?;
+            Ok(namespace)
         };
         match resolve() {
-            Ok(scope) => self.builder.upstream(
-                Owner {
-                    scope,
-                    ..self.owner
-                },
-                name,
-                &port,
-            ),
+            Ok(scope) => {
+                let upstream = self.builder.upstream(
+                    Owner {
+                        scope,
+                        ..self.owner
+                    },
+                    name,
+                    &port,
+                );
+                self.rules
+                    .services
+                    .insert(upstream.clone(), (scope, name, port));
+                upstream
+            }
             Err(refusal) => {
-                self.unresolved.get_or_insert(refusal);
+                self.rules.unresolved.get_or_insert(refusal);
                 String::new()
             }
         }
     }
 
-    fn filter(&mut self, filter: &Value, filters: &mut Filters) -> Result<(), Refusal> {
+    fn filter(&mut self, filter: &'a Value, filters: &mut Filters) -> Result<(), Refusal> {
         match text(filter, "type") {
             "RequestHeaderModifier" => {
                 filters.request_headers = header_edits(&filter["requestHeaderModifier"]);
@@ -322,6 +206,18 @@ impl Translation<'_, '_> {
                     to: rewrite(spec),
                 });
             }
+            "CORS" => {
+                let spec = &filter["cors"];
+                let list = |field| strings(spec, field).map(str::to_owned).collect();
+                filters.cors = Some(Cors {
+                    origins: list("allowOrigins"),
+                    methods: list("allowMethods"),
+                    headers: list("allowHeaders"),
+                    expose: list("exposeHeaders"),
+                    credentials: spec["allowCredentials"] == true,
+                    max_age: spec["maxAge"].as_u64(),
+                });
+            }
             "RequestMirror" => {
                 let spec = &filter["requestMirror"];
                 let part = spec["percent"]
@@ -341,28 +237,31 @@ impl Translation<'_, '_> {
     }
 }
 
-fn unsupported(message: impl std::fmt::Display) -> Refusal {
-    ("UnsupportedValue", message.to_string())
+fn matchers(rule: &Value) -> impl Iterator<Item = Matcher> {
+    let all = items(rule, "matches");
+    all.iter()
+        .chain(all.is_empty().then_some(&Value::Null))
+        .map(matcher)
 }
 
-/// The more specific name of each pair that matches.
-fn intersect<'a>(listener: &'a str, route: Vec<&'a str>) -> Vec<&'a str> {
-    let covers = |wide: &str, host: &str| {
-        wide.is_empty()
-            || wide == host
-            || wide
-                .strip_prefix('*')
-                .is_some_and(|suffix| host.ends_with(suffix))
-    };
-    if route.is_empty() {
-        return vec![listener];
+/// gRPC calls `/SERVICE/METHOD`.
+fn grpc_path(method: &Value) -> PathMatch {
+    match (method["service"].as_str(), method["method"].as_str()) {
+        (None, None) => PathMatch::default(),
+        (service, name) if method["type"] == "RegularExpression" => {
+            let [service, name] = [service, name].map(|part| {
+                part.map_or(".+", |part| {
+                    part.trim_start_matches('^').trim_end_matches('$')
+                })
+            });
+            PathMatch::Regex(format!("/(?:{service})/(?:{name})"))
+        }
+        (Some(service), Some(name)) => {
+            PathMatch::Exact(format!("/{}/{name}", service.trim_start_matches('.')))
+        }
+        (Some(service), None) => PathMatch::Prefix(format!("/{}", service.trim_start_matches('.'))),
+        (None, Some(name)) => PathMatch::Regex(format!("/.+/{}", escape(name))),
     }
-    let narrower = |host| {
-        covers(listener, host)
-            .then_some(host)
-            .or(covers(host, listener).then_some(listener))
-    };
-    route.into_iter().filter_map(narrower).collect()
 }
 
 fn matcher(conditions: &Value) -> Matcher {
@@ -388,6 +287,7 @@ fn matcher(conditions: &Value) -> Matcher {
     };
     Matcher {
         path: match text(&conditions["path"], "type") {
+            _ if conditions["method"].is_object() => grpc_path(&conditions["method"]),
             "Exact" => PathMatch::Exact(path),
             "RegularExpression" => PathMatch::Regex(path),
             _ => PathMatch::Prefix(format!("/{}", path.trim_matches('/'))),

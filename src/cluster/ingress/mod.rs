@@ -1,16 +1,28 @@
-//! The ingress controller. The leader compiles Ingresses, HTTPRoutes and the annotations of Services into one route
+//! The ingress controller. The leader compiles Ingresses, Gateways and the annotations of Services into one route
 //! table and sends it to every node, so only managers read the Secrets' objects. It runs beside the other
 //! controllers, because it acts on traffic.
 
+mod backend_tls;
 mod class;
 mod compile;
+mod foreign;
 mod gateway;
+mod hosts;
 mod http_route;
 mod ingresses;
+mod internal;
+mod nginx;
 mod nodes;
+mod ownership;
+mod parents;
 mod policies;
 mod ports;
+mod references;
+mod review;
+mod rules;
 mod run;
+mod source;
+mod status;
 mod vault;
 mod view;
 mod workloads;
@@ -19,4 +31,5 @@ mod workloads;
 mod tests;
 
 pub use nodes::Connect;
+pub use review::review;
 pub use run::run;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result, Time};
 use orc_host::ingress::{ClusterRoutes, RouteReport};
-use orc_ingress::{Builder, Config, Issuer};
+use orc_ingress::{Builder, Issuer};
 use orc_kube::kinds::{
-    self, CUSTOM_DEFINITION, DEPLOYMENT, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, NODE,
-    REPLICA_SET, SECRET, SERVICE,
+    self, CONFIG_MAP, CUSTOM_DEFINITION, DEPLOYMENT, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS,
+    NAMESPACE, NODE, REPLICA_SET, SECRET, SERVICE,
 };
 use orc_kube::{Object, ObjectKind, Objects, Patch, Subresource, Target, WriteOptions, custom};
 
@@ -20,12 +20,14 @@ use crate::informer::{CacheUpdate, Followed, Informers, kind_of};
 use crate::ingress::class::{self, MANAGER};
 use crate::ingress::compile::{compile, sources};
 use crate::ingress::gateway::gateways;
-use crate::ingress::ingresses::route_name;
 use crate::ingress::nodes::{Connect, Nodes};
+use crate::ingress::ownership::Ownership;
 use crate::ingress::ports::ProxyPorts;
+use crate::ingress::source::route_name;
 use crate::ingress::vault::Secrets;
 use crate::ingress::view::{View, upstream_prefix};
 use crate::ingress::workloads::{Patches, Workloads};
+use crate::ingress::{backend_tls, internal};
 use crate::operation::EventSpec;
 use crate::reference::Ref;
 
@@ -39,7 +41,14 @@ const ALWAYS: [&ObjectKind; 5] = [
 ];
 const WHILE_ROUTES_EXIST: [&ObjectKind; 5] =
     [&NODE, &ENDPOINT_SLICE, &SECRET, &REPLICA_SET, &NAMESPACE];
-const GATEWAY_KINDS: [&str; 4] = ["GatewayClass", "Gateway", "HTTPRoute", "ReferenceGrant"];
+const GATEWAY_KINDS: [&str; 6] = [
+    backend_tls::KIND,
+    "GRPCRoute",
+    "GatewayClass",
+    "Gateway",
+    "HTTPRoute",
+    "ReferenceGrant",
+];
 
 /// Runs for ever. A failure here must not stop the leader's other controllers, so it starts again by itself.
 pub async fn run(
@@ -73,6 +82,7 @@ pub async fn run(
                 issuer: &mut issuer,
                 nodes: &mut nodes,
                 view: View::default(),
+                ownership: Ownership::load(Secrets(objects.clone()), is_new).await?,
                 workloads: Workloads::default(),
                 events: EventQueue::default(),
                 reported: BTreeSet::new(),
@@ -96,6 +106,7 @@ struct Controller<'a> {
     ports: ProxyPorts,
     informers: Informers,
     view: View,
+    ownership: Ownership,
     workloads: Workloads,
     events: EventQueue,
     /// The errors that have their event, by route.
@@ -161,6 +172,11 @@ impl Controller<'_> {
             );
             wanted.extend(is_used.then_some(&kinds::NETWORK_POLICY));
             wanted.extend((is_used && !view.network_policies.is_empty()).then_some(&kinds::POD));
+            let needs_authorities = gateways(view)
+                .chain(view.all(backend_tls::KIND))
+                .next()
+                .is_some();
+            wanted.extend(needs_authorities.then_some(&CONFIG_MAP));
             let followed: Vec<_> = self.informers.rows().collect();
             for kind in followed.iter().filter(|kind| !wanted.contains(kind)) {
                 for update in self.informers.remove(kind) {
@@ -186,13 +202,14 @@ impl Controller<'_> {
     async fn reconcile(&mut self, now: Time) -> Result<()> {
         let shared = self.nodes.shared.clone();
         self.view.taken_ports = self.ports.taken(&self.view);
+        self.view.backend_tls = backend_tls::resolve(&self.view);
         let mut patches = self
             .workloads
             .judge(self.objects, &mut self.view, &shared, now)
             .await?;
         let view = &self.view;
         let mut builder = Builder::new(view, &[]);
-        let statuses = compile(&mut builder, view, now);
+        let (statuses, hosts) = compile(&mut builder, view, self.ownership.record.as_ref(), now);
         let config = class::config(view);
         if let Ok(config) = &config {
             self.issuer
@@ -203,8 +220,15 @@ impl Controller<'_> {
             .refresh_identity(builder.needs_identity(), now)
             .await;
         let (mut table, mut report) = builder.finish(Some(self.issuer));
+        hosts.isolate(&mut table);
+        internal::guard_aliases(view, &mut table);
+        if let Err(error) = self.ownership.save(hosts.record).await {
+            report
+                .warnings
+                .push(format!("store the owners of host names: {error}"));
+        }
         match config {
-            Ok(Config { otlp_endpoint, .. }) => table.otlp_endpoint = otlp_endpoint,
+            Ok(config) => config.configure(&mut table),
             Err(error) => report.warnings.push(error.to_string()),
         }
         report

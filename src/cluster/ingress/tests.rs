@@ -35,7 +35,7 @@ fn compiled(objects: &str) -> Compiled {
         view.set(text(&object, "kind").to_owned().leak(), object);
     }
     let mut builder = Builder::new(&view, &[]);
-    let statuses = compile(&mut builder, &view, Time::EPOCH);
+    let (statuses, _) = compile(&mut builder, &view, None, Time::EPOCH);
     let reason = |parent: &Value| {
         format!(
             "{} {}",

@@ -5,28 +5,41 @@ use std::net::{IpAddr, SocketAddr};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::{Context as _, Error, Result};
+use orc_host::ingress::access::{BackendTls, KeyPair};
+use orc_host::ingress::htpasswd;
 use orc_host::ingress::settings::{CANARY, IDLE_TIMEOUT};
-use orc_host::ingress::table::KeyPair;
-use orc_ingress::{CanaryGroup, Replicas, Services};
+use orc_ingress::{CanaryGroup, Owner, Replicas, Services};
 use orc_kube::Object;
-use orc_kube::json::{fields, items, strings, text};
+use orc_kube::json::{items, strings, text};
 use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::node_keys::ADDRESS;
 use orc_swarm::keys::{CANARY_STATE, IDLE_REPLICAS};
 use serde_json::{Value, json};
 
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
+const CA: &str = "ca.crt";
+const CRL: &str = "ca.crl";
 const OF_SERVICE: &str = "kubernetes.io/service-name";
 
 /// Objects by kind, namespace and name.
 #[derive(Default)]
 pub(super) struct View {
     objects: BTreeMap<(&'static str, String, String), Object>,
+    pub(super) backend_tls: BTreeMap<PortKey, TlsPolicy>,
     /// By the UID of their Deployment.
     pub(super) canaries: BTreeMap<String, Canaries>,
     pub(super) network_policies: super::policies::PolicyView,
     /// Why the proxy cannot have a port of the nodes.
     pub(super) taken_ports: BTreeMap<u16, String>,
+}
+
+/// The namespace and name of a Service, and the name of a port, which is empty for all.
+pub(super) type PortKey = [String; 3];
+
+/// A BackendTLSPolicy, or why it is invalid.
+pub(super) struct TlsPolicy {
+    pub(super) name: String,
+    pub(super) tls: std::result::Result<BackendTls, String>,
 }
 
 /// The pods of a Deployment that are not of its stable version, by UID.
@@ -98,13 +111,192 @@ impl View {
             .collect()
     }
 
+    pub(super) fn is_node_address(&self, ip: IpAddr) -> bool {
+        self.all("Node").any(|node| {
+            node.text(&["address"])
+                .parse::<SocketAddr>()
+                .is_ok_and(|address| address.ip() == ip)
+        })
+    }
+
+    /// The value of a Secret or ConfigMap under `key`, or the only one of a Secret, as Swarm's have.
+    pub(super) fn value(
+        &self,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+        key: &str,
+    ) -> Result<String> {
+        let found = self.get(kind, namespace, name).and_then(|object| {
+            object
+                .at(&["values", key])
+                .or(object.at(&["only"]))?
+                .as_str()
+        });
+        found.map(str::to_owned).ok_or_else(|| {
+            Error::not_found(format!(
+                "{} {namespace}/{name} does not exist, or has no valid `{key}`",
+                kind.to_lowercase()
+            ))
+        })
+    }
+
+    /// The CA certificates of a Secret or ConfigMap.
+    pub(super) fn authority(
+        &self,
+        kind: &'static str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<String> {
+        let pem = KeyPair::from_bundle(&self.value(kind, namespace, name, CA)?).chain;
+        let has_revocations = self
+            .get(kind, namespace, name)
+            .is_some_and(|object| object.at(&["values", CRL]).is_some());
+        let checked = if has_revocations {
+            Err(Error::invalid(format!("`{CRL}` is not supported")))
+        } else {
+            orc_ingress::check_ca(&pem)
+        };
+        checked.context(|| format!("{} {namespace}/{name}", kind.to_lowercase()))?;
+        Ok(pem)
+    }
+
+    /// A Secret with a password hash under each user's name, as an htpasswd file.
+    pub(super) fn password_map(&self, namespace: &str, name: &str) -> String {
+        let values = self
+            .get("Secret", namespace, name)
+            .into_iter()
+            .flat_map(|secret| secret.texts(&["values"]));
+        values
+            .map(|(user, hash)| format!("{user}:{hash}"))
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+
+    /// A Service without ports, such as that of a Swarm service, takes any number.
+    pub(super) fn service_port(
+        &self,
+        namespace: &str,
+        name: &str,
+        port: &str,
+    ) -> Result<(&Object, Value)> {
+        let name = orc_swarm::names::label(name);
+        let missing = |why: &str| Error::not_found(format!("service {namespace}/{name} {why}"));
+        let service = self
+            .get("Service", namespace, &name)
+            .ok_or_else(|| missing("not found"))?;
+        if service.text(&["spec", "type"]) == "ExternalName" {
+            return Err(missing("is an ExternalName, which routes do not support"));
+        }
+        let (ports, number) = (service.list(&["spec", "ports"]), port.parse::<u16>().ok());
+        let any = json!({ "port": number });
+        let is_it = |one: &&Value| {
+            one["protocol"] != "UDP" && (one["name"] == port || one["port"] == any["port"])
+        };
+        let found = ports
+            .iter()
+            .find(is_it)
+            .or((ports.is_empty() && number.is_some()).then_some(&any));
+        Ok((
+            service,
+            found
+                .ok_or_else(|| missing(&format!("has no TCP port {port}")))?
+                .clone(),
+        ))
+    }
+
+    /// `appProtocol` says nothing about trust, so without a policy any certificate is accepted.
+    fn tls(&self, service: &Object, port: &Value) -> Result<Option<BackendTls>> {
+        let find = |section: &str| {
+            self.backend_tls
+                .get(&[service.namespace(), service.name(), section].map(str::to_owned))
+        };
+        if let Some(TlsPolicy { name, tls }) = find(text(port, "name")).or_else(|| find("")) {
+            return tls
+                .clone()
+                .map(Some)
+                .map_err(|why| Error::invalid(format!("BackendTLSPolicy {name}: {why}")));
+        }
+        let is_tls = matches!(
+            text(port, "appProtocol").to_ascii_lowercase().as_str(),
+            "https" | "grpcs" | "kubernetes.io/wss"
+        );
+        Ok(is_tls.then(|| BackendTls {
+            insecure: true,
+            ..BackendTls::default()
+        }))
+    }
+
+    /// The settings of a port's BackendTLSPolicy.
+    pub(super) fn verified_tls(
+        &self,
+        namespace: &str,
+        name: &str,
+        port: &str,
+    ) -> Option<BackendTls> {
+        let (service, port) = self.service_port(namespace, name, port).ok()?;
+        self.tls(service, &port).ok()?.filter(|tls| !tls.insecure)
+    }
+
+    /// Each TCP address of a Service with each endpoint that it leads to. `any_of` stand for the ports of one that has none.
+    pub(super) fn service_endpoints(
+        &self,
+        any_of: &BTreeSet<u16>,
+    ) -> Vec<(SocketAddr, SocketAddr)> {
+        let (mut all, any) = (
+            Vec::new(),
+            Vec::from_iter(any_of.iter().map(|port| json!({ "port": port }))),
+        );
+        for slice in self.all("EndpointSlice") {
+            let Some(service) = slice
+                .label(OF_SERVICE)
+                .and_then(|name| self.get("Service", slice.namespace(), name))
+            else {
+                continue;
+            };
+            let spec = service.get(&["spec"]);
+            let target = |port| {
+                Some((
+                    port,
+                    slice
+                        .list(&["ports"])
+                        .iter()
+                        .find(|one| text(one, "name") == text(port, "name"))?,
+                ))
+            };
+            let named = items(spec, "ports")
+                .iter()
+                .filter(|port| port["protocol"] != "UDP")
+                .filter_map(target);
+            let takes_any =
+                service.annotation(VIRTUAL_IP).is_some() || items(spec, "ports").is_empty();
+            for (port, target) in
+                named.chain(any.iter().filter(|_| takes_any).map(|port| (port, port)))
+            {
+                for own in strings(spec, "clusterIPs").chain(service.annotation(VIRTUAL_IP)) {
+                    let endpoints = slice
+                        .list(&["endpoints"])
+                        .iter()
+                        .flat_map(|endpoint| strings(endpoint, "addresses"));
+                    all.extend(endpoints.filter_map(|ip| {
+                        address(own, &port["port"]).zip(address(ip, &target["port"]))
+                    }));
+                }
+            }
+        }
+        all
+    }
+
     /// A Secret of the type `kubernetes.io/tls`, or one with the chain and the key in one value.
     pub(super) fn certificate(&self, namespace: &str, name: &str) -> Result<KeyPair> {
-        let secret = self.get("Secret", namespace, name).ok_or_else(|| {
-            Error::not_found(format!(
-                "secret {namespace}/{name} does not exist, or has no certificate in PEM"
-            ))
-        })?;
+        let secret = self
+            .get("Secret", namespace, name)
+            .filter(|secret| secret.at(&["chain"]).is_some())
+            .ok_or_else(|| {
+                Error::not_found(format!(
+                    "secret {namespace}/{name} does not exist, or has no certificate in PEM"
+                ))
+            })?;
         let pair = KeyPair {
             chain: secret.text(&["chain"]).into(),
             key: secret.text(&["key"]).into(),
@@ -188,37 +380,33 @@ impl View {
 }
 
 impl Services for View {
-    /// A Service without ports, such as that of a Swarm service, takes any number.
     fn find(&self, namespace: &str, name: &str, port: &str) -> (String, Result<Replicas>) {
-        let name = orc_swarm::names::label(name);
-        let upstream =
-            |port: &dyn std::fmt::Display| format!("{}{port}", upstream_prefix(namespace, &name));
-        let missing = |why: &str| {
-            (
-                upstream(&port),
-                Err(Error::not_found(format!(
-                    "service {namespace}/{name} {why}"
-                ))),
-            )
-        };
-        let Some(service) = self.get("Service", namespace, &name) else {
-            return missing("not found");
-        };
-        if service.text(&["spec", "type"]) == "ExternalName" {
-            return missing("is an ExternalName, which routes do not support");
+        let prefix = upstream_prefix(namespace, &orc_swarm::names::label(name));
+        match self.service_port(namespace, name, port) {
+            Ok((service, port)) => {
+                let mut replicas = self.replicas(service, &port);
+                match self.tls(service, &port) {
+                    Ok(tls) => replicas.tls = tls,
+                    // Calls to it are still intercepted.
+                    Err(error) => {
+                        replicas = Replicas {
+                            addresses: replicas.addresses,
+                            problem: Some(error),
+                            ..Replicas::default()
+                        }
+                    }
+                }
+                (format!("{prefix}{}", port["port"]), Ok(replicas))
+            }
+            Err(error) => (format!("{prefix}{port}"), Err(error)),
         }
-        let (ports, number) = (service.list(&["spec", "ports"]), port.parse::<u16>().ok());
-        let any = json!({ "port": number });
-        let is_it = |one: &&Value| {
-            one["protocol"] != "UDP" && (one["name"] == port || one["port"] == any["port"])
-        };
-        match ports
-            .iter()
-            .find(is_it)
-            .or((ports.is_empty() && number.is_some()).then_some(&any))
-        {
-            Some(port) => (upstream(&port["port"]), Ok(self.replicas(service, port))),
-            None => missing(&format!("has no TCP port {port}")),
+    }
+
+    fn secret(&self, owner: Owner<'_>, name: &str, key: &str) -> Result<String> {
+        if key == CA {
+            self.authority("Secret", owner.scope, name)
+        } else {
+            self.value("Secret", owner.scope, name, key)
         }
     }
 }
@@ -264,15 +452,29 @@ fn essence(kind: &str, object: Object) -> Option<Object> {
             );
             brief.set(&["address"], object.annotation(ADDRESS));
         }
+        "ConfigMap" => brief.set(&["values", CA], object.at(&["data", CA])?.clone()),
         "Secret" => {
-            let data = json!({ "data": object.get(&["data"]) });
-            let own = fields(&data, "data").filter(|(key, _)| *key != "ca.crt");
-            let pair = KeyPair::from_bundle(
-                &own.map(|(_, value)| decode(value.as_str().unwrap_or_default()))
-                    .collect::<String>(),
-            );
+            let (data, mut bundle) = (object.texts(&["data"]), String::new());
+            for (key, value) in data.iter().map(|(key, value)| (*key, decode(value))) {
+                if key != CA && key != CRL {
+                    bundle += &value;
+                }
+                if [CA, CRL, "auth"].contains(&key) || htpasswd::Scheme::of(value.trim()).is_some()
+                {
+                    brief.set(&["values", key], value);
+                } else if data.len() == 1
+                    && (value.contains("-----BEGIN CERTIFICATE") || htpasswd::parse(&value).is_ok())
+                {
+                    brief.set(&["only"], value);
+                }
+            }
+            let pair = KeyPair::from_bundle(&bundle);
             if pair.chain.is_empty() {
-                return None;
+                return brief
+                    .at(&["values"])
+                    .or(brief.at(&["only"]))
+                    .is_some()
+                    .then_some(brief);
             }
             brief.set(
                 &["error"],

@@ -92,6 +92,9 @@ pub struct ClientCertificate {
     pub ca: String,
     /// What happens to a client without a certificate.
     pub missing: MissingCertificate,
+    /// The most intermediate CAs in a chain.
+    #[serde(rename = "maxIntermediates", skip_serializing_if = "Option::is_none")]
+    pub max_intermediates: Option<usize>,
 }
 
 /// What happens to a client without a certificate.

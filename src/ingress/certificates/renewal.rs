@@ -7,6 +7,7 @@ use orc_base::{Error, Result, Time};
 use orc_host::ingress::table::KeyPair;
 use serde::{Deserialize, Serialize};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 
 use crate::certificates::vault::digest;
 use crate::config::Config;
@@ -21,6 +22,22 @@ const SHORT_LIFE: Duration = Duration::from_secs(10 * 86_400);
 /// Unlike a deadline, such a wait also ends when the clock is set back.
 pub(super) fn is_within(start: Time, length: Duration, time: Time) -> bool {
     (start..start.plus(length)).contains(&time)
+}
+
+/// The DNS names for which a certificate is valid, in lower case.
+pub fn dns_names(pair: &KeyPair) -> Vec<String> {
+    let names = with_leaf(pair, |leaf| {
+        let extension = leaf.subject_alternative_name().ok().flatten();
+        let all = extension
+            .iter()
+            .flat_map(|extension| &extension.value.general_names);
+        all.filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+            _ => None,
+        })
+        .collect()
+    });
+    names.unwrap_or_default()
 }
 
 /// Parses the first certificate of a chain for `read`.

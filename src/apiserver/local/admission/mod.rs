@@ -19,6 +19,7 @@ mod ports;
 mod references;
 mod request;
 mod resize;
+mod routes;
 mod service_account;
 mod storage;
 mod warnings;
@@ -47,6 +48,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &escalation::RoleEscalation,
     &certificates::Certificates,
     &definitions::Definitions,
+    &routes::Routes,
     &policy::Expressions,
     &warnings::Warnings,
 ];

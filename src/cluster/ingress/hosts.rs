@@ -1,0 +1,317 @@
+//! Which namespace owns each host name. Pure.
+//!
+//! A host belongs to the namespace that has used it longest, and a wildcard includes the names below it that were still
+//! free. Rules without a host count as one more name, which includes no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::{Error, Result};
+use orc_host::ingress::table::{Entry, RouteTable};
+use orc_kube::Object;
+use orc_kube::json::from_yaml;
+use orc_swarm::keys::INGRESS_CLASS;
+use serde::{Deserialize, Serialize};
+
+use crate::ingress::view::View;
+
+/// The annotation that lets other namespaces use hosts: `{HOST: [NAMESPACE]}`.
+const SHARE: &str = "orc.dev/share-hosts";
+const SHARING_KINDS: [&str; 6] = [
+    "Namespace",
+    "Service",
+    "Ingress",
+    "Gateway",
+    "HTTPRoute",
+    "GRPCRoute",
+];
+
+type Grants = BTreeMap<String, Vec<String>>;
+
+/// What a new leader needs to reach the same decisions. An object's age would not do: an old one can be edited.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Record {
+    /// The claims that were admitted, oldest first.
+    claims: Vec<Claim>,
+    /// The hosts that several namespaces served before hosts had owners.
+    inherited: BTreeMap<String, Inherited>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Inherited {
+    /// The namespaces that named the host.
+    exact: BTreeSet<String>,
+    /// Those whose wildcards or rules without a host covered it.
+    broader: BTreeSet<String>,
+}
+
+/// A namespace's use of a host, for a route or a certificate.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Claim {
+    host: String,
+    namespace: String,
+    /// A wildcard for any number of labels.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    deep: bool,
+    /// The namespace of the Gateway that admits the route.
+    #[serde(skip)]
+    gateway: Option<String>,
+    /// It counts only for [`Record::inherited`].
+    #[serde(skip)]
+    is_passive: bool,
+}
+
+impl Claim {
+    pub(super) fn new(host: &str, namespace: &str) -> Self {
+        Self {
+            host: host.to_owned(),
+            namespace: namespace.to_owned(),
+            deep: false,
+            is_passive: false,
+            gateway: None,
+        }
+    }
+
+    /// A wildcard certificate alone takes no host: namespaces often have copies of the same one.
+    pub(super) fn for_certificate(host: &str, namespace: &str) -> Self {
+        Self {
+            is_passive: host.starts_with('*'),
+            ..Self::new(host, namespace)
+        }
+    }
+
+    pub(super) fn through(host: &str, namespace: &str, gateway: &Object) -> Self {
+        Self {
+            deep: host.starts_with('*'),
+            gateway: Some(gateway.namespace().to_owned()),
+            ..Self::new(host, namespace)
+        }
+    }
+
+    fn key(&self) -> (&str, &str, bool) {
+        (&self.host, &self.namespace, self.deep)
+    }
+
+    fn covers(&self, host: &str) -> bool {
+        if self.deep || self.host.is_empty() {
+            covers(&self.host, host)
+        } else {
+            covers_one_label(&self.host, host)
+        }
+    }
+}
+
+/// Whether a name of the Gateway API includes `host`. The empty one includes all.
+pub(super) fn covers(wide: &str, host: &str) -> bool {
+    wide.is_empty()
+        || wide == host
+        || wide
+            .strip_prefix('*')
+            .is_some_and(|suffix| host.ends_with(suffix))
+}
+
+/// Whether a name of an Ingress or of a certificate includes `host`.
+pub(super) fn covers_one_label(wide: &str, host: &str) -> bool {
+    wide == host
+        || host
+            .split_once('.')
+            .is_some_and(|(_, parent)| wide.strip_prefix("*.") == Some(parent))
+}
+
+/// The grants in an object's annotation.
+pub(super) fn grants(object: &Object) -> Result<Grants> {
+    let parse = |text| serde_json::from_value(from_yaml(text).ok()?).ok();
+    object.annotation(SHARE).map_or(Some(Grants::new()), parse).ok_or_else(|| {
+        Error::invalid(format!("annotation {SHARE}: expected hosts with their namespaces, such as {{shop.example: [blog]}}"))
+    })
+}
+
+#[derive(Default)]
+pub(super) struct Hosts {
+    pub(super) record: Record,
+    owners: BTreeMap<String, Owner>,
+    /// By the namespace that made them. The administrator's have the empty name.
+    grants: BTreeMap<String, Vec<(String, Vec<String>)>>,
+}
+
+struct Owner {
+    claim: Claim,
+    /// The namespaces whose wildcard or Gateway the host came from.
+    providers: BTreeSet<String>,
+}
+
+impl Hosts {
+    /// `claims` are in the order of their objects' age. Without a record, they date from an earlier release.
+    pub(super) fn assign(view: &View, mut claims: Vec<Claim>, before: Option<&Record>) -> Self {
+        let mut hosts = Self::default();
+        let objects = SHARING_KINDS.into_iter().flat_map(|kind| view.all(kind));
+        for object in objects.chain(view.get("IngressClass", "", INGRESS_CLASS)) {
+            let namespace = if object.kind() == "Namespace" {
+                object.name()
+            } else {
+                object.namespace()
+            };
+            for grant in grants(object).unwrap_or_default() {
+                hosts
+                    .grants
+                    .entry(namespace.to_owned())
+                    .or_default()
+                    .push(grant);
+            }
+        }
+        hosts.record.inherited =
+            before.map_or_else(|| inherit(&claims), |record| record.inherited.clone());
+        let known = before.into_iter().flat_map(|record| &record.claims);
+        let ranks: BTreeMap<_, usize> = known.map(Claim::key).zip(0..).collect();
+        claims.sort_by_cached_key(|claim| ranks.get(&claim.key()).copied().unwrap_or(usize::MAX));
+        let mut admitted = BTreeSet::new();
+        for claim in &claims {
+            if claim.is_passive || hosts.check(claim).is_err() {
+                continue;
+            }
+            let providers = hosts
+                .owner(&claim.host)
+                .map(|owner| owner.namespace.clone())
+                .into_iter()
+                .collect();
+            let owner = hosts
+                .owners
+                .entry(claim.host.clone())
+                .or_insert_with(|| Owner {
+                    claim: claim.clone(),
+                    providers,
+                });
+            if owner.claim.namespace == claim.namespace {
+                owner.claim.deep |= claim.deep;
+                owner.providers.extend(claim.gateway.clone());
+            }
+            if admitted.insert(claim.key()) {
+                hosts.record.claims.push(Claim {
+                    gateway: None,
+                    ..claim.clone()
+                });
+            }
+        }
+        hosts
+    }
+
+    /// The claim that holds the host, or else the closest wildcard.
+    fn owner(&self, host: &str) -> Option<&Claim> {
+        let wildcards = host
+            .match_indices('.')
+            .map(|(dot, _)| format!("*{}", &host[dot..]));
+        let names = std::iter::once(host.to_owned()).chain(wildcards);
+        names
+            .filter_map(|name| Some(&self.owners.get(&name)?.claim))
+            .find(|claim| claim.covers(host))
+    }
+
+    pub(super) fn is_owner(&self, host: &str, namespace: &str) -> bool {
+        self.owner(host)
+            .is_some_and(|owner| owner.namespace == namespace)
+    }
+
+    /// Whether a certificate for `name` would serve only hosts that the namespace may use, or covered before they had owners.
+    pub(super) fn is_sole_user(&self, name: &str, namespace: &str) -> bool {
+        let mut below = self
+            .owners
+            .iter()
+            .filter(|(host, _)| covers_one_label(name, host));
+        self.check(&Claim::new(name, namespace)).is_ok()
+            && below
+                .all(|(host, owner)| self.is_shared(host, &owner.claim.namespace, namespace, true))
+    }
+
+    /// Fails if the host is another namespace's.
+    pub(super) fn check(&self, claim: &Claim) -> Result<()> {
+        let Claim {
+            host,
+            namespace,
+            gateway,
+            ..
+        } = claim;
+        let Some(owner) = self.owner(host) else {
+            return Ok(());
+        };
+        // A Gateway hands out the free names below its wildcard.
+        let mut users =
+            std::iter::once(namespace).chain(gateway.iter().filter(|_| owner.host != *host));
+        if users.any(|user| self.is_shared(host, &owner.namespace, user, false)) {
+            return Ok(());
+        }
+        let subject = if host.is_empty() {
+            "rules without a host belong".to_owned()
+        } else {
+            format!("the host {} belongs", owner.host)
+        };
+        Err(Error::invalid(format!(
+            "{subject} to the namespace {0}: use another host, or share it with `kubectl annotate namespace {0} '{SHARE}={{\"{host}\": [{namespace}]}}'`",
+            owner.namespace
+        )))
+    }
+
+    /// With `as_fallback`, the question is only whether `user` may get the requests that the host's routes do not match.
+    fn is_shared(&self, host: &str, owner: &str, user: &str, as_fallback: bool) -> bool {
+        let grants = || {
+            [owner, ""]
+                .into_iter()
+                .filter_map(|by| self.grants.get(by))
+                .flatten()
+        };
+        let is_granted = |(pattern, users): &(String, Vec<String>)| {
+            (pattern == host || pattern.starts_with('*') && covers(pattern, host))
+                && users.iter().any(|one| one == user || one == "*")
+        };
+        let was_shared = |Inherited { exact, broader }: &Inherited| {
+            (exact.contains(user) || as_fallback && broader.contains(user))
+                && (exact.contains(owner) || broader.contains(owner))
+                && grants().all(|(pattern, _)| pattern != host)
+        };
+        owner == user
+            || grants().any(is_granted)
+            || self.record.inherited.get(host).is_some_and(was_shared)
+    }
+
+    /// Keeps wildcards and rules without a host from getting requests for the hosts of other namespaces.
+    pub(super) fn isolate(&self, table: &mut RouteTable) {
+        for route in &mut table.routes {
+            let wide = &route.matcher.host;
+            if matches!(route.matcher.entry, Entry::Internal(_))
+                || !wide.is_empty() && !wide.starts_with('*')
+            {
+                continue;
+            }
+            let namespace = route.name.split('/').nth(1).unwrap_or_default();
+            let foreign = self.owners.iter().filter(|(host, owner)| {
+                *host != wide
+                    && covers(wide, host)
+                    && !owner.providers.contains(namespace)
+                    && !self.is_shared(host, &owner.claim.namespace, namespace, true)
+            });
+            route
+                .except_hosts
+                .extend(foreign.map(|(host, _)| host.clone()));
+        }
+    }
+}
+
+fn inherit(claims: &[Claim]) -> BTreeMap<String, Inherited> {
+    let mut all = BTreeMap::<String, Inherited>::new();
+    for claim in claims {
+        all.entry(claim.host.clone())
+            .or_default()
+            .exact
+            .insert(claim.namespace.clone());
+    }
+    all.retain(|host, shared| {
+        let broader = claims
+            .iter()
+            .filter(|claim| claim.host != *host && claim.covers(host));
+        shared
+            .broader
+            .extend(broader.map(|claim| claim.namespace.clone()));
+        shared.exact.union(&shared.broader).count() > 1
+    });
+    all
+}

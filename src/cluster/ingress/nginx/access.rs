@@ -1,0 +1,298 @@
+//! The annotations that restrict access or protect the connection to the backend.
+
+use orc_base::units::parse_bytes;
+use orc_base::{Context as _, Result};
+use orc_host::ingress::access::{
+    Access, AddressRange, BackendTls, BasicAuth, ClientCertificate, ForwardAuth, MissingCertificate,
+};
+use orc_host::ingress::htpasswd;
+use orc_host::ingress::table::{RateLimit, Route};
+use orc_ingress::{Builder, Owner};
+use orc_kube::json::text;
+
+use crate::ingress::nginx::annotations::{Annotations, Url, invalid};
+use crate::ingress::rules::{backend_service, paths};
+use crate::ingress::source::restricts;
+use crate::ingress::view::View;
+
+/// The annotation of a Service with the namespaces whose `auth-url` may name it. Their clients see its responses.
+const SHARE_AUTH: &str = "orc.dev/share-auth";
+
+/// Checked annotations, whose Secrets and Services are yet to be looked up.
+pub(crate) struct Protection<'a> {
+    annotations: Annotations<'a>,
+    pub(crate) access: Access,
+    rate_limit: Option<RateLimit>,
+    passwords: Option<&'a str>,
+    is_password_map: bool,
+    auth_url: Option<Url<'a>>,
+    protocol: &'static str,
+    backend_secret: Option<&'a str>,
+    verifies_backend: bool,
+}
+
+impl<'a> Protection<'a> {
+    pub(crate) fn parse(all: Annotations<'a>) -> Result<Self> {
+        all.check_supported(false)?;
+        all.choice("auth-type", &["basic"])?;
+        all.require("auth-secret", &["auth-type"])?;
+        all.require("auth-url", &["auth-signin", "auth-response-headers"])?;
+        all.require("proxy-ssl-secret", &["proxy-ssl-verify"])?;
+        let ranges = |name| -> Result<Option<Vec<AddressRange>>> {
+            let ranges: Result<_> = all
+                .list(name, "")
+                .iter()
+                .map(|range| range.parse::<AddressRange>())
+                .collect();
+            all.get(name)
+                .map(|_| ranges)
+                .transpose()
+                .map_err(|error| invalid(name, error))
+        };
+        let size = all.get("proxy-body-size").map(parse_bytes).transpose();
+        let auth_url = all
+            .get("auth-url")
+            .map(|url| Url::parse("auth-url", url))
+            .transpose()?;
+        let protocol = all.choice("backend-protocol", &["HTTP", "HTTPS", "GRPC", "GRPCS"])?;
+        let verifies_backend = all.choice("proxy-ssl-verify", &["off", "on"])? == "on";
+        if verifies_backend && !protocol.ends_with('S') {
+            return Err(invalid(
+                "proxy-ssl-verify",
+                "requires backend-protocol HTTPS or GRPCS",
+            ));
+        }
+        Ok(Self {
+            annotations: all,
+            access: Access {
+                allow_from: ranges("allowlist-source-range")?.or(ranges("whitelist-source-range")?),
+                deny_from: ranges("denylist-source-range")?.unwrap_or_default(),
+                max_body_bytes: size
+                    .map_err(|error| invalid("proxy-body-size", error))?
+                    .filter(|size| *size > 0),
+                forward_auth: auth_url.as_ref().map(|url| forward_auth(all, url)),
+                ..Access::default()
+            },
+            rate_limit: rate_limit(all)?,
+            passwords: all.secret("auth-secret")?,
+            is_password_map: all.choice("auth-secret-type", &["auth-file", "auth-map"])?
+                == "auth-map",
+            auth_url,
+            protocol,
+            backend_secret: all.secret("proxy-ssl-secret")?,
+            verifies_backend,
+        })
+    }
+
+    /// Sets the checks of a route, whose host is known.
+    pub(crate) fn apply(
+        &self,
+        builder: &mut Builder<'_>,
+        view: &View,
+        owner: Owner<'_>,
+        route: &mut Route,
+    ) -> Result<()> {
+        route.access = self.access.clone();
+        route.policy.rate_limit = self.rate_limit;
+        if let Some(secret) = self.passwords {
+            let file = if self.is_password_map {
+                view.password_map(owner.scope, secret)
+            } else {
+                view.value("Secret", owner.scope, secret, "auth")?
+            };
+            route.access.basic_auth = Some(BasicAuth {
+                realm: self
+                    .annotations
+                    .get("auth-realm")
+                    .unwrap_or("Authentication Required")
+                    .to_owned(),
+                users: htpasswd::parse(&file)
+                    .context(|| format!("secret {}/{secret}", owner.scope))?,
+            });
+        }
+        if let Some((url, auth)) = self
+            .auth_url
+            .as_ref()
+            .zip(route.access.forward_auth.as_mut())
+        {
+            auth.upstream = auth_upstream(builder, view, owner, url, &route.matcher.host)?;
+        }
+        Ok(())
+    }
+
+    /// The upstream of a backend, with the annotated protocol. A BackendTLSPolicy takes precedence.
+    pub(crate) fn upstream(
+        &self,
+        builder: &mut Builder<'_>,
+        view: &View,
+        owner: Owner<'_>,
+        (service, port): (&str, &str),
+    ) -> Result<String> {
+        let upstream = builder.upstream(owner, service, port);
+        if !self.protocol.ends_with('S') || view.verified_tls(owner.scope, service, port).is_some()
+        {
+            return Ok(upstream);
+        }
+        let name = self.annotations.get("proxy-ssl-name");
+        let mut tls = BackendTls {
+            server_name: name
+                .map_or_else(|| format!("{service}.{}.svc", owner.scope), str::to_owned),
+            insecure: !self.verifies_backend,
+            ..BackendTls::default()
+        };
+        if let Some(secret) = self.backend_secret {
+            tls.ca = self
+                .verifies_backend
+                .then(|| view.authority("Secret", owner.scope, secret))
+                .transpose()?;
+            tls.identity = view.certificate(owner.scope, secret).ok();
+        }
+        Ok(builder.with_tls(owner, &upstream, tls))
+    }
+}
+
+/// What an Ingress asks of all clients of its hosts: the Secret with the CA, and the check without it.
+pub(crate) fn client_certificate(
+    all: Annotations<'_>,
+) -> Result<Option<(&str, ClientCertificate)>> {
+    all.check_supported(true)?;
+    all.require("auth-tls-secret", &["auth-tls-verify-client"])?;
+    let missing = match all.choice("auth-tls-verify-client", &["on", "optional", "off"])? {
+        "on" => MissingCertificate::Forbid,
+        "optional" => MissingCertificate::Allow,
+        _ => return Ok(None),
+    };
+    let check = ClientCertificate {
+        missing,
+        max_intermediates: all.parse("auth-tls-verify-depth")?,
+        ..ClientCertificate::default()
+    };
+    Ok(all.secret("auth-tls-secret")?.map(|secret| (secret, check)))
+}
+
+/// Of two limits, the lower rate and the smaller burst apply.
+fn rate_limit(all: Annotations<'_>) -> Result<Option<RateLimit>> {
+    let number = |name| {
+        all.parse::<u32>(name)
+            .map(|number| number.filter(|number| *number > 0))
+    };
+    let multiplier = number("limit-burst-multiplier")?.unwrap_or(5);
+    let limits = [(number("limit-rps")?, 1.0), (number("limit-rpm")?, 60.0)]
+        .into_iter()
+        .filter_map(|(count, seconds)| {
+            // nginx admits one request besides the burst.
+            let burst = count?.saturating_mul(multiplier).saturating_add(1);
+            Some(RateLimit {
+                rate: f64::from(count?) / seconds,
+                burst,
+                per_client: true,
+            })
+        });
+    Ok(limits.reduce(|one, other| RateLimit {
+        rate: one.rate.min(other.rate),
+        burst: one.burst.min(other.burst),
+        ..one
+    }))
+}
+
+fn forward_auth(all: Annotations<'_>, url: &Url<'_>) -> ForwardAuth {
+    let parameter = all.get("auth-signin-redirect-param").unwrap_or("rd");
+    let sign_in = |url: &str| {
+        if url
+            .split(['?', '&'])
+            .any(|pair| pair.starts_with(&format!("{parameter}=")))
+        {
+            return url.to_owned();
+        }
+        let separator = if url.contains('?') { '&' } else { '?' };
+        format!("{url}{separator}{parameter}=$scheme://$http_host$escaped_request_uri")
+    };
+    ForwardAuth {
+        upstream: String::new(),
+        path: format!("/{}", url.path.trim_start_matches('/')),
+        host: url.fixed_host().map(str::to_owned),
+        method: all.get("auth-method").map(str::to_owned),
+        response_headers: all.list("auth-response-headers", ""),
+        sign_in: all.get("auth-signin").map(sign_in),
+    }
+}
+
+/// The proxy calls only Services, since it runs in the node's network.
+fn auth_upstream(
+    builder: &mut Builder<'_>,
+    view: &View,
+    owner: Owner<'_>,
+    url: &Url<'_>,
+    own_host: &str,
+) -> Result<String> {
+    let host = url.fixed_host().unwrap_or(own_host).trim_end_matches('.');
+    if let Some((service, port)) = routed_service(view, owner.scope, host, url.path) {
+        return Ok(builder.upstream(owner, service, &port));
+    }
+    let service = match host.split('.').collect::<Vec<_>>()[..] {
+        _ if url.fixed_host().is_none() => None,
+        [name] => view.get("Service", owner.scope, name),
+        [name, namespace] if namespace == owner.scope => view.get("Service", namespace, name),
+        [name, namespace, "svc"] | [name, namespace, "svc", "cluster", "local"] => {
+            view.get("Service", namespace, name)
+        }
+        _ => None,
+    };
+    let service = service.ok_or_else(|| {
+        invalid("auth-url", format!("{host} is neither a Service (NAME.NAMESPACE.svc) nor served by an open Ingress of this namespace"))
+    })?;
+    let (name, scope) = (service.name(), service.namespace());
+    let mut users = service
+        .annotation(SHARE_AUTH)
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim);
+    if scope != owner.scope && !users.any(|user| user == "*" || user == owner.scope) {
+        return Err(invalid(
+            "auth-url",
+            format!(
+                "allow it with `kubectl -n {scope} annotate service {name} {SHARE_AUTH}={}`",
+                owner.scope
+            ),
+        ));
+    }
+    let is_https = url.scheme == "https";
+    let port = url
+        .port
+        .unwrap_or(if is_https { 443 } else { 80 })
+        .to_string();
+    let upstream = builder.upstream(Owner { scope, ..owner }, name, &port);
+    if !is_https || view.verified_tls(scope, name, &port).is_some() {
+        return Ok(upstream);
+    }
+    let tls = BackendTls {
+        server_name: host.to_owned(),
+        insecure: true,
+        ..BackendTls::default()
+    };
+    Ok(builder.with_tls(owner, &upstream, tls))
+}
+
+/// The backend for a URL such as `https://$host/oauth2/auth`. Calling it directly must not skip a check or a rewrite.
+fn routed_service<'v>(
+    view: &'v View,
+    namespace: &'v str,
+    host: &str,
+    target: &str,
+) -> Option<(&'v str, String)> {
+    let all = view
+        .inside("Ingress", namespace)
+        .flat_map(|ingress| paths(ingress).map(move |(own, path)| (ingress, own, path)));
+    let matching = all.filter(|(_, own, path)| {
+        let rest = target.strip_prefix(text(path, "path").trim_end_matches('/'));
+        *own == host && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+    });
+    let (ingress, _, path) = matching.max_by_key(|(_, _, path)| text(path, "path").len())?;
+    // On the application's own host, `/` leads to the application, which may answer 200 to anything.
+    let is_shared_root = text(path, "path").len() <= 1
+        && view.inside("Ingress", namespace).any(|one| {
+            Annotations(one).get("auth-url").is_some() && paths(one).any(|(own, _)| own == host)
+        });
+    let is_plain = !restricts(ingress) && !Annotations(ingress).uses_regex();
+    backend_service(&path["backend"]).filter(|_| is_plain && !is_shared_root)
+}

@@ -1,0 +1,84 @@
+//! A canary Ingress, which takes a part of the requests of the main Ingress with the same host and path.
+
+use orc_base::Result;
+use orc_host::ingress::table::{Backend, Route, TextMatch};
+
+use crate::ingress::nginx::annotations::{Annotations, invalid};
+use crate::ingress::rules::escape;
+
+pub(crate) struct Canary {
+    weight: u16,
+    total: u16,
+    /// In their order of precedence: a header, its value, and whether that selects the canary.
+    overrides: Vec<(String, TextMatch, bool)>,
+}
+
+impl Canary {
+    pub(crate) fn parse(all: Annotations<'_>) -> Result<Option<Self>> {
+        if all.flag("canary")? != Some(true) {
+            return Ok(None);
+        }
+        let (weight, total) = (
+            all.parse("canary-weight")?.unwrap_or(0),
+            all.parse("canary-weight-total")?.unwrap_or(100),
+        );
+        if total == 0 {
+            return Err(invalid("canary-weight-total", "must be more than 0"));
+        }
+        let (mut overrides, words) = (Vec::new(), [("always", true), ("never", false)]);
+        if let Some(header) = all.get("canary-by-header").map(str::to_ascii_lowercase) {
+            let value = all
+                .get("canary-by-header-value")
+                .map(|value| TextMatch::Exact(value.into()));
+            let pattern = all
+                .get("canary-by-header-pattern")
+                .map(|pattern| TextMatch::Regex(format!(".*(?:{pattern}).*")));
+            match value.or(pattern) {
+                Some(condition) => overrides.push((header, condition, true)),
+                None => overrides.extend(words.map(|(word, selects)| {
+                    (header.clone(), TextMatch::Exact(word.into()), selects)
+                })),
+            }
+        }
+        if let Some(cookie) = all.get("canary-by-cookie").map(escape) {
+            overrides.extend(words.map(|(word, selects)| {
+                (
+                    "cookie".into(),
+                    TextMatch::Regex(format!("(.*; *)?{cookie}={word}(;.*)?")),
+                    selects,
+                )
+            }));
+        }
+        Ok(Some(Self {
+            weight,
+            total,
+            overrides,
+        }))
+    }
+
+    /// The routes that replace `main`. All have its checks.
+    pub(crate) fn split(&self, main: &Route, upstream: &str) -> Vec<Route> {
+        let weighted = |weight: u16| {
+            let mut route = main.clone();
+            for backend in &mut route.backends {
+                backend.weight = self.total.saturating_sub(weight).into();
+            }
+            route.backends.push(Backend {
+                upstream: upstream.to_owned(),
+                weight: weight.into(),
+                stable: None,
+            });
+            route
+        };
+        let overrides = self.overrides.iter().map(|(header, condition, selects)| {
+            let mut route = weighted(if *selects { self.total } else { 0 });
+            route
+                .matcher
+                .headers
+                .entry(header.clone())
+                .or_insert_with(|| condition.clone());
+            route
+        });
+        overrides.chain([weighted(self.weight)]).collect()
+    }
+}

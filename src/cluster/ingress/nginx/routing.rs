@@ -1,0 +1,130 @@
+//! The annotations that rewrite, redirect or time out requests.
+
+use std::time::Duration;
+
+use orc_base::Result;
+use orc_host::ingress::table::{Cors, Filters, Redirect, Rewrite};
+
+use crate::ingress::nginx::annotations::{Annotations, Url, invalid};
+
+const CORS_METHODS: &str = "GET, PUT, POST, DELETE, PATCH, OPTIONS";
+const CORS_HEADERS: &str = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization";
+const CORS_MAX_AGE: u64 = 1_728_000;
+
+pub(crate) struct Routing<'a> {
+    pub(crate) filters: Filters,
+    pub(crate) timeout: Option<Duration>,
+    /// Whether HTTP redirects once the host has a certificate.
+    pub(crate) ssl_redirect: Option<bool>,
+    /// It also does so without one.
+    pub(crate) force_ssl_redirect: bool,
+    /// For the path `/`.
+    pub(crate) app_root: Option<Redirect>,
+    /// The Service that responds when the backend cannot.
+    pub(crate) default_backend: Option<&'a str>,
+    /// Invalid values that protect nothing. As in ingress-nginx, their defaults apply.
+    pub(crate) warnings: Vec<String>,
+}
+
+impl<'a> Routing<'a> {
+    pub(crate) fn parse(all: Annotations<'a>) -> Result<Self> {
+        let owned = |name| all.get(name).map(str::to_owned);
+        all.flag("use-regex")?;
+        let mut filters = Filters::default();
+        filters.rewrite.host = owned("upstream-vhost")
+            .filter(|host| !["$host", "$http_host"].contains(&host.as_str()));
+        filters.request_headers.set.extend(
+            owned("x-forwarded-prefix").map(|prefix| ("x-forwarded-prefix".into(), prefix)),
+        );
+        match all.get("rewrite-target") {
+            Some(target) if target.contains("://") && !target.starts_with('/') => {
+                filters.redirect = Some(redirect_to_url("rewrite-target", target, 302)?);
+            }
+            target => {
+                filters.rewrite.template = target
+                    .map(|target| template("rewrite-target", target))
+                    .transpose()?
+            }
+        }
+        for (name, status) in [("permanent-redirect", 301), ("temporal-redirect", 302)] {
+            if let Some(target) = all.get(name) {
+                let status = all.parse(&format!("{name}-code"))?.unwrap_or(status);
+                filters.redirect = Some(redirect_to_url(name, target, status)?);
+            }
+        }
+        if all.flag("enable-cors")? == Some(true) {
+            filters.cors = Some(Cors {
+                origins: all.list("cors-allow-origin", "*"),
+                methods: all.list("cors-allow-methods", CORS_METHODS),
+                headers: all.list("cors-allow-headers", CORS_HEADERS),
+                expose: all.list("cors-expose-headers", ""),
+                credentials: all.flag("cors-allow-credentials")?.unwrap_or(true),
+                max_age: all.parse("cors-max-age")?.or(Some(CORS_MAX_AGE)),
+            });
+        }
+        let (timeout, log) = (
+            all.parse::<u32>("proxy-read-timeout"),
+            all.flag("enable-access-log"),
+        );
+        let warnings = timeout
+            .as_ref()
+            .err()
+            .into_iter()
+            .chain(log.as_ref().err())
+            .map(ToString::to_string)
+            .collect();
+        filters.access_log = log.unwrap_or_default();
+        Ok(Self {
+            filters,
+            timeout: timeout
+                .unwrap_or_default()
+                .map(|seconds| Duration::from_secs(seconds.into())),
+            ssl_redirect: all.flag("ssl-redirect")?,
+            force_ssl_redirect: all.flag("force-ssl-redirect")? == Some(true),
+            app_root: owned("app-root").map(|path| redirect(302, None, Some(path))),
+            default_backend: all.get("default-backend"),
+            warnings,
+        })
+    }
+}
+
+pub(crate) fn redirect(status: u16, host: Option<&str>, path: Option<String>) -> Redirect {
+    let to = Rewrite {
+        host: host.map(str::to_owned),
+        path,
+        ..Rewrite::default()
+    };
+    Redirect {
+        status,
+        to,
+        ..Redirect::default()
+    }
+}
+
+fn template(name: &str, text: &str) -> Result<String> {
+    if text
+        .split('$')
+        .skip(1)
+        .any(|rest| !rest.starts_with(|next: char| ('1'..='9').contains(&next)))
+    {
+        return Err(invalid(name, "the only supported variables are $1 to $9"));
+    }
+    Ok(text.to_owned())
+}
+
+fn redirect_to_url(name: &str, target: &str, status: u16) -> Result<Redirect> {
+    let url = Url::parse(name, target)?;
+    let mut redirect = redirect(status, url.fixed_host(), None);
+    redirect.scheme = Some(url.scheme.to_owned()).filter(|scheme| scheme != "$scheme");
+    redirect.port = url.port.or(match url.scheme {
+        "http" => Some(80),
+        "https" => Some(443),
+        _ => None,
+    });
+    match url.path {
+        "$request_uri" | "/$request_uri" => {}
+        path if path.contains(['$', '?']) => redirect.to.template = Some(template(name, path)?),
+        path => redirect.to.path = Some(path.to_owned()),
+    }
+    Ok(redirect)
+}

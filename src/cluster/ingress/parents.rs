@@ -1,0 +1,375 @@
+//! Attaches HTTPRoutes and GRPCRoutes to their parents: Gateways or, for calls between services, Services. Pure.
+
+use std::collections::BTreeMap;
+
+use orc_base::Time;
+use orc_host::ingress::access::BackendTls;
+use orc_host::ingress::table::{Entry, Matcher, Route};
+use orc_ingress::{Builder, Owner};
+use orc_kube::Object;
+use orc_kube::json::{strings, text};
+use serde_json::Value;
+
+use crate::ingress::backend_tls::Ancestors;
+use crate::ingress::gateway::Gateway;
+use crate::ingress::hosts::{Claim, Hosts, covers};
+use crate::ingress::http_route::Rules;
+use crate::ingress::references::is_kind;
+use crate::ingress::source::route_name;
+use crate::ingress::status::{self, Condition, Refusal, unsupported};
+use crate::ingress::view::{GATEWAY_GROUP, View};
+
+/// Where a route is served.
+enum Attachment<'a> {
+    Listener {
+        gateway: usize,
+        listener: usize,
+        host: &'a str,
+        claim: Claim,
+    },
+    Service {
+        name: &'a str,
+        port: String,
+    },
+}
+
+pub(super) struct Parents<'a> {
+    view: &'a View,
+    pub(super) gateways: Vec<Gateway<'a>>,
+    pub(super) ancestors: Ancestors<'a>,
+    /// The Gateway that serves each match.
+    served: BTreeMap<Matcher, usize>,
+}
+
+impl<'a> Parents<'a> {
+    pub(super) fn new(view: &'a View, gateways: Vec<Gateway<'a>>) -> Self {
+        Self {
+            view,
+            gateways,
+            ancestors: Ancestors::new(),
+            served: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn claims(&self, object: &'a Object) -> Vec<Claim> {
+        let parents = object.list(&["spec", "parentRefs"]).iter();
+        let attachments = parents
+            .filter_map(|parent| self.attach(object, parent)?.ok())
+            .flatten();
+        attachments
+            .filter_map(|attachment| match attachment {
+                Attachment::Listener { claim, .. } => Some(claim),
+                Attachment::Service { .. } => None,
+            })
+            .collect()
+    }
+
+    /// `None` for a parent that is not orc's.
+    fn attach(
+        &self,
+        object: &'a Object,
+        parent: &'a Value,
+    ) -> Option<Result<Vec<Attachment<'a>>, Refusal>> {
+        let (namespace, name) = (
+            parent["namespace"].as_str().unwrap_or(object.namespace()),
+            text(parent, "name"),
+        );
+        let is_section = |spec: &Value| {
+            let is = |field: &str, own: &str| {
+                parent.get(field).is_none_or(|wanted| *wanted == spec[own])
+            };
+            is("sectionName", "name") && is("port", "port")
+        };
+        let (mut attachments, mut refusal) = (
+            Vec::new(),
+            (
+                "NoMatchingParent",
+                "the parent has no section with this name and port",
+            ),
+        );
+        if parent["kind"] == "Service"
+            && namespace == object.namespace()
+            && matches!(text(parent, "group"), "" | "core")
+        {
+            let ports = self
+                .view
+                .get("Service", namespace, name)?
+                .list(&["spec", "ports"])
+                .iter();
+            attachments.extend(ports.filter(|port| is_section(port)).map(|port| {
+                Attachment::Service {
+                    name,
+                    port: port["port"].to_string(),
+                }
+            }));
+        } else {
+            let gateway = self
+                .gateways
+                .iter()
+                .position(|one| one.object.namespace() == namespace && one.object.name() == name);
+            let gateway = gateway.filter(|_| is_kind(parent, (GATEWAY_GROUP, "Gateway")))?;
+            let own = &self.gateways[gateway];
+            for (listener, one) in own
+                .listeners
+                .iter()
+                .enumerate()
+                .filter(|(_, one)| is_section(one.spec))
+            {
+                if !one.allows(self.view, own.object, object) {
+                    refusal = (
+                        "NotAllowedByListeners",
+                        "the listener is invalid or does not allow this route",
+                    );
+                    continue;
+                }
+                refusal = (
+                    "NoMatchingListenerHostname",
+                    "no host name matches the listener's, or a more specific listener has it",
+                );
+                let hosts = intersect(
+                    one.hostname(),
+                    strings(object.get(&["spec"]), "hostnames").collect(),
+                );
+                for host in hosts.into_iter().filter(|host| {
+                    !narrower_listeners(own, listener).any(|other| covers(other, host))
+                }) {
+                    // A listener shares its own host name with the routes that it allows.
+                    let is_shared = own.listeners.iter().any(|one| {
+                        one.hostname() == host && one.allows(self.view, own.object, object)
+                    });
+                    let claim = if is_shared {
+                        own.claim(host)
+                    } else {
+                        Claim::through(host, object.namespace(), own.object)
+                    };
+                    attachments.push(Attachment::Listener {
+                        gateway,
+                        listener,
+                        host,
+                        claim,
+                    });
+                }
+            }
+        }
+        Some(if attachments.is_empty() {
+            Err((refusal.0, refusal.1.to_owned()))
+        } else {
+            Ok(attachments)
+        })
+    }
+
+    /// Adds the routes, and returns the object's status.
+    pub(super) fn add(
+        &mut self,
+        builder: &mut Builder<'_>,
+        hosts: &Hosts,
+        object: &'a Object,
+        now: Time,
+    ) -> Value {
+        let name = route_name(object);
+        let owner = Owner {
+            name: &name,
+            scope: object.namespace(),
+        };
+        let (mut statuses, mut rules) = (Vec::new(), None);
+        for parent in object.list(&["spec", "parentRefs"]) {
+            let Some(attachments) = self.attach(object, parent) else {
+                continue;
+            };
+            let rules: &Rules<'a> =
+                rules.get_or_insert_with(|| Rules::read(builder, self.view, object, owner));
+            let mut results = Vec::from_iter(attachments.as_ref().err().cloned().map(Err));
+            for attachment in attachments.unwrap_or_default() {
+                results.extend(self.serve(builder, hosts, owner, rules, &attachment));
+            }
+            let problems = || results.iter().filter_map(|result| result.as_ref().err());
+            problems()
+                .chain(&rules.unresolved)
+                .for_each(|(_, message)| builder.error(&name, message));
+            let (problem, is_served) = (
+                problems().next().cloned(),
+                results.iter().any(Result::is_ok),
+            );
+            let mut conditions = vec![
+                Condition::unless("Accepted", problem.clone().filter(|_| !is_served)),
+                Condition::unless("ResolvedRefs", rules.unresolved.clone()),
+            ];
+            let partial = problem
+                .filter(|_| is_served)
+                .map(|(reason, message)| (reason, format!("Dropped Rule: {message}")));
+            conditions.extend(partial.map(|cause| Condition::because("PartiallyInvalid", cause)));
+            statuses.push((parent.clone(), conditions));
+        }
+        status::by_parent(object, ("parents", "parentRef"), &statuses, now)
+    }
+
+    /// The result for each match. One that is invalid answers 503.
+    fn serve(
+        &mut self,
+        builder: &mut Builder<'_>,
+        hosts: &Hosts,
+        owner: Owner<'_>,
+        rules: &Rules<'a>,
+        attachment: &Attachment<'a>,
+    ) -> Vec<Result<(), Refusal>> {
+        if let Attachment::Listener {
+            gateway,
+            listener,
+            host,
+            claim,
+        } = attachment
+        {
+            if let Err(error) = hosts.check(claim) {
+                return vec![Err(("HostnameConflict", error.to_string()))];
+            }
+            let gateway = &mut self.gateways[*gateway];
+            let listener = &mut gateway.listeners[*listener];
+            listener.routes.insert(owner.name.to_owned());
+            listener.hosts.insert(*host);
+            if gateway.is_automatic && listener.entry == Ok(Entry::Https) {
+                builder.automatic_certificate(owner.name, host);
+            }
+            for (namespace, name, _) in rules.services.values() {
+                self.ancestors
+                    .entry((*namespace, *name))
+                    .or_default()
+                    .insert((gateway.object.namespace(), gateway.object.name()));
+            }
+        }
+        let mut results = Vec::new();
+        for rule in &rules.matches {
+            let mut route = rule.route.clone();
+            let placed = self.place(builder, owner, rules, attachment, &mut route);
+            builder.apply(owner, &mut route, &rules.settings, &rule.port);
+            let of_settings = route.access.blocked.then(|| {
+                unsupported("a protection in the annotation cannot be applied: see `orc route ls`")
+            });
+            let mut refusal = rule.refusal.clone().or(placed.err()).or(of_settings);
+            route.access.blocked = refusal.is_some();
+            if let Attachment::Listener { gateway, .. } = attachment {
+                match builder.holder(&route.matcher) {
+                    None => drop(self.served.insert(route.matcher.clone(), *gateway)),
+                    // Within a Gateway, the API accepts both routes and prefers the older one.
+                    Some(_)
+                        if self.served.get(&route.matcher) == Some(gateway)
+                            && !rules.settings.is_protected() => {}
+                    Some(holder) if holder.name == owner.name && holder.access == route.access => {}
+                    Some(holder) => {
+                        refusal = refusal.or(Some((
+                            "Conflicted",
+                            format!("{} has the same match on the same address", holder.name),
+                        )))
+                    }
+                }
+            }
+            let is_plain = route.matcher.entry == Entry::Http;
+            if is_plain && !route.access.is_open() {
+                builder.reserve(owner, route.clone(), Entry::Https);
+            }
+            builder.add(
+                owner,
+                route,
+                false,
+                is_plain && rules.settings.https_redirect.0,
+            );
+            results.push(refusal.map_or(Ok(()), Err));
+        }
+        results
+    }
+
+    /// Gives a route the conditions and protections of its parent.
+    fn place(
+        &self,
+        builder: &mut Builder<'_>,
+        owner: Owner<'_>,
+        rules: &Rules<'_>,
+        attachment: &Attachment<'_>,
+        route: &mut Route,
+    ) -> Result<(), Refusal> {
+        let (gateway, index, host) = match attachment {
+            Attachment::Listener {
+                gateway,
+                listener,
+                host,
+                ..
+            } => (&self.gateways[*gateway], *listener, *host),
+            Attachment::Service { name, port } => {
+                route.matcher.entry = Entry::Internal(builder.upstream(owner, name, port));
+                return Ok(());
+            }
+        };
+        let listener = &gateway.listeners[index];
+        route.matcher.entry = listener.entry.clone()?;
+        route.matcher.host = host.to_owned();
+        route.matcher.deep_wildcard = host.starts_with('*');
+        route.matcher.addresses.clone_from(&gateway.addresses);
+        route.except_hosts.extend(
+            narrower_listeners(gateway, index)
+                .filter(|other| covers(host, other))
+                .map(str::to_owned),
+        );
+        route
+            .access
+            .client_certificate
+            .clone_from(&listener.client_certificate);
+        let of_gateway = |(_, message): Refusal| {
+            (
+                "NotAllowedByListeners",
+                format!("{}: {message}", route_name(gateway.object)),
+            )
+        };
+        if let Some(problem) = gateway.problem(listener) {
+            return Err(of_gateway(problem));
+        }
+        if rules.settings.allow.is_some() {
+            return Err(unsupported(
+                "allow: only an internal route knows the calling service",
+            ));
+        }
+        for backend in &mut route.backends {
+            if let Some((namespace, name, port)) = rules.services.get(&backend.upstream)
+                && let Some(tls) = self.view.verified_tls(namespace, name, port)
+                && let identity @ Some(_) = gateway.identity.clone().map_err(of_gateway)?
+            {
+                let name = route_name(gateway.object);
+                backend.upstream = builder.with_tls(
+                    Owner {
+                        name: &name,
+                        ..owner
+                    },
+                    &backend.upstream,
+                    BackendTls { identity, ..tls },
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The host names that more specific listeners take from one. A request matches only one listener.
+fn narrower_listeners<'g>(gateway: &'g Gateway<'_>, index: usize) -> impl Iterator<Item = &'g str> {
+    let own = &gateway.listeners[index];
+    let names: Vec<&str> = gateway
+        .listeners
+        .iter()
+        .filter(|other| other.entry == own.entry)
+        .map(|other| other.hostname())
+        .collect();
+    let own: &str = own.hostname();
+    names
+        .into_iter()
+        .filter(move |other| *other != own && covers(own, other))
+}
+
+/// The more specific name of each pair that matches.
+fn intersect<'a>(listener: &'a str, route: Vec<&'a str>) -> Vec<&'a str> {
+    if route.is_empty() {
+        return vec![listener];
+    }
+    let narrower = |host| {
+        covers(listener, host)
+            .then_some(host)
+            .or(covers(host, listener).then_some(listener))
+    };
+    route.into_iter().filter_map(narrower).collect()
+}

@@ -1,0 +1,104 @@
+//! Resolves the object references of the Gateway API. Pure.
+
+use orc_host::ingress::table::KeyPair;
+use orc_kube::Object;
+use orc_kube::json::{items, text};
+use serde_json::Value;
+
+use crate::ingress::status::Refusal;
+use crate::ingress::view::{GATEWAY_GROUP, View};
+
+/// Whether a reference is to this group and kind, which are also its defaults.
+pub(super) fn is_kind(reference: &Value, (group, kind): (&str, &str)) -> bool {
+    let is = |field: &str, wanted| {
+        reference[field]
+            .as_str()
+            .is_none_or(|given| given == wanted)
+    };
+    is("group", group) && is("kind", kind)
+}
+
+/// The namespace of a reference. Another namespace must allow it with a ReferenceGrant.
+pub(super) fn permitted<'a>(
+    view: &View,
+    from: &'a Object,
+    reference: &'a Value,
+    kind: &str,
+) -> Result<&'a str, Refusal> {
+    let (namespace, name) = (
+        reference["namespace"].as_str().unwrap_or(from.namespace()),
+        text(reference, "name"),
+    );
+    let allows = |grant: &Object| {
+        let is_from = |one: &Value| {
+            one["group"] == GATEWAY_GROUP
+                && one["kind"] == from.kind()
+                && one["namespace"] == from.namespace()
+        };
+        let is_to = |one: &Value| {
+            is_kind(one, ("", kind)) && one["name"].as_str().is_none_or(|only| only == name)
+        };
+        grant.list(&["spec", "from"]).iter().any(is_from)
+            && grant.list(&["spec", "to"]).iter().any(is_to)
+    };
+    if namespace == from.namespace() || view.inside("ReferenceGrant", namespace).any(allows) {
+        return Ok(namespace);
+    }
+    Err((
+        "RefNotPermitted",
+        format!("no ReferenceGrant allows the reference to {kind} {namespace}/{name}"),
+    ))
+}
+
+/// The certificate and key in a Secret. `reason` is that of an invalid one.
+pub(super) fn key_pair(
+    view: &View,
+    from: &Object,
+    reference: &Value,
+    reason: &'static str,
+) -> Result<KeyPair, Refusal> {
+    let name = text(reference, "name");
+    if !is_kind(reference, ("", "Secret")) {
+        return Err((reason, format!("the certificate {name} is not a Secret")));
+    }
+    let namespace = permitted(view, from, reference, "Secret")?;
+    view.certificate(namespace, name)
+        .map_err(|error| (reason, error.to_string()))
+}
+
+/// The bundle of the valid `caCertificateRefs`, and the first problem. `wrong_kind` is the reason for an unknown kind.
+pub(super) fn ca_bundle(
+    view: &View,
+    from: &Object,
+    validation: &Value,
+    wrong_kind: &'static str,
+) -> (Result<String, Refusal>, Option<Refusal>) {
+    let resolve = |reference: &Value| {
+        let name = text(reference, "name");
+        let kind = ["ConfigMap", "Secret"]
+            .into_iter()
+            .find(|kind| is_kind(reference, ("", kind)));
+        let kind = kind.ok_or_else(|| {
+            (
+                wrong_kind,
+                format!("the CA {name} is neither a ConfigMap nor a Secret"),
+            )
+        })?;
+        let namespace = permitted(view, from, reference, kind)?;
+        view.authority(kind, namespace, name)
+            .map_err(|error| ("InvalidCACertificateRef", error.to_string()))
+    };
+    let all: Vec<Result<String, Refusal>> = items(validation, "caCertificateRefs")
+        .iter()
+        .map(resolve)
+        .collect();
+    let problem = all.iter().find_map(|one| one.as_ref().err()).cloned();
+    let valid: Vec<String> = all.into_iter().flatten().collect();
+    if valid.is_empty() {
+        let message = problem
+            .as_ref()
+            .map_or("`caCertificateRefs` is empty", |(_, message)| message);
+        return (Err(("NoValidCACertificate", message.to_owned())), problem);
+    }
+    (Ok(valid.join("\n")), problem)
+}

@@ -1,0 +1,69 @@
+//! What all objects that declare routes have in common. Pure.
+
+use orc_base::{Context as _, Error, Result};
+use orc_host::ingress::settings::{CANARY, IDLE_TIMEOUT, ROUTE, RouteSettings, Tls};
+use orc_kube::Object;
+use orc_kube::json::from_yaml;
+use serde_json::Value;
+
+use crate::ingress::foreign;
+
+/// `KIND/NAMESPACE/NAME`.
+pub(super) fn route_name(object: &Object) -> String {
+    format!(
+        "{}/{}/{}",
+        object.kind().to_lowercase(),
+        object.namespace(),
+        object.name()
+    )
+}
+
+fn annotation(object: &Object) -> Result<Option<Value>> {
+    object
+        .annotation(ROUTE)
+        .map(from_yaml)
+        .transpose()
+        .map_err(Error::invalid)
+}
+
+/// The settings in the annotation of an Ingress, a Gateway or one of its routes.
+pub(super) fn settings(object: &Object) -> Result<RouteSettings> {
+    let parse = || {
+        let Some(value) = annotation(object)? else {
+            return Ok(RouteSettings::default());
+        };
+        if let Some(key) = ["host", "port", "path", "internal"]
+            .iter()
+            .find(|key| value.get(key).is_some())
+        {
+            return Err(Error::invalid(format!("`{key}` belongs in the spec")));
+        }
+        let settings = RouteSettings::parse(&value)?;
+        if settings.canary.is_some() || settings.idle_timeout.is_some() {
+            return Err(Error::invalid(format!(
+                "annotate the Deployment with {CANARY} or {IDLE_TIMEOUT} instead"
+            )));
+        }
+        if matches!(settings.tls, Some(Tls::Secret(_))) {
+            return Err(Error::invalid("name the secret in the spec"));
+        }
+        Ok(settings)
+    };
+    parse().context(|| format!("annotation {ROUTE}"))
+}
+
+/// The routes in the annotation of a Service.
+pub(super) fn service_routes(service: &Object) -> Result<Vec<RouteSettings>> {
+    let routes = annotation(service).and_then(|value| {
+        value
+            .as_ref()
+            .map_or(Ok(Vec::new()), RouteSettings::parse_all)
+    });
+    routes.context(|| format!("annotation {ROUTE}"))
+}
+
+/// Whether an annotation of any controller asks to refuse some clients, or may do so.
+pub(super) fn restricts(object: &Object) -> bool {
+    foreign::check(object, |_| false).is_err()
+        || !settings(object).is_ok_and(|settings| !settings.is_protected())
+}
