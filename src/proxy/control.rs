@@ -28,7 +28,8 @@ impl Control {
 
     /// Replaces the table. Returns once it is in effect and its ports were tried.
     pub async fn configure(&self, table: &RouteTable) -> Result<Traffic> {
-        self.call(&Command::Configure(Cow::Borrowed(table))).await
+        self.call(&Command::Configure(Box::new(Cow::Borrowed(table))))
+            .await
     }
 
     /// The proxy's state and counters.

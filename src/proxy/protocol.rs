@@ -19,7 +19,7 @@ pub(crate) const ACK: &[u8] = b"\n";
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Command<'a> {
-    Configure(Cow<'a, RouteTable>),
+    Configure(Box<Cow<'a, RouteTable>>),
     Traffic,
     Demand,
     Metrics,

@@ -21,6 +21,19 @@ fn a_host_serves_the_routes_of_its_projects() {
 }
 
 #[test]
+fn protections_hold_on_a_host_and_on_a_cluster() {
+    let checks = include_str!("routes/protected/checks.txt");
+    let sessions = [
+        include_str!("routes/protected/host.txt"),
+        checks,
+        include_str!("routes/protected/cluster.txt"),
+        checks,
+        "$ orc rm -f cdn >/dev/null; orc swarm leave --force >/dev/null",
+    ];
+    play(&Lab::new("routes"), &sessions);
+}
+
+#[test]
 fn acme_follows_renewal_information_and_rate_limits() {
     play(
         &Lab::with_busybox("routes"),

@@ -165,6 +165,7 @@ fn reads_format_1() {
             .starts_with("-----BEGIN CERTIFICATE")
     );
     assert_eq!(record.idle.len(), 1);
+    assert!(record.routes.secrets["users"].starts_with("ann:"));
 }
 
 #[test]
@@ -172,6 +173,13 @@ fn reads_the_optional_members_of_a_cluster_route() {
     use orc_host::ingress::CertificateState::{Failed, Local};
     let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/v1");
     let cluster = Store::new(&Dirs::new("/nonexistent", run)).cluster();
+    let table = &cluster.table;
+    assert!(table.routes[0].access.basic_auth.is_some() && !table.routes[0].backends.is_empty());
+    assert!(table.upstreams["web.shop:80"].tls.is_some() && table.access_log);
+    assert_eq!(
+        (table.trusted_proxies.len(), table.proxy_protocol.len()),
+        (1, 1)
+    );
     let route = &cluster.report.routes[0];
     assert_eq!(route.upstreams, ["web.shop:80"]);
     assert_eq!(route.certificates["shop.localhost"], Local);

@@ -1,5 +1,6 @@
 //! Tests of the whole proxy, over loopback sockets and through its control socket.
 
+mod access;
 mod lifecycle;
 mod matching;
 mod observability;

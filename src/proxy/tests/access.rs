@@ -1,0 +1,239 @@
+//! Protections and request targets, in the cases that curl and a Compose file cannot produce.
+
+use std::sync::Arc;
+
+use hyper::body::Frame;
+use orc_host::ingress::access::{BackendTls, BasicAuth, ClientCertificate, MissingCertificate};
+use orc_host::ingress::table::{Entry, PathMatch, RateLimit, RouteTable};
+use orc_tls::{Identity, Trust};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::support::{
+    Client, Proxy, Reserved, echo, get, key_pair, read_head, request, soon, stream, table, web,
+};
+
+#[tokio::test]
+async fn the_client_is_the_last_untrusted_address() {
+    let mut table = table(&[echo("a").address]);
+    table.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+    table.routes[0].policy.rate_limit = Some(RateLimit {
+        rate: 1e-4,
+        burst: 1,
+        per_client: true,
+    });
+    let proxy = Proxy::start(&table).await;
+    for (lines, status, client) in [
+        (&["10.0.0.1, 192.0.2.1, 127.0.0.9"][..], 200, "192.0.2.1"),
+        (&["10.0.0.1", "[2001:db8::1]:4711"], 200, "2001:db8::1"),
+        (&["10.0.0.1", "é, 192.0.2.2"], 200, "192.0.2.2"),
+        (&["::ffff:192.0.2.1"], 429, ""),
+        (&["10.0.0.1, unknown"], 400, ""),
+        (&[], 200, "127.0.0.1"),
+    ] {
+        let headers: Vec<_> = lines
+            .iter()
+            .map(|line| ("x-forwarded-for", *line))
+            .collect();
+        let reply = proxy.send(get("/", &headers)).await;
+        assert_eq!(
+            (reply.status, reply.header("seen-x-real-ip").as_str()),
+            (status, client),
+            "{lines:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn reads_both_versions_of_the_proxy_protocol() {
+    let mut table = table(&[echo("a").address]);
+    table.proxy_protocol = vec!["127.0.0.1".parse().unwrap()];
+    let proxy = Proxy::start(&table).await;
+    for (header, client) in [
+        (
+            &b"PROXY TCP6 2001:db8::1 ::1 4711 80\r\n"[..],
+            "2001:db8::1",
+        ),
+        (
+            b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x01\x7f\0\0\x01\x12\x67\0\x50",
+            "192.0.2.1",
+        ),
+        (b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0", "127.0.0.1"),
+    ] {
+        let bytes = [header, b"GET / HTTP/1.0\r\n\r\n"].concat();
+        for size in [3, bytes.len()] {
+            let mut stream = TcpStream::connect(proxy.http).await.unwrap();
+            for piece in bytes.chunks(size) {
+                stream.write_all(piece).await.unwrap();
+                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            }
+            let head = read_head(&mut stream).await;
+            assert!(
+                head.contains(&format!("seen-x-real-ip: {client}\r")),
+                "{head}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_changed_ca_applies_to_open_connections() {
+    let (ann, mut table) = (key_pair("ann"), table(&[echo("a").address]));
+    let requires = |ca| {
+        Some(ClientCertificate {
+            ca,
+            missing: MissingCertificate::FailHandshake,
+            ..ClientCertificate::default()
+        })
+    };
+    table
+        .certificates
+        .insert(String::new(), key_pair("shop.test"));
+    table.routes[0].matcher.entry = Entry::Https;
+    table.routes[0].access.client_certificate = requires(ann.chain.clone());
+    let proxy = Proxy::start(&table).await;
+    let connect = async |identity| {
+        let connector =
+            tokio_rustls::TlsConnector::from(Arc::new(orc_tls::client(Trust::Any, identity)));
+        let stream = TcpStream::connect(proxy.https).await.unwrap();
+        Client::new(
+            connector
+                .connect("shop.test".try_into().unwrap(), stream)
+                .await
+                .unwrap(),
+            false,
+        )
+        .await
+    };
+    assert!(connect(None).await.open(get("/", &[])).await.is_err());
+    let chain = orc_tls::certificates(ann.chain.as_bytes()).unwrap();
+    let mut client = connect(Identity::new(chain, ann.key.as_bytes()).ok()).await;
+    assert_eq!(client.send(get("/", &[])).await.status, 200);
+    table.routes[0].access.client_certificate = requires(key_pair("bob").chain);
+    proxy.configure(&table).await;
+    assert_eq!(client.send(get("/", &[])).await.status, 403);
+}
+
+#[tokio::test]
+async fn what_is_invalid_or_unknown_is_not_served() {
+    let mut table = table(&[echo("a").address]);
+    table.routes.resize(4, table.routes[0].clone());
+    table.routes[0].matcher.path = PathMatch::Regex("/admin/(?!login).*".into());
+    table.routes[0].access.basic_auth = Some(BasicAuth::default());
+    table.routes[1].matcher.path = PathMatch::Prefix("/ca".into());
+    table.routes[1].access.client_certificate = Some(ClientCertificate::default());
+    table.routes[2].matcher.addresses = vec![[127, 0, 0, 9].into()];
+    table.routes[2].access.blocked = true;
+    let proxy = Proxy::start(&RouteTable::default()).await;
+    assert_eq!(
+        proxy.control.configure(&table).await.unwrap().errors.len(),
+        2
+    );
+    for (path, status) in [("/admin/x", 503), ("/ca", 503), ("/", 200)] {
+        assert_eq!(proxy.get(path).await.status, status, "{path}");
+    }
+
+    web(&mut table).tls = Some(BackendTls {
+        ca: Some("none".into()),
+        ..BackendTls::default()
+    });
+    proxy.control.configure(&table).await.unwrap();
+    assert_eq!(proxy.get("/").await.status, 503);
+
+    let text = serde_json::to_string(&table).unwrap();
+    assert_eq!(serde_json::from_str::<RouteTable>(&text).unwrap(), table);
+    for member in ["protected", "clientCertificate"] {
+        let read = serde_json::from_str(&text.replace(member, "unknown")).unwrap();
+        proxy.control.configure(&read).await.unwrap();
+        assert_eq!(proxy.get("/ca").await.status, 500);
+        assert_eq!(proxy.get("/").await.status, 503);
+    }
+}
+
+#[tokio::test]
+async fn limits_a_body_of_unknown_length() {
+    let mut table = table(&[echo("a").address]);
+    table.routes[0].access.max_body_bytes = Some(4);
+    let proxy = Proxy::start(&table).await;
+    for (text, status) in [("1234", 200), ("12345", 413)] {
+        let (sender, body) = stream();
+        sender.send(Frame::data(text.into())).unwrap();
+        drop(sender);
+        assert_eq!(
+            proxy.send(request("POST", "/", &[], body)).await.status,
+            status
+        );
+    }
+}
+
+#[tokio::test]
+async fn keeps_paths_and_fills_in_captures() {
+    let mut table = table(&[echo("a").address]);
+    let proxy = Proxy::start(&table).await;
+    for (pattern, template, path, expected) in [
+        (
+            "/img/.*",
+            None,
+            "/img/https://x.test/a%7e",
+            "/img/https://x.test/a%7e",
+        ),
+        ("/img/.*", None, "/%69mg/a", "/img/a"),
+        ("/.*", None, "/admin/%2e%2e/a", "/a"),
+        ("/.*", None, "//host/admin", "/host/admin"),
+        ("/api(/|$)(.*)", Some("/$2"), "/api/a/b?c", "/a/b?c"),
+        ("/api(/|$)(.*)", Some("/$2"), "/api", "/"),
+        ("/u/(.*)", Some("/?id=$1"), "/u/a&b?c", "/?id=a%26b&c"),
+        ("/files(.*)", Some("/public/$1"), "/files../key", ""),
+    ] {
+        table.routes[0].matcher.path = PathMatch::Regex(pattern.into());
+        table.routes[0].filters.rewrite.template = template.map(Into::into);
+        proxy.configure(&table).await;
+        assert_eq!(proxy.get(path).await.header("target"), expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn escapes_quotes_in_targets_but_not_in_bodies() {
+    let proxy = Proxy::start(&table(&[echo("a").address])).await;
+    let mut stream = TcpStream::connect(proxy.http).await.unwrap();
+    let head =
+        b"POST /?q=\"<\" HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 8\r\n\r\n";
+    for _ in 0..2 {
+        stream.write_all(head).await.unwrap();
+        assert!(read_head(&mut stream).await.starts_with("HTTP/1.1 100"));
+        stream.write_all(b"GET /\" x").await.unwrap();
+        assert!(
+            read_head(&mut stream)
+                .await
+                .contains("target: /?q=%22%3C%22\r")
+        );
+        let mut body = [0; 8];
+        soon(stream.read_exact(&mut body)).await.unwrap();
+        assert_eq!(&body, b"GET /\" x");
+    }
+}
+
+#[tokio::test]
+async fn relays_early_hints() {
+    const HINT: &str = "HTTP/1.1 103 Early Hints\r\nlink: </a.css>; rel=preload\r\n\r\n";
+    const LAST: &str = "HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
+    let port = Reserved::new();
+    let proxy = Proxy::start(&table(&[port.address])).await;
+    let listener = port.listen();
+    let mut client = TcpStream::connect(proxy.http).await.unwrap();
+    for (at_once, later) in [("", LAST), (LAST, "")] {
+        client
+            .write_all(b"GET / HTTP/1.1\r\nhost: a\r\naccept: text/html\r\n\r\n")
+            .await
+            .unwrap();
+        let (mut backend, _) = soon(listener.accept()).await.unwrap();
+        read_head(&mut backend).await;
+        backend
+            .write_all([HINT, at_once].concat().as_bytes())
+            .await
+            .unwrap();
+        assert_eq!(read_head(&mut client).await, HINT);
+        backend.write_all(later.as_bytes()).await.unwrap();
+        assert!(read_head(&mut client).await.starts_with("HTTP/1.1 204"));
+    }
+}
