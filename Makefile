@@ -23,6 +23,8 @@ TEST_PACKAGES += postgresql-client
 TEST_PACKAGES += chromium fonts-dejavu-core
 # The ACME server of the tests of routes.
 TEST_PACKAGES += knot-dnsutils pebble procps
+# Both ends of a GRPCRoute.
+TEST_PACKAGES += python3-grpcio
 # Rootless daemons, and other OCI runtimes.
 TEST_PACKAGES += crun passt runc uidmap
 WEB = src/dashboard/web

@@ -28,6 +28,7 @@ mod flags;
 mod foreground;
 mod hostile;
 mod images;
+mod ingress;
 mod isolation;
 mod kernel;
 mod lab;

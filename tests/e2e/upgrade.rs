@@ -185,6 +185,17 @@ fn shared_networks_and_ports_survive_an_upgrade() {
 }
 
 #[test]
+#[ignore = "run `make upgrade`"]
+fn shared_host_names_survive_an_upgrade() {
+    let sessions = [
+        "$ FIRST=$ORC_PREVIOUS",
+        include_str!("ingress/prelude.txt"),
+        include_str!("ingress/upgrade.txt"),
+    ];
+    super::routes::play(&Lab::new("upgrade-hosts"), &sessions);
+}
+
+#[test]
 fn a_newer_format_is_refused_by_name_and_left_untouched() {
     let lab = Lab::with_busybox("newer");
     lab.script(

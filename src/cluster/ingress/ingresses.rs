@@ -419,14 +419,11 @@ impl Translation<'_, '_> {
             let fallback = route.policy.fallback.take();
             self.builder.apply(self.owner, &mut route, settings, &port);
             route.policy.fallback = route.policy.fallback.take().or(fallback);
-            if let PathMatch::Regex(pattern) = &route.matcher.path
-                && settings.strip_prefix.0
-                && pattern.ends_with("(/.*)?")
-            {
-                let rewrite = &mut route.filters.rewrite;
-                (rewrite.prefix, rewrite.template) = (None, Some("/$1".into()));
-                route.matcher.path =
-                    PathMatch::Regex(pattern.replace("(?i)", "").replace("(/.*)?", "(?:/(.*))?"));
+            let is_converted = matches!(route.matcher.path, PathMatch::Regex(_))
+                && !Annotations(self.ingress).uses_regex();
+            if is_converted && route.filters.rewrite.prefix.take().is_some() {
+                route.matcher.path = path_match(self.rule.path, Syntax::Stripped);
+                route.filters.rewrite.template = Some("/$1".into());
             }
             let mut plain = route.clone();
             if routing.force_ssl_redirect && plain.filters.redirect.is_none() {

@@ -258,7 +258,7 @@ impl<'a> Parents<'a> {
                         refusal = refusal.or(Some((
                             "Conflicted",
                             format!("{} has the same match on the same address", holder.name),
-                        )))
+                        )));
                     }
                 }
             }

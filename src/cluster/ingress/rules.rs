@@ -46,6 +46,8 @@ pub(super) fn escape(literal: &str) -> String {
 pub(super) enum Syntax {
     Plain,
     BesideRegex,
+    /// Also beside an expression. The first group is what follows the prefix.
+    Stripped,
     Regex,
 }
 
@@ -67,6 +69,7 @@ pub(super) fn path_match(path: &Value, syntax: Syntax) -> PathMatch {
             format!("(?i)(?:{}).*", escape(value))
         }
         Syntax::BesideRegex if prefix != "/" => format!("(?i){}(/.*)?", escape(&prefix)),
+        Syntax::Stripped => format!("{}(?:/(.*))?", escape(&prefix)),
         _ => return PathMatch::Prefix(prefix),
     })
 }

@@ -7,6 +7,7 @@ use orc_kube::json::{from_yaml, items, text};
 use serde_json::{Value, json};
 
 use crate::ingress::compile::compile;
+use crate::ingress::hosts::Record;
 use crate::ingress::view::View;
 
 const COMMON: &str = "
@@ -25,6 +26,10 @@ struct Compiled {
 
 /// One object a line.
 fn compiled(objects: &str) -> Compiled {
+    compiled_after(objects, Some(&Record::default()))
+}
+
+fn compiled_after(objects: &str, record: Option<&Record>) -> Compiled {
     let mut view = View::default();
     for line in COMMON
         .lines()
@@ -35,7 +40,7 @@ fn compiled(objects: &str) -> Compiled {
         view.set(text(&object, "kind").to_owned().leak(), object);
     }
     let mut builder = Builder::new(&view, &[]);
-    let (statuses, _) = compile(&mut builder, &view, None, Time::EPOCH);
+    let (statuses, hosts) = compile(&mut builder, &view, record, Time::EPOCH);
     let reason = |parent: &Value| {
         format!(
             "{} {}",
@@ -48,7 +53,8 @@ fn compiled(objects: &str) -> Compiled {
         .flat_map(|(_, status)| items(status, "parents"))
         .map(reason)
         .collect();
-    let (table, report) = builder.finish(None);
+    let (mut table, report) = builder.finish(None);
+    hosts.isolate(&mut table);
     let errors = report
         .routes
         .into_iter()
@@ -210,7 +216,8 @@ fn the_older_ingress_keeps_a_host_and_other_classes_are_left_alone() {
     assert_eq!(found.table.routes.len(), 1);
     assert_eq!(found.table.routes[0].backends[0].upstream, "web.b:80");
     assert!(
-        found.errors[0].starts_with("http://x.test/ is already routed to ingress/b/day2"),
+        found.errors[0].starts_with("the IngressClass nginx does not exist")
+            && found.errors[1].starts_with("the host x.test belongs to the namespace b"),
         "{:?}",
         found.errors
     );
@@ -236,4 +243,152 @@ fn a_service_as_parent_intercepts_all_its_addresses_but_none_of_the_node() {
     let rest = table.routes.last().unwrap();
     assert_eq!(rest.matcher.entry, Entry::Internal("web.a:80".into()));
     assert_eq!(rest.backends[0].upstream, "web.a:80");
+}
+
+/// An Ingress for `NAMESPACE HOST`, with a path of its own.
+fn ingress(day: usize, place: &str, annotations: &str) -> String {
+    let (namespace, host) = place.split_once(' ').unwrap();
+    format!(
+        "{{kind: Ingress, metadata: {{name: i{day}, namespace: {namespace}, creationTimestamp: '2026-01-1{day}T00:00:00Z', annotations: {{{annotations}}}}}, spec: {{rules: [{{host: '{host}', http: {{paths: [{{path: /{day}, pathType: Prefix, backend: {{service: {{name: web, port: {{number: 80}}}}}}}}]}}}}]}}}}\n"
+    )
+}
+
+fn ingresses(places: &str) -> String {
+    places
+        .split(',')
+        .enumerate()
+        .map(|(day, place)| ingress(day, place, ""))
+        .collect()
+}
+
+/// `NAMESPACE HOST` of each route, with the hosts that it skips.
+fn served(found: &Compiled) -> String {
+    let routes = found.table.routes.iter().map(|route| {
+        let skipped: Vec<_> = route
+            .except_hosts
+            .iter()
+            .map(|host| format!(" -{host}"))
+            .collect();
+        format!(
+            "{} {}{}",
+            route.name.split('/').nth(1).unwrap(),
+            route.matcher.host,
+            skipped.concat()
+        )
+    });
+    routes.collect::<Vec<_>>().join(",")
+}
+
+#[test]
+fn a_host_belongs_to_its_oldest_namespace_unless_it_is_shared() {
+    let share = |kind, name| {
+        format!(
+            "{{kind: {kind}, metadata: {{name: {name}, annotations: {{ingressclass.kubernetes.io/is-default-class: 'true', orc.dev/share-hosts: '\"*.x\": [b]'}}}}, spec: {{controller: orc.dev/ingress}}}}"
+        )
+    };
+    for (places, grant, expected) in [
+        ("a w.x,b w.x,a w.x", String::new(), "a w.x,a w.x"),
+        ("a *.x,b w.x,b *.x", String::new(), "a *.x"),
+        ("a w.x,b *.x,a v.x", String::new(), "a w.x,b *.x -w.x"),
+        ("a ,b w.x,b ", String::new(), "a  -w.x,b w.x"),
+        ("b v.a.test,b b.test", String::new(), ""),
+        ("a w.x,b w.x,c w.x", share("Namespace", "a"), "a w.x,b w.x"),
+        ("a w.x,b w.x", share("Namespace", "b"), "a w.x"),
+        ("a *.x,b w.x", share("IngressClass", "orc"), "a *.x,b w.x"),
+    ] {
+        assert_eq!(
+            served(&compiled(&(ingresses(places) + &grant))),
+            expected,
+            "{places}"
+        );
+    }
+}
+
+#[test]
+fn stored_owners_and_hosts_of_an_earlier_release_stay() {
+    let stored = include_str!("../../../tests/fixtures/optional-members/host-owners.json");
+    let objects = ingresses("a x.test,b x.test,a y.test,b y.test,c y.test");
+    let found = compiled_after(&objects, Some(&serde_json::from_str(stored).unwrap()));
+    assert_eq!(served(&found), "b x.test,a y.test,b y.test");
+    let places = "a *.x,b w.x,c w.x,a ";
+    assert_eq!(served(&compiled_after(&ingresses(places), None)), places);
+}
+
+#[test]
+fn a_restriction_that_cannot_be_enforced_blocks_its_paths() {
+    let is_blocked = |annotation: &str| {
+        let found = compiled(&ingress(
+            0,
+            "a x.test",
+            &annotation.replace('~', "nginx.ingress.kubernetes.io/"),
+        ));
+        assert_ne!(
+            found.table.routes[0].access.blocked,
+            found.errors.is_empty(),
+            "{annotation}"
+        );
+        found.table.routes[0].access.blocked
+    };
+    for annotation in [
+        "~auth-type: basic",
+        "~auth-secret: b/users",
+        "~auth-url: 'https://sso.example/'",
+        "~auth-tls-verify-client: 'on'",
+        "~auth-tls-match-cn: CN=a",
+        "~whitelist-source-ranges: 10.0.0.0/8",
+        "~denylist-source-range: office",
+        "~limit-rps: few",
+        "~server-snippet: deny all;",
+        "~enable-modsecurity: 'true'",
+        "~ssl-passthrough: 'true'",
+        "~backend-protocol: FCGI",
+        "ingress.kubernetes.io/auth-type: basic",
+        "traefik.ingress.kubernetes.io/router.entrypoints: intranet",
+        "traefik.ingress.kubernetes.io/router.tls.options: mutual",
+        "haproxy.org/allow-list: 10.0.0.0/8",
+        "haproxy-ingress.github.io/oauth: oauth2_proxy",
+        "nginx.org/basic-auth-secret: users",
+        "konghq.com/plugins: key",
+        "alb.ingress.kubernetes.io/inbound-cidrs: 10.0.0.0/8",
+        "alb.ingress.kubernetes.io/scheme: internal",
+        "orc.dev/route: 'alow_from: []'",
+    ] {
+        assert!(is_blocked(annotation), "{annotation}");
+    }
+    for annotation in [
+        "~enable-modsecurity: 'false'",
+        "~proxy-buffering: 'on'",
+        "~proxy-read-timeout: 60s",
+        "~affinity: cookie",
+        "cert-manager.io/cluster-issuer: a",
+        "example.com/author: ann",
+        "traefik.ingress.kubernetes.io/router.entrypoints: web",
+    ] {
+        assert!(!is_blocked(annotation), "{annotation}");
+    }
+}
+
+#[test]
+fn an_invalid_allow_list_of_an_earlier_release_closes_its_port() {
+    let table = compiled("{kind: Service, metadata: {name: api, namespace: a, annotations: {orc.dev/route: '{internal: true, port: 8000, allow: [web'}}, spec: {clusterIPs: [10.96.0.7]}}").table;
+    assert!(table.routes.iter().all(|route| route.access.blocked));
+    assert_eq!(
+        format!("{:?}", table.upstreams["api.a:8000"].intercept),
+        "[10.96.0.7:8000]"
+    );
+}
+
+#[test]
+fn listeners_are_isolated_and_gateways_report_their_conflicts() {
+    let found = compiled("
+{kind: Gateway, metadata: {name: next, namespace: a}, spec: {gatewayClassName: orc, listeners: [{name: any, protocol: HTTP, port: 80}, {name: one, protocol: HTTP, port: 80, hostname: c.test}]}}
+{kind: HTTPRoute, metadata: {name: r1, namespace: a}, spec: {parentRefs: [{name: main, sectionName: all}], rules: [{timeouts: {request: 0s}}]}}
+{kind: HTTPRoute, metadata: {name: r2, namespace: a}, spec: {parentRefs: [{name: next}], hostnames: [b.test], rules: [{}]}}
+{kind: HTTPRoute, metadata: {name: r3, namespace: a}, spec: {parentRefs: [{name: next, sectionName: any}], rules: [{}]}}");
+    assert_eq!(served(&found), "a b.test,a  -c.test");
+    assert_eq!(found.reasons[1], "Conflicted ResolvedRefs");
+    assert_eq!(
+        found.table.routes[0].policy.timeout,
+        Some(std::time::Duration::ZERO)
+    );
 }

@@ -43,7 +43,7 @@ impl<'a> Routing<'a> {
             target => {
                 filters.rewrite.template = target
                     .map(|target| template("rewrite-target", target))
-                    .transpose()?
+                    .transpose()?;
             }
         }
         for (name, status) in [("permanent-redirect", 301), ("temporal-redirect", 302)] {

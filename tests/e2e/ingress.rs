@@ -1,0 +1,15 @@
+//! Ingresses and the Gateway API on a cluster of one node: protections, statuses and the owners of host names.
+
+use super::routes::play;
+use crate::support::lab::Lab;
+
+#[test]
+fn restrictions_take_effect_or_block_their_routes() {
+    let sessions = [
+        include_str!("ingress/prelude.txt"),
+        include_str!("ingress/nginx.txt"),
+        include_str!("ingress/gateway.txt"),
+        include_str!("ingress/namespaces.txt"),
+    ];
+    play(&Lab::with_busybox("ingress"), &sessions);
+}
