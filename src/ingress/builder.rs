@@ -199,7 +199,7 @@ impl<'a> Builder<'a> {
     }
 
     /// Adds a protected route to `entry` at the end, if its requests could otherwise reach the same service through
-    /// another route of its host.
+    /// a broader route.
     pub fn reserve(&mut self, owner: Owner<'_>, mut route: Route, entry: Entry) {
         (route.name, route.matcher.entry) = (owner.name.to_owned(), entry);
         self.reserved.push(route);
@@ -215,11 +215,15 @@ impl<'a> Builder<'a> {
         self.reserved.sort_by_key(|route| route.access.blocked);
         for route in std::mem::take(&mut self.reserved) {
             let (own, routes) = (&route.matcher, &mut self.table.routes);
+            let covers = |host: &str| {
+                host.is_empty()
+                    || host
+                        .strip_prefix('*')
+                        .is_some_and(|domain| own.host.ends_with(domain))
+            };
             let exposes = |other: &Route| {
                 other.matcher.entry == own.entry
-                    && own
-                        .host
-                        .ends_with(other.matcher.host.trim_start_matches('*'))
+                    && (other.matcher.host == own.host || covers(&other.matcher.host))
                     && services(other).any(|one| services(&route).any(|service| service == one))
             };
             if !self.claims.contains_key(own)

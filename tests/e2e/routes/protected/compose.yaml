@@ -26,4 +26,5 @@ services:
       - {host: tls.site.test, port: 8443, path: /h2, h2c: true, backend_tls: {ca: staff, name: "spiffe://test/web"}}
       - {host: tls.site.test, port: 8443, path: /name, backend_tls: {ca: staff, name: other.test}}
       - {host: tls.site.test, port: 8443, path: /ca, backend_tls: {ca: guests, name: web.test}}
+      - {host: "*.site.test", port: 8000, tls: {secret: front}}
       - {host: api.site.test, port: 8000, path: /v1, strip_prefix: true, max_body_size: 1k, cors: {origins: ["https://*.site.test"]}}
