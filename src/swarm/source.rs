@@ -181,6 +181,11 @@ pub fn name_of_copy(held: &SourceObject) -> String {
     format!("{}.{}.copy", held.namespace, held.name)
 }
 
+/// Whether [`copy`] made it. The spec of a service that was edited with kubectl names the copy.
+pub fn is_copy(object: &Object) -> bool {
+    object.label(PART) == Some("copy")
+}
+
 /// The same thing in another namespace.
 pub fn copy(object: &Object, held: &SourceObject, namespace: &str) -> Object {
     let mut copy = object.clone();

@@ -65,7 +65,7 @@ pub(crate) async fn known(objects: &dyn Objects) -> Result<References> {
                         .unwrap_or_default(),
                 };
                 known.networks.insert(network.id, known_as);
-            } else if source::is_source(kind, &object) {
+            } else if source::is_source(kind, &object) || source::is_copy(&object) {
                 let held = SourceObject {
                     namespace: object.namespace().to_owned(),
                     name: object.name().to_owned(),
