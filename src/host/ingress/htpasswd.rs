@@ -58,7 +58,12 @@ impl Scheme {
 /// The hashes by user. As in nginx, a user's first line counts, and a third field is a comment.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>> {
     let mut users = BTreeMap::new();
-    for (index, line) in text.lines().map(str::trim).enumerate() {
+    for (index, line) in text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim)
+        .enumerate()
+    {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -83,4 +88,25 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>> {
         ));
     }
     Ok(users)
+}
+
+#[test]
+fn reads_files_as_editors_save_them() {
+    let hash = "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
+    let users = parse(&format!(
+        "\u{feff}ann:{hash} \r\n\r\n# former staff\r\nzoë:{hash}:Sales"
+    ))
+    .unwrap();
+    assert_eq!([&users["ann"], &users["zoë"]], [hash; 2]);
+    let costly = format!("ann:$2y$31${}", "a".repeat(53));
+    for text in [
+        "",
+        "hunter2",
+        "ann:",
+        "ann:hunter2",
+        "ann:$apr1$hunter2",
+        &costly,
+    ] {
+        assert!(!parse(text).unwrap_err().to_string().contains("hunter2"));
+    }
 }
