@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::cluster::AttachedContainer;
+use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::network::{Network, NetworkSpec};
-use orc_host::swarm::{Source, SourceKind, SourceSpec, TaskSpec};
+use orc_host::swarm::{ServiceSpec, Source, SourceKind, SourceSpec, TaskSpec};
 use orc_kube::kinds::{CONFIG_MAP, NODE};
 use orc_kube::node_keys::ATTACHED;
 use orc_kube::{Object, Objects, Scope, WriteOptions};
@@ -78,7 +79,20 @@ pub(crate) async fn remove(objects: &dyn Objects, kind: SourceKind, name: &str) 
         SourceKind::Secret => task.secrets.clone(),
         SourceKind::Config => task.configs.clone(),
     };
-    let uses = |task: &TaskSpec| files(task).iter().any(|file| file.source == own.spec.name);
+    let uses = |service: &ServiceSpec| {
+        let label = service
+            .labels
+            .get(ROUTE)
+            .filter(|_| kind == SourceKind::Secret);
+        let mut routes = label
+            .and_then(|text| orc_kube::json::from_yaml(text).ok())
+            .unwrap_or_default();
+        let is_routed = secret_names(&mut routes).any(|name| *name == own.spec.name);
+        is_routed
+            || files(&service.task)
+                .iter()
+                .any(|file| file.source == own.spec.name)
+    };
     unused(word(kind), &own.spec.name, &groups, uses)?;
     let held = SourceObject {
         namespace: object.namespace().to_owned(),
@@ -129,8 +143,8 @@ pub(crate) async fn remove_network(objects: &dyn Objects, name: &str) -> Result<
     let all: Vec<Network> = maps.iter().filter_map(network::read).collect();
     let own = find("network", name, &all)?;
     let groups = read::groups(objects).await?;
-    let uses = |task: &TaskSpec| {
-        let mut places = task.container.networks.iter();
+    let uses = |service: &ServiceSpec| {
+        let mut places = service.task.container.networks.iter();
         places.any(|place| place.network == own.id || place.network == own.spec.name)
     };
     unused("network", &own.spec.name, &groups, uses)?;
@@ -224,11 +238,11 @@ fn unused(
     word: &str,
     name: &str,
     groups: &[Group],
-    uses: impl Fn(&TaskSpec) -> bool,
+    uses: impl Fn(&ServiceSpec) -> bool,
 ) -> Result<()> {
     let users: Vec<&str> = groups
         .iter()
-        .filter(|group| uses(&group.service.spec.task))
+        .filter(|group| uses(&group.service.spec))
         .map(|group| group.service.spec.name.as_str())
         .collect();
     if users.is_empty() {
