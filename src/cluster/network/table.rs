@@ -162,9 +162,10 @@ fn ports(
         own_addresses(service, family),
         outer_addresses(service, family),
     );
-    let keeps_address = [service.labels(), service.annotations()]
-        .iter()
-        .any(|all| all.get(CLIENT_ADDRESS).is_some_and(|value| value == "keep"));
+    let keeps_address = matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer"))
+        && [service.labels(), service.annotations()]
+            .iter()
+            .any(|all| all.get(CLIENT_ADDRESS).is_some_and(|value| value == "keep"));
     let mut all = Vec::new();
     for port in spec.ports.iter().flatten() {
         let Some(made) = open(port, spec.session_affinity.as_deref()) else {
