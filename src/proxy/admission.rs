@@ -38,6 +38,26 @@ pub(crate) fn check_address(access: &Access, client: IpAddr) -> Refusal {
         .then(|| refusal(StatusCode::FORBIDDEN, "the client's address is not allowed"))
 }
 
+/// Whether the client need not authenticate. It then cannot send the headers that name a user either.
+pub(crate) fn exempt(
+    access: &Access,
+    guard: &Guard,
+    client: IpAddr,
+    request: &mut HeaderMap,
+) -> bool {
+    let is_exempt = AddressRange::any_contains(&access.exempt, client);
+    if is_exempt {
+        for name in guard
+            .authorizer
+            .iter()
+            .flat_map(|authorizer| &authorizer.response_headers)
+        {
+            headers::remove_spellings(request, name.as_str());
+        }
+    }
+    is_exempt
+}
+
 pub(crate) fn check_certificate(
     guard: &Guard,
     client: &Client,

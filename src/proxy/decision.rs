@@ -157,6 +157,7 @@ pub(crate) fn decide(
     }
     let original = guard
         .filter(|guard| guard.passwords.is_some() || guard.authorizer.is_some())
+        .filter(|guard| !admission::exempt(&route.spec.access, guard, origin.ip, &mut head.headers))
         .map(|_| Original {
             method: head.method.clone(),
             target: with_query(&path.normal, &uri),

@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::attempt::{Failure, Limit, Outbound};
 use crate::endpoint::Lease;
-use crate::headers;
 use crate::pool::{IDLE_TIMEOUT, SendError};
 use crate::route::Route;
 use crate::state::State;
 use crate::table::Table;
 use crate::upstream::{Active, Cursor, Upstream};
+use crate::{affinity, headers};
 
 /// How often a request is sent again because its connection closed, besides the policy's retries.
 const MAX_RESENDS: u8 = 3;
@@ -88,6 +88,10 @@ impl<'a> Delivery<'a> {
         let (upstream, stable) = choose(table, route)?;
         let mut delivery = Self::new(state, table, upstream, &route.spec.policy, request, start);
         (delivery.route, delivery.stable) = (Some(route.clone()), stable);
+        if let Some(spec) = &route.spec.policy.affinity {
+            delivery.cursor.next =
+                affinity::preferred(spec, &request.headers, &delivery.active.upstream);
+        }
         Some(delivery)
     }
 
@@ -158,12 +162,20 @@ impl<'a> Delivery<'a> {
                 is_allowed,
             ) {
                 Some(mut lease) => match self.attempt(&mut lease, now).await {
-                    Ok(response) => {
+                    Ok(mut response) => {
                         let status = response.status();
                         let is_grpc_error = self.request.is_grpc
                             && headers::has_grpc_server_error(response.headers());
                         self.record(&lease, status.is_server_error() || is_grpc_error);
                         if !(status.is_server_error() && self.repeat(status).await) {
+                            if let Some(spec) = &self.policy.affinity {
+                                affinity::remember(
+                                    spec,
+                                    &self.request.headers,
+                                    lease.endpoint.address,
+                                    response.headers_mut(),
+                                );
+                            }
                             let active = self.active;
                             return Ok(Answer {
                                 response,

@@ -15,6 +15,7 @@
 mod access_log;
 mod acme_alpn;
 mod admission;
+mod affinity;
 mod attempt;
 mod backend_tls;
 mod client;

@@ -44,7 +44,7 @@ pub(crate) struct Counters {
 #[derive(Default)]
 pub(crate) struct Cursor {
     /// Follows the endpoint of the previous attempt.
-    next: Option<usize>,
+    pub(crate) next: Option<usize>,
     pub(crate) excluded: Vec<SocketAddr>,
 }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::ingress::hosts::{Claim, Hosts, covers_one_label};
 use crate::ingress::nginx::{self, Annotations, Canary, Protection, Routing};
-use crate::ingress::rules::{Syntax, backend_service, check_literal, path_match, paths};
+use crate::ingress::rules::{Syntax, backend_service, check_literal, matcher, paths};
 use crate::ingress::source::{restricts, route_name, settings};
 use crate::ingress::view::View;
 use crate::ingress::{class, foreign};
@@ -38,6 +38,13 @@ pub(super) fn parse(ingress: &Object) -> Result<Parsed<'_>> {
     let (protection, mut routing) = (Protection::parse(all)?, Routing::parse(all)?);
     routing.force_ssl_redirect |= foreign::check(ingress, nginx::is_known)?;
     nginx::client_certificate(all)?;
+    if !protection.access.exempt.is_empty()
+        && (settings.basic_auth.is_some() || settings.forward_auth.is_some())
+    {
+        return Err(Error::invalid(format!(
+            "`satisfy: any` cannot be combined with the authentication of {ROUTE}"
+        )));
+    }
     let mut sample = Route {
         filters: routing.filters.clone(),
         access: protection.access.clone(),
@@ -46,7 +53,7 @@ pub(super) fn parse(ingress: &Object) -> Result<Parsed<'_>> {
     check_route(&sample)?;
     for (_, path) in paths(ingress) {
         if all.uses_regex() {
-            sample.matcher.path = path_match(path, Syntax::Regex);
+            sample.matcher = matcher("", path, Syntax::Regex);
             check_route(&sample)?;
         } else {
             check_literal(path)?;
@@ -157,14 +164,7 @@ impl<'a> Server<'a> {
         }
         self.mains.push(ingress);
         self.has_tls |= has_tls(ingress, host);
-        // For nginx, such a path `/admin` also protects `/admin.php`.
-        let is_string_prefix = |(own, path): (&str, &Value)| {
-            own == host
-                && path["pathType"] == "ImplementationSpecific"
-                && text(path, "path").len() > 1
-        };
-        self.has_regex |= Annotations(ingress).uses_regex()
-            || paths(ingress).any(is_string_prefix) && restricts(ingress);
+        self.has_regex |= Annotations(ingress).uses_regex();
         if !matches!(self.client_certificate, Some(Err(_))) {
             let own = client_certificate(view, ingress)
                 .map_err(|error| error.within(route_name(ingress)))
@@ -355,17 +355,18 @@ impl Translation<'_, '_> {
     fn route(&self) -> Route {
         let syntax = if Annotations(self.ingress).uses_regex() {
             Syntax::Regex
-        } else if self.server.has_regex {
-            Syntax::BesideRegex
+        } else if (self.server.has_regex || self.rule.path["pathType"] == "ImplementationSpecific")
+            && foreign::check(self.ingress, |_| false).is_err()
+            && !settings(self.ingress).is_ok_and(|own| own.strip_prefix.0)
+        {
+            Syntax::Wide
         } else {
             Syntax::Plain
         };
-        let mut route = Route::default();
-        (route.matcher.host, route.matcher.path) = (
-            self.rule.host.to_owned(),
-            path_match(self.rule.path, syntax),
-        );
-        route
+        Route {
+            matcher: matcher(self.rule.host, self.rule.path, syntax),
+            ..Route::default()
+        }
     }
 
     fn block(&mut self) {
@@ -401,6 +402,7 @@ impl Translation<'_, '_> {
             let mut root = route.clone();
             (root.matcher.path, root.filters.redirect) =
                 (PathMatch::Exact("/".into()), Some(redirect));
+            root.matcher.rank = None;
             routes.insert(0, root);
         }
         let is_nginx = class::name(self.ingress).is_some_and(|name| name.contains("nginx"));
@@ -419,12 +421,6 @@ impl Translation<'_, '_> {
             let fallback = route.policy.fallback.take();
             self.builder.apply(self.owner, &mut route, settings, &port);
             route.policy.fallback = route.policy.fallback.take().or(fallback);
-            let is_converted = matches!(route.matcher.path, PathMatch::Regex(_))
-                && !Annotations(self.ingress).uses_regex();
-            if is_converted && route.filters.rewrite.prefix.take().is_some() {
-                route.matcher.path = path_match(self.rule.path, Syntax::Stripped);
-                route.filters.rewrite.template = Some("/$1".into());
-            }
             let mut plain = route.clone();
             if routing.force_ssl_redirect && plain.filters.redirect.is_none() {
                 plain.filters.redirect = Some(Redirect {
@@ -473,6 +469,8 @@ impl Translation<'_, '_> {
             .template
             .take_if(|target| self.rule.path.is_null() || self.rule.path["path"] == *target);
         route.policy.timeout = routing.timeout;
+        route.policy.affinity =
+            nginx::affinity(Annotations(self.ingress), text(self.rule.path, "path"));
         if let Some(name) = routing.default_backend {
             let first = self
                 .view

@@ -1,7 +1,7 @@
 //! The rules in the spec of an Ingress, and what their paths match. Pure.
 
 use orc_base::{Error, Result};
-use orc_host::ingress::table::PathMatch;
+use orc_host::ingress::table::{Matcher, PathMatch};
 use orc_kube::Object;
 use orc_kube::json::{items, text};
 use serde_json::Value;
@@ -40,19 +40,18 @@ pub(super) fn escape(literal: &str) -> String {
         .collect()
 }
 
-/// How a path is compared. The proxy tries expressions before prefixes, so `/(.*)` would take the requests of a
-/// protected `/admin`. As in ingress-nginx, one expression therefore makes expressions of all prefixes of its host.
-#[derive(Clone, Copy, PartialEq)]
+/// How a path is compared.
+#[derive(Clone, Copy)]
 pub(super) enum Syntax {
     Plain,
-    BesideRegex,
-    /// Also beside an expression. The first group is what follows the prefix.
-    Stripped,
+    /// For a protected path, which must cover all that it does in nginx: any case, and `/admin.php` for an
+    /// `ImplementationSpecific` `/admin`.
+    Wide,
     Regex,
 }
 
-/// Longer expressions take precedence, so each form adds ten characters.
-pub(super) fn path_match(path: &Value, syntax: Syntax) -> PathMatch {
+/// The longest path wins. A final wildcard does not count, or `/(.*)` would take the requests of `/api`.
+pub(super) fn matcher(host: &str, path: &Value, syntax: Syntax) -> Matcher {
     let (value, kind) = (text(path, "path"), text(path, "pathType"));
     let is_specific = kind == "ImplementationSpecific";
     let literal = value
@@ -60,18 +59,29 @@ pub(super) fn path_match(path: &Value, syntax: Syntax) -> PathMatch {
         .filter(|_| is_specific)
         .unwrap_or(value);
     let prefix = format!("/{}", literal.trim_matches('/'));
-    PathMatch::Regex(match syntax {
-        Syntax::Regex if kind == "Exact" => format!("(?i)(?:{value})$$"),
-        Syntax::Regex if !path.is_null() => format!("(?i)(?:{value}).*"),
-        _ if kind == "Exact" => return PathMatch::Exact(value.to_owned()),
-        _ if check_literal(path).is_err() => format!("(?i)(?:{value}).*"),
-        Syntax::BesideRegex if prefix != "/" && is_specific && literal == value => {
-            format!("(?i)(?:{}).*", escape(value))
+    let regex = |start: &str, rest: &str| PathMatch::Regex(format!("(?i)(?:{start}){rest}"));
+    let path = match syntax {
+        Syntax::Regex if kind == "Exact" => regex(value, "(?:$)"),
+        Syntax::Regex if !path.is_null() => regex(value, ".*"),
+        _ if kind == "Exact" => PathMatch::Exact(value.to_owned()),
+        _ if check_literal(path).is_err() => regex(value, ".*"),
+        Syntax::Wide if prefix != "/" => {
+            let is_partial = is_specific && prefix == value;
+            regex(&escape(&prefix), if is_partial { ".*" } else { "(/.*)?" })
         }
-        Syntax::BesideRegex if prefix != "/" => format!("(?i){}(/.*)?", escape(&prefix)),
-        Syntax::Stripped => format!("{}(?:/(.*))?", escape(&prefix)),
-        _ => return PathMatch::Prefix(prefix),
-    })
+        _ => PathMatch::Prefix(prefix),
+    };
+    let rank = matches!(path, PathMatch::Regex(_)).then(|| {
+        value
+            .trim_end_matches(|one: char| "/.*+?()|$".contains(one))
+            .len()
+    });
+    Matcher {
+        host: host.to_owned(),
+        path,
+        rank,
+        ..Matcher::default()
+    }
 }
 
 /// Fails for a path that was meant as a regular expression. A final `/*` is the notation of cloud load balancers.

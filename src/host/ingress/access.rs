@@ -28,6 +28,9 @@ pub struct Access {
     pub basic_auth: Option<BasicAuth>,
     /// A service that authorizes each request.
     pub forward_auth: Option<ForwardAuth>,
+    /// These client addresses need neither a password nor that service.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exempt: Vec<AddressRange>,
 }
 
 impl Access {

@@ -94,15 +94,20 @@ pub struct Matcher {
     /// The node's addresses on which it is served. Empty for all.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
+    /// Gives a regular expression the precedence of a prefix of this length. Otherwise it precedes all prefixes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rank: Option<usize>,
 }
 
 impl Matcher {
     /// Among the routes of a host, the greatest wins. This is the Gateway API's order, which includes that of Ingress.
     pub fn precedence(&self) -> impl Ord + use<> {
         let path = match &self.path {
-            PathMatch::Exact(_) => (2, 0),
-            PathMatch::Regex(pattern) => (1, pattern.len()),
-            PathMatch::Prefix(prefix) => (0, prefix.trim_end_matches('/').len()),
+            PathMatch::Exact(_) => (2, 0, 0),
+            PathMatch::Regex(pattern) => self
+                .rank
+                .map_or((1, 0, pattern.len()), |rank| (0, rank, pattern.len())),
+            PathMatch::Prefix(prefix) => (0, prefix.trim_end_matches('/').len(), 0),
         };
         (
             path,
@@ -297,6 +302,19 @@ pub struct Policy {
     pub fallback: Option<Fallback>,
     /// For an internal route: the [`RouteTable::callers`] that may use it. Others get 403.
     pub allow: Option<Vec<String>>,
+    /// Keeps a client on one endpoint of a backend.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub affinity: Option<Affinity>,
+}
+
+/// Session affinity by cookie.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Affinity {
+    /// Its name.
+    pub cookie: String,
+    /// Such as `Path=/; HttpOnly`.
+    pub attributes: String,
 }
 
 /// A token bucket. Requests beyond it get 429.
@@ -389,6 +407,7 @@ mod wire {
                 .map_or(&filters.rewrite, |redirect| &redirect.to);
             if route.access.is_open()
                 && route.matcher.addresses.is_empty()
+                && route.matcher.rank.is_none()
                 && rewrite.template.is_none()
             {
                 return Written::Plain(route);

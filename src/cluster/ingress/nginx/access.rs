@@ -62,10 +62,15 @@ impl<'a> Protection<'a> {
                 "requires backend-protocol HTTPS or GRPCS",
             ));
         }
+        let mut allow_from =
+            ranges("allowlist-source-range")?.or(ranges("whitelist-source-range")?);
+        let authenticates = auth_url.is_some() || all.get("auth-secret").is_some();
+        let exempt = allow_from.take_if(|_| authenticates && all.get("satisfy") == Some("any"));
         Ok(Self {
             annotations: all,
             access: Access {
-                allow_from: ranges("allowlist-source-range")?.or(ranges("whitelist-source-range")?),
+                allow_from,
+                exempt: exempt.unwrap_or_default(),
                 deny_from: ranges("denylist-source-range")?.unwrap_or_default(),
                 max_body_bytes: size
                     .map_err(|error| invalid("proxy-body-size", error))?

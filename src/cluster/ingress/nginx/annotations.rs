@@ -20,7 +20,8 @@ const SUPPORTED: &str = "allowlist-source-range whitelist-source-range denylist-
     x-forwarded-prefix proxy-read-timeout default-backend enable-access-log enable-cors cors-allow-origin \
     cors-allow-methods cors-allow-headers cors-expose-headers cors-allow-credentials cors-max-age \
     canary canary-weight canary-weight-total canary-by-header canary-by-header-value canary-by-header-pattern \
-    canary-by-cookie";
+    canary-by-cookie affinity session-cookie-domain session-cookie-expires session-cookie-max-age \
+    session-cookie-name session-cookie-path session-cookie-samesite session-cookie-secure";
 
 /// These tune nginx itself, or only qualify an annotation that is reported.
 const TUNING: &str = "client-body-buffer-size connection-proxy-header disable-proxy-intercept-errors \
@@ -32,12 +33,11 @@ const TUNING: &str = "client-body-buffer-size connection-proxy-header disable-pr
     proxy-next-upstream-timeout proxy-next-upstream-tries proxy-request-buffering proxy-send-timeout \
     limit-rate-after relative-redirects preserve-trailing-slash ssl-prefer-server-ciphers service-upstream \
     affinity-canary-behavior affinity-mode session-cookie-change-on-failure \
-    session-cookie-conditional-samesite-none session-cookie-domain session-cookie-expires session-cookie-max-age \
-    session-cookie-name session-cookie-path session-cookie-samesite session-cookie-secure upstream-hash-by-subset \
+    session-cookie-conditional-samesite-none upstream-hash-by-subset \
     upstream-hash-by-subset-size use-port-in-redirects";
 
 /// Users would notice that these have no effect, but nobody gains access by it.
-const IGNORED: &str = "affinity upstream-hash-by auth-always-set-cookie auth-request-redirect auth-tls-error-page \
+const IGNORED: &str = "upstream-hash-by auth-always-set-cookie auth-request-redirect auth-tls-error-page \
     custom-http-errors custom-headers mirror-target enable-opentelemetry opentelemetry-trust-incoming-span \
     proxy-cookie-domain proxy-cookie-path proxy-redirect-from proxy-redirect-to limit-allowlist limit-whitelist";
 
@@ -164,8 +164,16 @@ impl<'a> Annotations<'a> {
         let keys = self.0.annotations().into_keys();
         let ignored =
             keys.filter(|key| is_in(&[IGNORED], key) || key.starts_with(PREFIX) && !is_known(key));
-        let any = (self.get("satisfy") == Some("any"))
-            .then(|| invalid("satisfy", "a request must still pass all checks").to_string());
+        let any = (self.get("satisfy") == Some("any")
+            && self.is_set("auth-secret")
+            && self.is_set("auth-url"))
+        .then(|| {
+            invalid(
+                "satisfy",
+                "a client still needs both the password and auth-url",
+            )
+            .to_string()
+        });
         ignored
             .map(|key| format!("annotation {key} has no effect"))
             .chain(any)

@@ -8,4 +8,4 @@ mod routing;
 pub(super) use access::{Protection, client_certificate};
 pub(super) use annotations::{Annotations, is_known};
 pub(super) use canary::Canary;
-pub(super) use routing::{Routing, redirect};
+pub(super) use routing::{Routing, affinity, redirect};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use orc_base::Result;
-use orc_host::ingress::table::{Cors, Filters, Redirect, Rewrite};
+use orc_host::ingress::table::{Affinity, Cors, Filters, Redirect, Rewrite};
 
 use crate::ingress::nginx::annotations::{Annotations, Url, invalid};
 
@@ -86,6 +86,35 @@ impl<'a> Routing<'a> {
             warnings,
         })
     }
+}
+
+/// The session cookie for one of the Ingress's paths.
+pub(crate) fn affinity(all: Annotations<'_>, path: &str) -> Option<Affinity> {
+    all.get("affinity").filter(|kind| *kind == "cookie")?;
+    let get = |name| all.get(&format!("session-cookie-{name}"));
+    let path = Some(path.trim_end_matches(['/', '*']))
+        .filter(|path| !path.is_empty() && !all.uses_regex());
+    let pairs = [
+        ("Path", get("path").or(path).or(Some("/"))),
+        ("Domain", get("domain")),
+        ("Max-Age", get("max-age").or(get("expires"))),
+        ("SameSite", get("samesite")),
+    ];
+    let pairs: String = pairs
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("{name}={}; ", value?)))
+        .collect();
+    // Browsers drop a cookie with `SameSite=None` unless it is secure.
+    let is_secure = all.is_on("session-cookie-secure") || get("samesite") == Some("None");
+    Some(Affinity {
+        cookie: get("name").unwrap_or("INGRESSCOOKIE").to_owned(),
+        attributes: pairs
+            + if is_secure {
+                "Secure; HttpOnly"
+            } else {
+                "HttpOnly"
+            },
+    })
 }
 
 pub(crate) fn redirect(status: u16, host: Option<&str>, path: Option<String>) -> Redirect {
