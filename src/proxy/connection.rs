@@ -161,12 +161,16 @@ impl Server {
             } else {
                 (peer, number)
             };
+            // A pod that dials another node is redirected to this one.
+            let dialled = pod.and_then(|_| rustix::net::sockopt::ip_original_dst(&stream).ok());
             let mut client = Client {
                 state: server.state.clone(),
                 entry,
                 peer,
                 sender: pod.unwrap_or(peer.ip()),
-                local: stream.local_addr().ok()?.ip(),
+                local: dialled
+                    .map_or(stream.local_addr().ok()?, SocketAddr::V4)
+                    .ip(),
                 server_name: None,
                 certificate: None,
                 signals: Arc::default(),

@@ -70,7 +70,7 @@ impl Ports {
             .collect();
         let needed = |port| match port {
             Port::Http if !table.challenges.is_empty() => true,
-            Port::Internal if table.policies.is_some() && orc_base::bridge_net::is_separate() => {
+            Port::Internal if !table.routes.is_empty() && orc_base::bridge_net::is_separate() => {
                 true
             }
             _ => table.routes.iter().any(|route| match route.matcher.entry {

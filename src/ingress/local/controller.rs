@@ -282,7 +282,10 @@ impl HostIngress {
                 .await?;
             state.redirects = !redirects.is_empty();
         }
-        state.proxy.delegate(&*self.machine).await
+        state
+            .proxy
+            .delegate(!state.cluster.table.routes.is_empty(), &*self.machine)
+            .await
     }
 
     pub(super) fn view<'a>(&self, records: &'a Records, containers: &'a Containers) -> View<'a> {

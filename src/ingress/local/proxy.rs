@@ -81,11 +81,13 @@ impl Proxy {
     }
 
     /// Makes the packet filter follow the network policies of the table that is being served.
-    pub(super) async fn delegate(&mut self, machine: &dyn Machine) -> Result<()> {
+    pub(super) async fn delegate(
+        &mut self,
+        has_cluster_routes: bool,
+        machine: &dyn Machine,
+    ) -> Result<()> {
         let mut delegation = Delegation::default();
-        if let Some(table) = self.table()
-            && let Some(policies) = &table.policies
-        {
+        if let Some(table) = self.table().filter(|_| has_cluster_routes) {
             // A port that the proxy could not open is another program's.
             let is_served = |entry: &Entry| {
                 self.traffic.port_errors.is_empty()
@@ -99,8 +101,10 @@ impl Proxy {
                 .ports
                 .extend(ports.filter_map(|(entry, port)| is_served(&entry).then_some(port)));
             delegation.internal_port = self.traffic.internal_port;
-            delegation.callers.extend(policies.egress.keys());
-            delegation.endpoints.extend(policies.ingress.keys());
+            if let Some(policies) = &table.policies {
+                delegation.callers.extend(policies.egress.keys());
+                delegation.endpoints.extend(policies.ingress.keys());
+            }
         }
         if self.delegated.take().as_ref() != Some(&delegation) {
             machine.delegate(delegation.clone()).await?;

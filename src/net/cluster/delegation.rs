@@ -3,7 +3,7 @@
 //! The packet filter sees a route as two connections, neither of which has both ends. So it passes them, but only
 //! for the pods and endpoints whose policies the proxy has. This table classifies, and that of policies decides.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use orc_base::subnet::Subnet;
@@ -11,12 +11,12 @@ use orc_host::ingress::policies::{Delegation, PROXY_GID};
 
 use crate::cluster::overlay::Overlay;
 use crate::cluster::segments::addresses;
-use crate::firewall::ruleset::Field::{Destination, SocketGroup, Source};
+use crate::firewall::ruleset::Field::{self, Destination, SocketGroup, Source};
 use crate::firewall::ruleset::Statement::{
-    Equals, In, LocalDestination, OutBy, SetMark, SourceNat, Spread, ToPort, Within,
+    Equals, In, LocalDestination, OutBy, Redirect, SetMark, SourceNat, Spread, ToPort, Within,
 };
 use crate::firewall::ruleset::{
-    By, Chain, Family, HookKind, HookPoint, Ruleset, Set, Table, Value,
+    By, Chain, Elements, Family, HookKind, HookPoint, MapTo, Ruleset, Set, Table, Type, Value,
 };
 use crate::model::Protocol;
 
@@ -47,10 +47,18 @@ pub(crate) fn render(
     nodes: &BTreeSet<Ipv4Addr>,
     ipv6: bool,
 ) -> Ruleset {
-    if delegation.callers.is_empty() && delegation.endpoints.is_empty() {
+    let has_policies = !(delegation.callers.is_empty() && delegation.endpoints.is_empty());
+    if !has_policies && delegation.ports.is_empty() {
         return Ruleset::default();
     }
     let is_rootless = orc_base::bridge_net::is_separate();
+    if !has_policies && !is_rootless {
+        let tables = (!ipv6 && !overlay.peers.is_empty())
+            .then(|| through_overlay(name, &delegation.ports, overlay));
+        return Ruleset {
+            tables: tables.into_iter().collect(),
+        };
+    }
     let (from_pod, gateway) = (Within(Source, overlay.own.into()), overlay.own.first_host());
     let callers = delegation
         .callers
@@ -72,7 +80,7 @@ pub(crate) fn render(
         .filter(|address| !address.is_unspecified());
     for &port in delegation.ports.iter().filter(|_| is_reachable) {
         let to_port = ToPort(Protocol::Tcp, port);
-        // On its way to another node's proxy, a pod would be masqueraded. Its own node's has the same routes.
+        // Another node's proxy may lack the pod's rules. This one has them, and the same routes.
         let mut destinations = vec![In(vec![Destination], "nodes".into())];
         let target = if is_rootless {
             // Only the internal listener is in the namespace of the bridges.
@@ -142,5 +150,50 @@ pub(crate) fn render(
             sets,
             chains,
         }],
+    }
+}
+
+/// Without policies, a pod only has to keep its address. Its node translates another node's address to that node's
+/// end of the overlay, where it is translated back.
+fn through_overlay(name: &str, ports: &[u16], overlay: &Overlay) -> Table {
+    let outward = overlay
+        .peers
+        .iter()
+        .map(|peer| (peer.address, peer.pods.address()));
+    let pairs: BTreeMap<_, _> = outward
+        .chain([(overlay.own.address(), overlay.address)])
+        .collect();
+    let elements = pairs.into_iter().flat_map(|(from, to)| {
+        ports.iter().map(move |&port| {
+            let key = vec![
+                Value::Address(from.into()),
+                Value::Protocol(Protocol::Tcp),
+                Value::Port(port),
+            ];
+            (key, vec![Value::Address(to.into()), Value::Port(port)])
+        })
+    });
+    let map = Set {
+        name: "listeners".into(),
+        key: vec![Type::Address, Type::Protocol, Type::Port],
+        to: Some(MapTo::Data(vec![Type::Address, Type::Port])),
+        elements: Elements::Data(elements.collect()),
+    };
+    let key = vec![Destination, Field::Protocol, Field::DestinationPort];
+    let rule = vec![
+        Within(Source, overlay.cluster.into()),
+        Redirect(Family::Ip, key, "listeners"),
+    ];
+    Table {
+        family: Family::Ip,
+        name: name.to_owned(),
+        sets: vec![map],
+        chains: vec![Chain::base(
+            "prerouting",
+            HookKind::Nat,
+            HookPoint::Prerouting,
+            AFTER_PUBLISHED,
+            vec![rule],
+        )],
     }
 }

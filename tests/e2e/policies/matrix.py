@@ -3,6 +3,7 @@
     matrix.py create         the pods with their Services and routes, in a dual-stack cluster
     matrix.py apply CASE     replace the policies with those of a seed or a named case, and check them
     matrix.py check CASE     only check them
+    matrix.py detours        with the case `public`, reconfigure the network of a refused pod
 """
 
 import contextlib
@@ -133,11 +134,41 @@ def probes(policies, client, nodes):
             yield packets.Probe(f"{client.name} to {server.name}:{port} by {path}", version, protocol, address, f"{server.name}.test", expected)
 
 
+def detours():
+    server, friend, stranger = PODS[0], PODS[2], PODS[4]
+
+    def ip(pod, arguments):
+        return subprocess.check_output(["nsenter", "-t", pod.pid, "-n", "ip", *arguments.split()], text=True)
+
+    def send(pod, address, source=""):
+        (client,) = packets.sockets(pod.pid, [(6 if ":" in address[0] else 4, "UDP")])
+        client.bind((source, 0))
+        client.sendto(f"{pod.name} {source} {address}".encode(), address)
+
+    (listener,) = packets.sockets(server.pid, [(6, "UDP")])
+    listener.bind(("::", 90))
+    link_local = ip(server, "-br -6 address show dev eth0 scope link").split()[2].split("/")[0]
+    send(stranger, (link_local, 90, 0, int(ip(stranger, "link show eth0").split(":")[0])))
+    ip(stranger, f"address add {friend.addresses[4]} dev lo")
+    send(stranger, (server.addresses[4], 90), friend.addresses[4])
+    ip(stranger, f"address delete {friend.addresses[4]}/32 dev lo")
+    for address in server.addresses.values():
+        ip(stranger, f"route add {address} dev eth0")
+        send(stranger, (address, 90))
+        ip(stranger, f"route delete {address} dev eth0")
+    send(friend, (server.addresses[4], 90))
+    listener.settimeout(30)
+    first = listener.recv(200).decode()
+    assert first.startswith(friend.name), first
+
+
 def main(command, case=None):
     if command == "create":
         return create()
     deadline = time.monotonic() + 45
     outside, nodes = discover()
+    if command == "detours":
+        return detours()
     policies = CASES[case] if case in CASES else model.generate(Random(int(case)), PODS + [outside])
     if command == "apply":
         kubectl("delete networkpolicies -A --all --wait=false")
