@@ -299,6 +299,13 @@ fn container_labels(project: &Project, service: &Service) -> Result<BTreeMap<Str
             .identity_label()
             .map(|value| (orc_identity::LABEL.into(), value)),
     );
+    // The jobs of `run` and `pre_start` have other names, and keep the service's identity.
+    if let Some(mut identity) = orc_identity::Settings::from_labels(&all)? {
+        identity
+            .service
+            .get_or_insert_with(|| orc_base::name::rfc1035_label(&service.name));
+        all.insert(orc_identity::LABEL.into(), identity.label());
+    }
     all.insert(STACK.to_owned(), project.name.clone());
     let depends_on = sidecars::awaited_by_tasks(project, service)?.into_iter();
     let depends_on = depends_on.map(|(name, dependency)| {
