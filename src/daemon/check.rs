@@ -19,7 +19,7 @@ const MAX_BYTES: u64 = 256 << 20;
 const DAMAGED: &str = "damaged";
 
 /// A path whose components may have a `*`, and what follows if such a file is set aside. The first match counts.
-const FILES: [(&str, Option<&str>); 15] = [
+const FILES: [(&str, Option<&str>); 17] = [
     ("compose/handover/*.json", None),
     (
         "compose/history/*.json",
@@ -46,7 +46,9 @@ const FILES: [(&str, Option<&str>); 15] = [
         "identity-ca.pem",
         Some("restart the containers that have an identity"),
     ),
-    ("ingress/*", Some(RECREATED)),
+    ("ingress/account-*", Some(RECREATED)),
+    ("ingress/certificate-*", Some(RECREATED)),
+    ("ingress/orders-*", Some(RECREATED)),
     (
         "usage/current.json",
         Some("restart the daemon; the latest usage is lost"),
