@@ -29,6 +29,22 @@ use crate::{canary, files, logs, one_off};
 
 pub(super) struct HostTarget;
 
+async fn check_identities(work: &Work<'_>) -> Result<()> {
+    // Both earlier releases report this version, and ignore the label.
+    if work
+        .project
+        .services
+        .values()
+        .any(|service| service.identity_label().is_some())
+        && work.host.info().await?.version == "0.1.0"
+    {
+        return Err(orc_base::Error::unsupported(
+            "x-orc-identity needs a daemon of orc 0.3.0 or later",
+        ));
+    }
+    Ok(())
+}
+
 #[async_trait(?Send)]
 impl Target for HostTarget {
     fn location(&self) -> Location {
@@ -45,18 +61,7 @@ impl Target for HostTarget {
         let (Goal::Up(wanted) | Goal::Provide(wanted)) = goal else {
             return plan::plan(work.project, seen, goal);
         };
-        // Both earlier releases report this version, and ignore the label.
-        if work
-            .project
-            .services
-            .values()
-            .any(|service| service.identity_label().is_some())
-            && work.host.info().await?.version == "0.1.0"
-        {
-            return Err(orc_base::Error::unsupported(
-                "x-orc-identity needs a daemon of orc 0.3.0 or later",
-            ));
-        }
+        check_identities(work).await?;
         let (project, warnings) = files::on_host(work, wanted).await?;
         let mut plan = plan::plan(&project, seen, goal)?;
         plan.warnings.extend(warnings);
@@ -164,6 +169,7 @@ impl Attached for HostTarget {
         detach: bool,
         quiet_pull: bool,
     ) -> Outcome {
+        check_identities(work).await?;
         one_off::run(work, service, &options, detach, quiet_pull).await
     }
 }
