@@ -6,6 +6,7 @@ use crate::support::lab::Lab;
 #[test]
 fn restrictions_take_effect_or_block_their_routes() {
     let sessions = [
+        "$ unset ORC_PREVIOUS",
         include_str!("ingress/prelude.txt"),
         include_str!("ingress/nginx.txt"),
         include_str!("ingress/gateway.txt"),

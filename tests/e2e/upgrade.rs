@@ -187,12 +187,11 @@ fn shared_networks_and_ports_survive_an_upgrade() {
 #[test]
 #[ignore = "run `make upgrade`"]
 fn shared_host_names_survive_an_upgrade() {
-    let sessions = [
-        "$ FIRST=$ORC_PREVIOUS",
-        include_str!("ingress/prelude.txt"),
-        include_str!("ingress/upgrade.txt"),
-    ];
-    super::routes::play(&Lab::new("upgrade-hosts"), &sessions);
+    replay_upgrade(
+        &Lab::new("upgrade-hosts"),
+        "work",
+        &["routes/prelude", "ingress/prelude", "ingress/upgrade"],
+    );
 }
 
 #[test]
