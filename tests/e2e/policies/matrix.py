@@ -138,7 +138,7 @@ def detours():
     server, friend, stranger = PODS[0], PODS[2], PODS[4]
 
     def ip(pod, arguments):
-        return subprocess.check_output(["nsenter", "-t", pod.pid, "-n", "ip", *arguments.split()], text=True)
+        return subprocess.check_output(["nsenter", "-t", pod.pid, "-n", "ip", *arguments.split()], text=True, stderr=subprocess.PIPE)
 
     def send(pod, address, source=""):
         (client,) = packets.sockets(pod.pid, [(6 if ":" in address[0] else 4, "UDP")])
