@@ -2,6 +2,8 @@
 
 pub(crate) mod acme;
 
+use std::collections::BTreeMap;
+
 use orc_base::{Error, Result};
 use orc_host::ingress::access::AddressRange;
 use orc_host::ingress::table::RouteTable;
@@ -46,6 +48,8 @@ pub struct Config {
     pub proxy_protocol: Option<Vec<AddressRange>>,
     /// See [`RouteTable::access_log`].
     pub access_log: Option<bool>,
+    /// By a host name of this node's own projects, the cluster's namespaces that may use it too.
+    pub share_hosts: BTreeMap<String, Vec<String>>,
 }
 
 impl Default for Config {
@@ -62,6 +66,7 @@ impl Default for Config {
             trusted_proxies: None,
             proxy_protocol: None,
             access_log: None,
+            share_hosts: BTreeMap::new(),
         }
     }
 }

@@ -3,6 +3,7 @@
 mod api;
 mod containers;
 mod controller;
+mod hosts;
 mod machine;
 mod ports;
 mod proxy;

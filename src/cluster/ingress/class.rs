@@ -117,5 +117,14 @@ pub(super) fn parse_config(class: &Object) -> Result<Config> {
     let value = orc_kube::json::from_yaml(text).map_err(Error::invalid);
     value
         .and_then(|value| Config::parse(&value))
+        .and_then(|config| {
+            if config.share_hosts.is_empty() {
+                Ok(config)
+            } else {
+                Err(Error::invalid(
+                    "share-hosts belongs in the configuration of a node's daemon",
+                ))
+            }
+        })
         .map_err(|error| error.within(format!("annotation {CONTROLLER} of IngressClass {NAME}")))
 }

@@ -49,6 +49,9 @@ impl Ingress for HostIngress {
     async fn set_routes(&self, project: &str, services: &RouteChanges) -> Result<()> {
         let mut state = self.state.lock().await;
         let mut records = state.records.clone().map_err(Error::unavailable)?;
+        if records.services.is_empty() {
+            records.inherited.get_or_insert_default();
+        }
         let mut changed = Vec::new();
         for (service, routes) in services {
             let name = format!("{project}/{service}");
@@ -94,6 +97,13 @@ impl Ingress for HostIngress {
             .extend(traffic.port_errors.iter().chain(&traffic.errors).cloned());
         for route in &mut report.routes {
             route.traffic = traffic.routes.get(&route.name).cloned().unwrap_or_default();
+            let refusals = state
+                .refusals
+                .iter()
+                .filter(|((name, _), _)| *name == route.name);
+            route
+                .errors
+                .extend(refusals.map(|(_, reason)| reason.clone()));
         }
         let endpoints = ports::endpoints(&state.proxy);
         drop(state);
@@ -226,12 +236,22 @@ impl HostIngress {
         }
         let containers = self.look().await?;
         let view = self.view(records, &containers);
-        let mut builder = Builder::new(&view, &state.cluster.table.routes);
         let others = view
             .served()
             .into_iter()
             .filter(|name| !changed.iter().any(|own| own == name));
-        for name in others.chain(changed.iter().map(String::as_str)) {
+        let services: Vec<&str> = others.chain(changed.iter().map(String::as_str)).collect();
+        let (cluster, refusals) = self.admit(&state.cluster.table, records, &services);
+        if let Some((route, host)) = refusals
+            .keys()
+            .find(|key| !state.past_refusals.contains_key(*key))
+        {
+            return Err(Error::conflict(format!(
+                "the host {host} is already routed to {route} in the cluster: use another host, or list that namespace under `ingress.share-hosts` in the daemon's configuration"
+            )));
+        }
+        let mut builder = Builder::new(&view, &cluster.routes);
+        for name in services {
             view.add(&mut builder, name);
         }
         let (table, report) = builder.finish(None);

@@ -27,6 +27,7 @@ use crate::canary::Trial;
 use crate::certificates::Issuer;
 use crate::config::Config;
 use crate::local::containers::{Containers, holds_routes, is_ready, is_starting};
+use crate::local::hosts::{Hosts, Refusals};
 use crate::local::machine::Machine;
 use crate::local::ports::{self, PortCheck};
 use crate::local::proxy::Proxy;
@@ -49,6 +50,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_POLL: Duration = Duration::from_millis(10);
 /// The pause after a failed step of a canary update.
 const UPDATE_RETRY: Duration = Duration::from_secs(5);
+/// How long after the daemon's start the cluster's first table is taken to date from before an upgrade.
+const INHERIT_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The ingress of one host.
 pub struct HostIngress {
@@ -65,6 +68,9 @@ pub struct HostIngress {
     /// A request has begun to wait.
     pub(super) demand: Notify,
     config: Config,
+    started: Time,
+    /// A proxy ran before this daemon, so the run root has the cluster's table if there is one.
+    had_proxy: bool,
     /// The IDs of the containers that are being stopped, and the services that are being stopped or started.
     busy: std::sync::Mutex<BTreeSet<String>>,
     tasks: Tasks,
@@ -77,6 +83,9 @@ pub(super) struct State {
     pub(super) containers: Containers,
     pub(super) proxy: Proxy,
     pub(super) report: RouteReport,
+    pub(super) refusals: Refusals,
+    /// Also the earlier ones of routes that still exist. These must not keep a project from coming back.
+    pub(super) past_refusals: Refusals,
     /// By service, with the ID of the version's first container.
     pub(super) trials: BTreeMap<String, (String, Trial)>,
     activity: BTreeMap<String, Activity>,
@@ -131,6 +140,8 @@ impl HostIngress {
             containers: Containers::default(),
             proxy: Proxy::new(store.socket()),
             report: RouteReport::default(),
+            refusals: Refusals::new(),
+            past_refusals: Refusals::new(),
             trials: BTreeMap::new(),
             activity: BTreeMap::new(),
             issuer: Issuer::new(Arc::new(store.clone())),
@@ -144,6 +155,8 @@ impl HostIngress {
             demand: Notify::new(),
             busy: Default::default(),
             tasks: Tasks::default(),
+            started: clock.now(),
+            had_proxy: store.socket().exists(),
             host,
             machine,
             clock,
@@ -230,9 +243,44 @@ impl HostIngress {
         Ok(Containers::new(all, self.host.list_networks().await?))
     }
 
+    /// Records once which hosts the projects of an earlier release shared with the cluster.
+    async fn inherit_hosts(&self, state: &mut State) -> Result<()> {
+        let records = match &mut state.records {
+            Ok(records) if records.inherited.is_none() && !records.services.is_empty() => records,
+            _ => return Ok(()),
+        };
+        let mut routes = &state.cluster.table.routes[..];
+        if self.clock.now().since(self.started) > INHERIT_TIMEOUT {
+            routes = &[];
+        } else if routes.is_empty() && !self.had_proxy && self.machine.is_in_cluster().await {
+            return Ok(());
+        }
+        let all: Vec<&str> = records.services.keys().map(String::as_str).collect();
+        let inherited = hosts(records, &all).inherit(routes);
+        records.inherited = Some(inherited);
+        self.store.save_records(records).await
+    }
+
+    /// The part of the cluster's table that may be served beside these services.
+    pub(super) fn admit(
+        &self,
+        cluster: &RouteTable,
+        records: &Records,
+        services: &[&str],
+    ) -> (RouteTable, Refusals) {
+        hosts(records, services).admit(
+            cluster,
+            &self.config.share_hosts,
+            records.inherited.as_ref(),
+        )
+    }
+
     /// Brings the proxy up to date. With `is_stale`, it first looks at the containers.
     pub(super) async fn reconcile(&self, state: &mut State, is_stale: bool) -> Result<()> {
         let now = self.clock.now();
+        if let Err(error) = self.inherit_hosts(state).await {
+            tracing::warn!(%error, "store the hosts that are shared with the cluster");
+        }
         let none = Records::default();
         let records = state.records.as_ref().unwrap_or(&none);
         let is_called = |table: &RouteTable| {
@@ -249,8 +297,16 @@ impl HostIngress {
         state.proxy.observe().await;
         let mut view = self.view(records, &state.containers);
         view.judge(&mut state.trials, &state.proxy);
-        let mut builder = Builder::new(&view, &state.cluster.table.routes);
-        for name in view.served() {
+        let served = view.served();
+        let (cluster, refusals) = self.admit(&state.cluster.table, records, &served);
+        let routes = &state.cluster.table.routes;
+        state
+            .past_refusals
+            .retain(|(name, _), _| routes.iter().any(|route| route.name == *name));
+        state.past_refusals.extend(refusals.clone());
+        state.refusals = refusals;
+        let mut builder = Builder::new(&view, &cluster.routes);
+        for name in served {
             view.add(&mut builder, name);
         }
         state
@@ -268,7 +324,7 @@ impl HostIngress {
         state.report = report;
         let redirects = state.containers.redirects(&table, &state.cluster.table);
         let challenges = table.challenges.clone();
-        merge(&mut table, state.cluster.table.clone());
+        merge(&mut table, cluster);
         self.config.configure(&mut table);
         if is_called(&table) {
             table.callers = state.containers.callers();
@@ -502,6 +558,18 @@ pub(super) fn parse(settings: &serde_json::Value) -> Vec<RouteSettings> {
     RouteSettings::parse_all(settings).unwrap_or_default()
 }
 
+fn hosts<'a>(records: &Records, services: &[&'a str]) -> Hosts<'a> {
+    let mut hosts = Hosts::default();
+    for &name in services {
+        let (project, _) = name.split_once('/').unwrap_or_default();
+        let routes = parse(&records.services[name].routes.settings);
+        for host in routes.into_iter().filter_map(|route| route.host) {
+            hosts.add(host, project);
+        }
+    }
+    hosts
+}
+
 /// The traffic of a service's upstreams whose names end in `suffix`.
 fn upstreams<'a>(
     proxy: &'a Proxy,
@@ -530,8 +598,12 @@ fn merge(own: &mut RouteTable, cluster: RouteTable) {
     own.routes.extend(routes);
     sort(&mut own.routes);
     own.upstreams.extend(upstreams);
-    own.certificates.extend(certificates);
-    own.challenges.extend(challenges);
+    for (host, pair) in certificates {
+        own.certificates.entry(host).or_insert(pair);
+    }
+    for (token, response) in challenges {
+        own.challenges.entry(token).or_insert(response);
+    }
     own.policies = policies;
     own.otlp_endpoint = otlp_endpoint;
     own.trusted_proxies = trusted_proxies;

@@ -15,6 +15,7 @@ use orc_identity::Authority;
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::Vault;
+use crate::local::hosts::Inherited;
 
 const FORMAT: Format = Format {
     name: "routes",
@@ -28,6 +29,9 @@ const MAX_BYTES: u64 = 64 << 20;
 pub(super) struct Records {
     /// By `PROJECT/SERVICE`.
     pub(super) services: BTreeMap<String, Record>,
+    /// `None` until this release has compared the routes of an earlier one with the cluster's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) inherited: Option<Inherited>,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -166,6 +170,7 @@ fn reads_format_1() {
     );
     assert_eq!(record.idle.len(), 1);
     assert!(record.routes.secrets["users"].starts_with("ann:"));
+    assert_eq!(records.inherited, None);
 }
 
 #[test]

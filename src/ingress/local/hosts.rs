@@ -1,0 +1,116 @@
+//! Keeps the cluster's routes and certificates away from the host names of a node's own projects. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::name::rfc1035_label;
+use orc_host::ingress::table::{Entry, Route, RouteTable};
+
+/// By host, the namespaces that may use it. Either can be `*`.
+type Grants = BTreeMap<String, Vec<String>>;
+/// By a project's host, the namespace and host of each cluster route that served it before hosts had owners.
+pub(super) type Inherited = BTreeMap<String, BTreeSet<(String, String)>>;
+/// Why cluster routes are not served, by their name and host.
+pub(super) type Refusals = BTreeMap<(String, String), String>;
+
+/// The projects that use each host.
+#[derive(Default)]
+pub(super) struct Hosts<'a>(BTreeMap<String, Vec<&'a str>>);
+
+impl<'a> Hosts<'a> {
+    pub(super) fn add(&mut self, host: String, project: &'a str) {
+        self.0.entry(host).or_default().push(project);
+    }
+
+    /// The host or wildcard of a project that includes `name`.
+    fn owner(&self, name: &str) -> Option<&String> {
+        let name = name.trim_end_matches('.');
+        let wildcard = || {
+            self.0
+                .get_key_value(&format!("*.{}", name.split_once('.')?.1))
+        };
+        Some(self.0.get_key_value(name).or_else(wildcard)?.0)
+    }
+
+    /// The hosts whose unmatched requests a rule for `name` could get.
+    fn below(&self, name: &str) -> Vec<&String> {
+        let is_below = |host: &&String| name.is_empty() || covers(name, host);
+        self.0.keys().filter(is_below).collect()
+    }
+
+    pub(super) fn inherit(&self, routes: &[Route]) -> Inherited {
+        let mut all = Inherited::new();
+        for route in routes.iter().filter(|route| is_public(route)) {
+            let name = &route.matcher.host;
+            for host in self.below(name).into_iter().chain(self.owner(name)) {
+                all.entry(host.clone()).or_default().insert(user(route));
+            }
+        }
+        all
+    }
+
+    /// The part of the cluster's table that this node serves.
+    pub(super) fn admit(
+        &self,
+        cluster: &RouteTable,
+        grants: &Grants,
+        inherited: Option<&Inherited>,
+    ) -> (RouteTable, Refusals) {
+        let is_shared = |host: &str, route: &Route| {
+            let user = user(route);
+            let (namespace, name) = &user;
+            let is_granted = grants.iter().any(|(pattern, users)| {
+                (covers(pattern, host) || pattern == name)
+                    && users.iter().any(|one| one == namespace || one == "*")
+            });
+            let earlier = inherited.and_then(|all| all.get(host));
+            // A handover moves a project to the namespace of its name.
+            self.0[host]
+                .iter()
+                .any(|project| rfc1035_label(project) == *namespace)
+                || is_granted
+                || !grants.contains_key(host) && earlier.is_some_and(|users| users.contains(&user))
+        };
+        let (mut table, mut refusals) = (cluster.clone(), Refusals::new());
+        table.routes.retain_mut(|route| {
+            if !is_public(route) {
+                return true;
+            }
+            let (namespace, name) = user(route);
+            if let Some(host) = self.owner(&name).filter(|host| !is_shared(host, route)) {
+                let project = self.0[host][0];
+                let reason = format!(
+                    "the host {host} belongs to this node's project {project}: use another host, or add `\"share-hosts\": {{\"{name}\": [\"{namespace}\"]}}` to `ingress` in the daemon's configuration"
+                );
+                refusals.insert((route.name.clone(), name), reason);
+                return false;
+            }
+            for host in self.below(&name) {
+                if !is_shared(host, route) {
+                    route.except_hosts.push(host.clone());
+                }
+            }
+            true
+        });
+        table.certificates.retain(|name, _| {
+            let mut served = table.routes.iter().filter(|route| is_public(route));
+            self.owner(name).is_none() || served.any(|route| covers(name, &route.matcher.host))
+        });
+        (table, refusals)
+    }
+}
+
+fn is_public(route: &Route) -> bool {
+    !matches!(route.matcher.entry, Entry::Internal(_))
+}
+
+/// The namespace and host of a cluster's route.
+fn user(route: &Route) -> (String, String) {
+    let namespace = route.name.split('/').nth(1).unwrap_or_default();
+    (namespace.to_owned(), route.matcher.host.clone())
+}
+
+fn covers(pattern: &str, host: &str) -> bool {
+    pattern
+        .strip_prefix('*')
+        .map_or(pattern == host, |suffix| host.ends_with(suffix))
+}
