@@ -24,6 +24,9 @@ mknod -m 666 dev/fuse c 10 229
 mount --bind dev/tun /dev/net/tun
 mount --bind dev/fuse /dev/fuse
 
+# A run root there would be shared with other tests.
+mount -t tmpfs tmpfs /dev/shm
+
 # The host's own network.
 ip link add uplink type veth peer name router
 ip address add 192.0.2.10/24 dev uplink
@@ -34,7 +37,7 @@ ip address add 2001:db8::10/64 dev uplink nodad
 ip route add default via 2001:db8::1
 
 if [ "${1:-}" = shared ]; then
-    for directory in /dev/shm /etc/ufw; do mount -t tmpfs tmpfs $directory; done
+    mount -t tmpfs tmpfs /etc/ufw
     mount -t tmpfs -o mode=755 tmpfs /run
     chown 4321 etc/group
     runtime=
