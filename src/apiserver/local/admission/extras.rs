@@ -1,6 +1,7 @@
 //! The Pod Security levels for `orc.dev/extras`, whose options nodes apply like a pod's own fields.
 
 use orc_host::container::{ContainerSpec, Mount, Resources};
+use orc_host::exec::ExecSpec;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_kube::Object;
 use orc_kube::json::{fields, items};
@@ -9,15 +10,42 @@ use orc_swarm::keys::EXTRAS;
 use orc_swarm::ownership::namespaces_of;
 use serde_json::Value;
 
-/// Container options that are harmless, or whose values [`is_confined`] checks.
+/// Container options that are harmless, or whose values [`baseline`] checks.
 const OPTIONS: &str = "annotations anonymous_volumes command entrypoint env groups healthcheck init labels log mounts \
     no_new_privileges platform resources stop_signal ulimits user";
 const TMPFS_OPTIONS: &str = "exec gid mode nodev noexec nosuid nr_inodes ro rw size uid";
 /// Other drivers connect from the host's network.
 const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
 
-/// Whether the extras violate `baseline`. Invalid ones do.
-pub(super) fn has_host_access(pod: &Object) -> bool {
+/// The name of each check of `baseline`, and whether the extras violate it.
+pub(super) fn baseline(pod: &Object) -> [(&'static str, bool); 4] {
+    let is_allowed = |ulimit: &str| is_in("core nofile nproc stack", ulimit);
+    [
+        ("host access in orc.dev/extras", has_host_access(pod)),
+        (
+            "privileged hook",
+            any(pod, |one| hooks(one).any(|hook| hook.privileged)),
+        ),
+        (
+            "forbidden log driver",
+            any(pod, |one| {
+                !LOG_DRIVERS.contains(&one.container.log.driver.as_str())
+            }),
+        ),
+        (
+            "forbidden ulimits",
+            any(pod, |one| {
+                !one.container
+                    .ulimits
+                    .iter()
+                    .all(|limit| is_allowed(&limit.name))
+            }),
+        ),
+    ]
+}
+
+/// Invalid extras count as host access.
+fn has_host_access(pod: &Object) -> bool {
     let Some(text) = pod.annotation(EXTRAS) else {
         return false;
     };
@@ -27,15 +55,8 @@ pub(super) fn has_host_access(pod: &Object) -> bool {
             && fields(one, "container").all(|(key, value)| value.is_null() || is_in(OPTIONS, key))
     };
     !items(&raw, "beside").iter().chain([&raw]).all(is_known)
-        || any(pod, |one| {
-            !is_confined(&one.container, pod.namespace())
-                || one
-                    .hooks
-                    .post_start
-                    .iter()
-                    .chain(&one.hooks.pre_stop)
-                    .any(|hook| hook.privileged)
-        })
+        || serde_json::from_str::<Extras>(text).is_err()
+        || any(pod, |one| !is_confined(&one.container, pod.namespace()))
 }
 
 /// Whether they could override `runAsNonRoot`, which violates `restricted`.
@@ -43,19 +64,18 @@ pub(super) fn sets_user(pod: &Object) -> bool {
     any(pod, |one| {
         one.container.user.is_some()
             || !one.container.groups.is_empty()
-            || one
-                .hooks
-                .post_start
-                .iter()
-                .chain(&one.hooks.pre_stop)
-                .any(|hook| hook.user.is_some())
+            || hooks(one).any(|hook| hook.user.is_some())
     })
+}
+
+fn hooks(extras: &Extras) -> impl Iterator<Item = &ExecSpec> {
+    extras.hooks.post_start.iter().chain(&extras.hooks.pre_stop)
 }
 
 fn any(pod: &Object, violates: impl Fn(&Extras) -> bool) -> bool {
     pod.annotation(EXTRAS).is_some_and(|text| {
         let main = serde_json::from_str::<Extras>(text).ok();
-        main.is_none_or(|main| main.beside.iter().chain([&main]).any(violates))
+        main.is_some_and(|main| main.beside.iter().chain([&main]).any(violates))
     })
 }
 
@@ -80,11 +100,6 @@ fn is_confined(container: &ContainerSpec, namespace: &str) -> bool {
         ..Resources::default()
     };
     container.resources == harmless
-        && LOG_DRIVERS.contains(&container.log.driver.as_str())
-        && container
-            .ulimits
-            .iter()
-            .all(|limit| is_in("core nofile nproc stack", &limit.name))
         && container.mounts.iter().all(|mount| match mount {
             Mount::Bind { .. } => false,
             Mount::Image { .. } => true,

@@ -117,7 +117,10 @@ fn failed_checks(level: Option<&str>, pod: &Object) -> Option<(&'static str, Str
     let stricter = restricted(pod)
         .into_iter()
         .filter(|_| level == "restricted");
-    let checks = baseline(pod).into_iter().chain(stricter);
+    let checks = baseline(pod)
+        .into_iter()
+        .chain(extras::baseline(pod))
+        .chain(stricter);
     let violations: Vec<&str> = checks
         .filter(|(_, violated)| *violated)
         .map(|(name, _)| name)
@@ -206,7 +209,7 @@ fn apparmor_annotations(pod: &Object) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// The name of each check, and whether the pod violates it.
-fn baseline(pod: &Object) -> [(&'static str, bool); 12] {
+fn baseline(pod: &Object) -> [(&'static str, bool); 11] {
     let spec = pod.at(&["spec"]).unwrap_or(&Value::Null);
     let contexts = || {
         containers(pod)
@@ -276,10 +279,6 @@ fn baseline(pod: &Object) -> [(&'static str, bool); 12] {
             "forbidden sysctls",
             items(&spec["securityContext"]["sysctls"])
                 .any(|one| !is_safe_sysctl(orc_kube::json::text(one, "name"))),
-        ),
-        (
-            "host access in orc.dev/extras",
-            extras::has_host_access(pod),
         ),
     ]
 }
