@@ -233,7 +233,10 @@ fn screen(
     if let (Some(allowed), Entry::Internal(_)) = (&policy.allow, &exchange.client.entry)
         && !caller.is_some_and(|caller| allowed.iter().any(|name| caller == name))
     {
-        return Some(response::own(StatusCode::FORBIDDEN));
+        return Some(response::refusal(
+            StatusCode::FORBIDDEN,
+            "the calling service is not in the route's allow list",
+        ));
     }
     let seconds = route
         .shared

@@ -215,7 +215,7 @@ pub(crate) fn text(status: StatusCode, body: String) -> Response<ResponseBody> {
 /// The proxy's own response. It never quotes the request.
 pub(crate) fn own(status: StatusCode) -> Response<ResponseBody> {
     let reason = match status.as_u16() {
-        403 => ": the calling service is not in the route's allow list",
+        403 => ": a NetworkPolicy refuses this client",
         404 => ": no route matches the host and path",
         500 => ": the route has no valid backend",
         502 => ": the service refused the connection or sent no valid response",
