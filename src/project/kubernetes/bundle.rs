@@ -13,6 +13,7 @@ use orc_compose::stack::contents::Contents;
 use orc_compose::stack::lower::Given;
 use orc_compose::state::labels;
 use orc_host::container::Mount;
+use orc_host::ingress::settings::ROUTE;
 use orc_host::swarm::{ServiceMode, ServiceSpec, SourceKind};
 use orc_kube::Object;
 use orc_swarm::lower::export::{self, compose_name};
@@ -276,6 +277,11 @@ impl Builder<'_> {
         let sidecars = spec.task.beside.iter();
         let sidecars = sidecars.map(|one| &project.services[compose_name(spec, &one.name)]);
         for (index, service) in std::iter::once(service).chain(sidecars).enumerate() {
+            let mut labels = service.deploy.iter().flat_map(|deploy| &deploy.labels);
+            if service.route.is_some() || labels.any(|(key, _)| key == ROUTE) {
+                let text = "ignored, including its access control: write an Ingress for a host, and a NetworkPolicy for `allow`";
+                self.warnings.service(&service.name, "x-orc-route", text);
+            }
             containers[index]["imagePullPolicy"] = match service.pull_policy.as_deref() {
                 Some("always") => "Always".into(),
                 Some("never") => "Never".into(),
