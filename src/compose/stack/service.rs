@@ -75,7 +75,9 @@ pub(super) fn service(
             (format!("{}{key}", autoscale::PREFIX), value)
         }));
     }
-    if !lower::routes::routes(project, service)?.is_empty() {
+    let declared = lower::routes::routes(project, service)?;
+    if !declared.is_empty() {
+        sidecars::check_routes(project, service, &declared, stack)?;
         let mut routes = service.route.clone().unwrap_or_default();
         for key in secret_names(&mut routes) {
             let name = sources.named.get(&(SourceKind::Secret, key.clone()));

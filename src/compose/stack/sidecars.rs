@@ -4,9 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
+use orc_host::ingress::settings::RouteSettings;
 
 use crate::model::Project;
 use crate::model::service::{Condition, Dependency, Service};
+use crate::stack::model::Stack;
 use crate::stack::position::refusal;
 
 /// The service that has the tasks in which one runs: itself, unless it shares the network of another.
@@ -29,6 +31,28 @@ pub(super) fn is_inside(project: &Project, service: &Service, mode: &str) -> boo
     let other = mode.strip_prefix("service:");
     let other = other.and_then(|name| project.services.get(name));
     other.is_some_and(|other| main(project, other).name == main(project, service).name)
+}
+
+/// A cluster does not serve the routes of a sidecar. Refuses those with access control, and warns about others.
+pub(super) fn check_routes(
+    project: &Project,
+    service: &Service,
+    routes: &[RouteSettings],
+    stack: &mut Stack,
+) -> Result<()> {
+    let main = &main(project, service).name;
+    if *main == service.name {
+        return Ok(());
+    }
+    let text = format!("a sidecar has no routes on a cluster: move them to `{main}`");
+    if routes
+        .iter()
+        .any(|route| route.is_protected() || route.allow.is_some())
+    {
+        return Err(Error::unsupported(format!("x-orc-route: {text}")));
+    }
+    stack.warn(&service.name, "x-orc-route", &format!("ignored: {text}"));
+    Ok(())
 }
 
 /// These services with what they need, and with all that runs in the same tasks.
