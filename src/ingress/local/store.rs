@@ -207,3 +207,10 @@ fn reads_the_network_policies_of_cluster_routes() {
         [true, true, false]
     );
 }
+
+#[test]
+fn reads_the_hosts_that_were_shared_with_the_cluster() {
+    let stored = include_str!("../../../tests/fixtures/optional-members/inherited-hosts.json");
+    let records: Records = serde_json::from_str(stored).unwrap();
+    assert_eq!(serde_json::to_string(&records).unwrap(), stored.trim_end());
+}

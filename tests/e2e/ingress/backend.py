@@ -19,7 +19,11 @@ NAMES = {8001: "blue", 8002: "green", 8003: "tls"}
 
 class Echo(BaseHTTPRequestHandler):
     def do_GET(self):
+        if self.path == "/hang":
+            self.rfile.read(1)
+            return
         words = [NAMES[self.server.server_address[1]], self.path, self.headers["X-User"]]
+        words += [self.headers[name] for name in self.headers.get_all("Echo", [])]
         if isinstance(self.connection, ssl.SSLSocket) and self.connection.getpeercert():
             words.append("mutual")
         body = (" ".join(filter(None, words)) + "\n").encode()
@@ -29,6 +33,9 @@ class Echo(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def do_POST(self):
+        self.send_error(403)
 
 
 class Streams(grpc.GenericRpcHandler):
