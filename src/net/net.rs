@@ -25,7 +25,7 @@ use crate::cluster::partition::Cut;
 use crate::cluster::segments::{self, Segment};
 use crate::cluster::wireguard::userspace::Userspace;
 use crate::cluster::wireguard::{self, guard};
-use crate::cluster::{client_tunnel, delegation, policies, services};
+use crate::cluster::{client_tunnel, delegation, policies, routed_calls, services};
 use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
@@ -604,6 +604,7 @@ async fn keep_rules(
         segments::table(&table),
         policies::table(&table),
         delegation::table(&table),
+        routed_calls::table(&table),
         client_tunnel::table(&table),
         guard::table(&table),
         table,

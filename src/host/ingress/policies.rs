@@ -2,7 +2,7 @@
 //! connected directly.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 
 use orc_base::subnet::Subnet;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,8 @@ pub struct Delegation {
     pub ports: Vec<u16>,
     /// The port for intercepted calls.
     pub internal_port: Option<u16>,
+    /// The addresses of those calls, by upstream.
+    pub intercepted: Vec<Vec<SocketAddrV4>>,
     /// The keys of [`RoutePolicies::egress`].
     pub callers: BTreeSet<Ipv4Addr>,
     /// The keys of [`RoutePolicies::ingress`].

@@ -1,5 +1,6 @@
 //! Keeps a proxy running exactly while there are routes.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -101,6 +102,20 @@ impl Proxy {
                 .ports
                 .extend(ports.filter_map(|(entry, port)| is_served(&entry).then_some(port)));
             delegation.internal_port = self.traffic.internal_port;
+            for upstream in table
+                .upstreams
+                .values()
+                .filter(|one| !one.intercept.is_empty())
+            {
+                let addresses = upstream
+                    .intercept
+                    .iter()
+                    .filter_map(|address| match address {
+                        SocketAddr::V4(address) => Some(*address),
+                        SocketAddr::V6(_) => None,
+                    });
+                delegation.intercepted.push(addresses.collect());
+            }
             if let Some(policies) = &table.policies {
                 delegation.callers.extend(policies.egress.keys());
                 delegation.endpoints.extend(policies.ingress.keys());

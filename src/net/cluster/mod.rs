@@ -7,6 +7,7 @@ pub mod overlay;
 pub mod partition;
 pub mod policies;
 mod private_key;
+pub(crate) mod routed_calls;
 pub mod segments;
 pub mod services;
 pub mod vip;

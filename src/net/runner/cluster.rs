@@ -14,7 +14,7 @@ use crate::cluster::overlay::{self, Overlay, Transport};
 use crate::cluster::partition::{self, Cut};
 use crate::cluster::segments::{self, Own, Segment};
 use crate::cluster::wireguard::{self, guard};
-use crate::cluster::{client_tunnel, delegation, ipv6, policies, services};
+use crate::cluster::{client_tunnel, delegation, ipv6, policies, routed_calls, services};
 use crate::dns::cluster::{Cluster, ClusterNames};
 use crate::firewall::rules;
 use crate::firewall::ruleset::{Family, Ruleset};
@@ -242,7 +242,19 @@ impl Runner {
                 .unwrap_or_default()
         })?;
         self.published = published;
-        Ok(())
+        self.set_routed_call_rules()
+    }
+
+    pub(super) fn set_routed_call_rules(&mut self) -> Result<()> {
+        let own = self.own_pods();
+        let Some((delegation, segments)) = self.delegation.as_ref().zip(self.segments.as_ref())
+        else {
+            return Ok(());
+        };
+        let table = routed_calls::table(&self.settings.table);
+        let rules = own
+            .map(|own| routed_calls::render(&table, &delegation.intercepted, segments, own.pods));
+        self.nft.update(&table, rules.unwrap_or_default())
     }
 
     /// Updates the rules of segments after the services changed.
@@ -327,6 +339,7 @@ impl Runner {
         }
         self.delegation = Some(delegation);
         self.set_delegation_rules()
+            .and_then(|()| self.set_routed_call_rules())
             .inspect_err(|_| self.delegation = None)
     }
 

@@ -18,6 +18,7 @@ impl Runner {
     pub(crate) fn change_endpoints(&mut self, changes: &EndpointChanges) -> Result<()> {
         let changed = self
             .change_segments_and_names(changes)
+            .and_then(|()| self.set_routed_call_rules())
             .and_then(|()| self.change_services(changes));
         // The kernel's state is unknown, so the next full update must not be skipped.
         changed.inspect_err(|_| (self.services, self.segments) = (None, None))

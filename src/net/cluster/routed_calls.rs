@@ -1,0 +1,90 @@
+//! Keeps an internal route from leading into another overlay network. Pure.
+//!
+//! A cluster IP is on no network, and the server's node sees only the proxy, so the rules of segments miss such a call.
+//! These rules drop it on the caller's node, before it reaches the proxy.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use orc_base::subnet::Subnet;
+
+use crate::cluster::segments::Segment;
+use crate::firewall::ruleset::{
+    Chain, Family, Field, HookKind, HookPoint, Ruleset, Set, Statement, Table, Type, Value, Verdict,
+};
+use crate::model::Protocol;
+
+const BEFORE_INTERCEPTION: i32 = -110;
+
+pub(crate) fn table(networks: &str) -> String {
+    format!("{networks}_calls")
+}
+
+/// Each of `upstreams` has the addresses of one service: its cluster IPs, virtual IP and replicas.
+pub(crate) fn render(
+    name: &str,
+    upstreams: &[Vec<SocketAddrV4>],
+    segments: &[Segment],
+    own: Subnet,
+) -> Ruleset {
+    let local_members = |segments: &[&Segment]| -> BTreeSet<Ipv4Addr> {
+        let local = segments
+            .iter()
+            .flat_map(|one| one.pods.range(own.address()..=own.last()));
+        local.copied().collect()
+    };
+    let mut refused = BTreeSet::new();
+    for addresses in upstreams {
+        let (joined, others): (Vec<_>, Vec<_>) = segments
+            .iter()
+            .partition(|segment| addresses.iter().any(|one| segment.pods.contains(one.ip())));
+        if joined.is_empty() {
+            continue;
+        }
+        let outsiders = &local_members(&others) - &local_members(&joined);
+        for address in addresses {
+            if !joined
+                .iter()
+                .any(|segment| segment.pods.contains(address.ip()))
+            {
+                refused.extend(outsiders.iter().map(|caller| (*caller, *address)));
+            }
+        }
+    }
+    if refused.is_empty() {
+        return Ruleset::default();
+    }
+    let keys = refused.into_iter().map(|(caller, target)| {
+        vec![
+            Value::Address(caller.into()),
+            Value::Address((*target.ip()).into()),
+            Value::Protocol(Protocol::Tcp),
+            Value::Port(target.port()),
+        ]
+    });
+    let types = [Type::Address, Type::Address, Type::Protocol, Type::Port];
+    let fields = vec![
+        Field::Source,
+        Field::Destination,
+        Field::Protocol,
+        Field::DestinationPort,
+    ];
+    let rule = vec![
+        Statement::In(fields, "refused".into()),
+        Statement::Do(Verdict::Drop),
+    ];
+    Ruleset {
+        tables: vec![Table {
+            family: Family::Ip,
+            name: name.to_owned(),
+            sets: vec![Set::keys("refused", &types, keys.collect())],
+            chains: vec![Chain::base(
+                "prerouting",
+                HookKind::Filter,
+                HookPoint::Prerouting,
+                BEFORE_INTERCEPTION,
+                vec![rule],
+            )],
+        }],
+    }
+}
