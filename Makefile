@@ -126,7 +126,7 @@ SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find ben
 
 format:
 	$(call install,pyflakes3 shellcheck)
-	pyflakes3 tests/apps tests/e2e/certificates tests/e2e/operations tests/e2e/policies tests/e2e/routes/acme_front.py
+	pyflakes3 tests/apps tests/e2e/certificates tests/e2e/ingress tests/e2e/operations tests/e2e/policies tests/e2e/routes/acme_front.py
 	shellcheck $(SCRIPTS)
 	$(CARGO) fmt --all --check
 
