@@ -4,6 +4,8 @@
 //! from a server. As in Go, a server certificate that is itself a root is accepted; its name and
 //! validity period are still checked.
 
+use std::time::Duration;
+
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -53,12 +55,18 @@ fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
         .map_err(|_| CertificateError::BadEncoding)
 }
 
-fn verify_validity(der: &[u8], now: UnixTime) -> Result<(), CertificateError> {
-    let (certificate, now) = (parse(der)?, now.as_secs().cast_signed());
-    if now < certificate.validity().not_before.timestamp() {
-        Err(CertificateError::NotValidYet)
-    } else if now > certificate.validity().not_after.timestamp() {
-        Err(CertificateError::Expired)
+fn verify_validity(der: &[u8], time: UnixTime) -> Result<(), CertificateError> {
+    let certificate = parse(der)?;
+    let validity = certificate.validity();
+    let [not_before, not_after] = [validity.not_before, validity.not_after].map(|limit| {
+        UnixTime::since_unix_epoch(Duration::from_secs(
+            limit.timestamp().try_into().unwrap_or(0),
+        ))
+    });
+    if time < not_before {
+        Err(CertificateError::NotValidYetContext { time, not_before })
+    } else if time > not_after {
+        Err(CertificateError::ExpiredContext { time, not_after })
     } else {
         Ok(())
     }
