@@ -35,7 +35,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist hot-functions dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
+.PHONY: all dist dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -51,13 +51,8 @@ dist: $(ORC) ## Builds a static binary, a tarball and a .deb in target/dist
 .PHONY: target/dist/orc
 target/dist/orc:
 	$(call install,$(BUILD_PACKAGES))
-	$(CARGO) rustc --release --locked --package orc --bin orc -- -C target-feature=+crt-static -C linker=$(CURDIR)/packaging/order-functions.sh
+	$(CARGO) rustc --release --locked --package orc --bin orc -- -C target-feature=+crt-static
 	install -D --preserve-timestamps $(or $(CARGO_TARGET_DIR),target)/release/orc $@
-
-hot-functions: deps-test images target/dist/orc ## Records which functions a host uses, for the linker of `dist`
-	python3 tools/hot_functions.py $(or $(CARGO_TARGET_DIR),target)/release/orc.symbols target/traced-orc \
-		benches/host/run.sh target/traced-orc training >target/hot-functions
-	gzip --best --no-name <target/hot-functions >packaging/hot-functions.gz
 
 deps-demo:
 	$(call install,$(DEMO_PACKAGES))

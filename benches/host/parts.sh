@@ -52,29 +52,6 @@ part_memory() {
     figure 'memory after removing them' "$(memory)" MiB '<= 20' "$(total Pss_Anon) MiB anonymous"
 }
 
-# Not a benchmark: the everyday commands from which `make hot-functions` learns.
-part_training() {
-    cat >compose.override.yaml <<'EOF'
-services:
-  s1:
-    command: httpd -f -h /data
-    ports: ["8080:80"]
-    volumes: ["data:/data", "./:/project:ro"]
-    healthcheck: {test: "nslookup s2", interval: 1s}
-    restart: unless-stopped
-volumes: {data: {}}
-EOF
-    measure training orc up -d --wait
-    for command in 'run --rm busybox echo' 'compose exec s1 true' 'compose logs' 'compose restart -t 0 s1' 'up -d' ps images; do
-        # shellcheck disable=SC2086
-        measure training orc $command
-    done
-    sleep 12
-    measure training orc down -t 0 --volumes
-    sleep 12
-    rm compose.override.yaml
-}
-
 part_run() {
     mkdir -p $DISK/bundle/rootfs
     tar --extract --file /run/images/busybox.tar --directory $DISK/bundle/rootfs
