@@ -19,10 +19,9 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let node = sender.node().ok_or_else(forbidden)?;
     let request: SigningRequest = serde_json::from_slice(&body::read(body).await?)
         .map_err(|error| Status::bad_request(error.to_string()))?;
-    let reply = sign(state, node, &request).await;
+    let reply = sign(state, sender, &request).await;
     state.audit(&Line {
         user: sender.name.clone(),
         verb: "create".into(),
@@ -36,7 +35,8 @@ where
     reply
 }
 
-async fn sign(state: &State, node: &str, request: &SigningRequest) -> Result<Reply> {
+async fn sign(state: &State, sender: &User, request: &SigningRequest) -> Result<Reply> {
+    let node = sender.node().ok_or_else(forbidden)?;
     let target = Target::new(&POD, &request.namespace, &request.pod);
     let pod = match state.objects().get(&target, "").await {
         Err(status) if status.reason() == Reason::NotFound => return Err(forbidden()),
