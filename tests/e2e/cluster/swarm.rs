@@ -164,7 +164,7 @@ fn containers_of_other_nodes_are_as_if_here() {
 #[test]
 fn services_live() {
     let cluster = CLUSTER.get();
-    for (program, port) in [("docker", 8081), ("orc", 8082)] {
+    for (program, port) in [("docker", 8181), ("orc", 8182)] {
         let name = format!("life-{program}");
         let line = |line: &str| cluster.line(&format!("{program} service {line}"));
         let create = format!(
