@@ -196,7 +196,7 @@ sim: ## The cluster's store and controllers under faults, in simulated time, fro
 # How long each target runs, and which. Wants the nightly toolchain and `cargo install cargo-fuzz --locked`.
 FUZZ_SECONDS ?= 300
 FUZZ_TARGETS ?= tar pax manifest config reference dockerfile ignore words compose protobuf spdy patch raft shim
-DOCKERFILES = src/build/testdata/dockerfile/plans src/build/testdata/dockerfile/instructions
+DOCKERFILES = src/dockerfile/testdata/plans src/dockerfile/testdata/instructions
 
 fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 	$(call install,$(FUZZ_PACKAGES))

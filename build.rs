@@ -1,4 +1,4 @@
-//! The Git commit, and a linker option that shortens the tests.
+//! The Git commit, and linker options.
 
 use std::env::var;
 use std::path::Path;
@@ -11,6 +11,15 @@ fn main() {
         commit().unwrap_or_default()
     );
     let is = |name, value| var(name).is_ok_and(|actual| actual == value);
+    if is("CARGO_CFG_TARGET_OS", "windows") {
+        // The main thread gets Linux's 8 MiB instead of 1 MiB.
+        let option = if is("CARGO_CFG_TARGET_ENV", "msvc") {
+            "/STACK:"
+        } else {
+            "-Wl,--stack,"
+        };
+        println!("cargo::rustc-link-arg-bins={option}{}", 8 << 20);
+    }
     if is("CARGO_CFG_TARGET_OS", "linux")
         && is("CARGO_CFG_TARGET_ENV", "gnu")
         && is("PROFILE", "debug")

@@ -4,18 +4,23 @@
 
 pub(crate) mod autostart;
 mod check;
+pub(crate) mod cli;
 pub(crate) mod config;
 mod exporter;
 mod health;
+pub(crate) mod helpers;
 pub(crate) mod ingress;
 pub(crate) mod install;
 mod log;
 mod log_rotation;
 mod memory;
 mod network_config;
+#[cfg(target_env = "gnu")]
+mod nss;
 mod references;
 pub(crate) mod rootless;
 pub(crate) mod socket;
+mod storage;
 mod supervisor;
 mod systemd;
 
@@ -183,7 +188,10 @@ async fn serve(
     check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
     let tasks = orc_base::task::Tasks::default();
-    let storage = Arc::new(crate::storage::DiskStorage::open(&dirs, engine.clone()));
+    let storage = Arc::new(crate::daemon::storage::DiskStorage::open(
+        &dirs,
+        engine.clone(),
+    ));
     let ingress = ingress.open(
         &dirs,
         &tag,

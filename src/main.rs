@@ -1,44 +1,20 @@
-//! orc: runs containers, and projects of several, on an engine of its own.
+//! orc: a container engine with built-in Compose, Swarm and Kubernetes.
 //!
-//! This is the whole program: the command line (`cli`, `ui`), the daemon it talks to (`daemon`) with its part in a
-//! cluster (`member`), and
-//! the launcher that the daemon starts containers through, and the first process of a machine in a lab.
-//! Which of them it is stands in the first word, and the last two are looked for before anything else is
-//! set up: they, and the monitors that the launcher forks, have to stay small.
+//! On Linux, this binary is the command line (`orc-cli`), the daemon and all the daemon's helper processes.
+//! Elsewhere, and without the feature `daemon`, it is only the command line.
 
-mod cli;
+#[cfg(all(target_os = "linux", feature = "daemon"))]
 mod daemon;
-#[cfg(target_env = "gnu")]
-mod nss;
-mod storage;
 
-use orc_net::cluster::wireguard;
-
-use crate::daemon::rootless::keeper;
-
-#[global_allocator]
-static ALLOCATOR: orc_node::allocator::Allocator = orc_node::allocator::Allocator;
+#[cfg(all(target_os = "linux", feature = "daemon"))]
+use daemon::cli::Builtin as Local;
+#[cfg(not(all(target_os = "linux", feature = "daemon")))]
+use orc_cli::external::External as Local;
 
 fn main() {
     let words: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    // Also for the launcher, whose log shippers resolve host names.
-    #[cfg(target_env = "gnu")]
-    nss::use_builtin_services();
-    if words.get(1).is_some_and(|word| word == "launcher") {
-        std::process::exit(orc_runtime::run_launcher());
-    }
-    if words.get(1).is_some_and(|word| word == orc_lab::boot::WORD) {
-        std::process::exit(orc_lab::boot::run());
-    }
-    if words
-        .get(1)
-        .is_some_and(|word| word == wireguard::process::WORD)
-    {
-        std::process::exit(wireguard::process::run());
-    }
-    if words.get(1).is_some_and(|word| word == keeper::WORD) {
-        std::process::exit(keeper::run(words.get(2).map(Into::into)));
-    }
+    #[cfg(all(target_os = "linux", feature = "daemon"))]
+    daemon::helpers::run_if_named(&words);
     orc_base::commit::set(env!("ORC_COMMIT"));
-    cli::command::main(&words)
+    orc_cli::command::main(&words, &Local)
 }

@@ -15,14 +15,45 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("host", &["base"]),
     ("identity", &["base"]),
     ("spec", &["base", "host"]),
-    ("image", &["base", "tls", "linux", "host", "spec"]),
-    ("build", &["base", "linux", "host", "spec", "image"]),
+    ("archive", &["base", "host", "linux", "spec"]),
+    ("registry", &["base", "host", "spec", "tls"]),
+    ("dockerfile", &["base", "host", "registry", "spec"]),
+    (
+        "image",
+        &[
+            "archive", "base", "host", "linux", "registry", "spec", "tls",
+        ],
+    ),
+    (
+        "build",
+        &[
+            "archive",
+            "base",
+            "dockerfile",
+            "host",
+            "image",
+            "linux",
+            "registry",
+            "spec",
+        ],
+    ),
     ("runtime", &["base", "tls", "linux", "host"]),
     ("net", &["base", "linux", "host"]),
     (
         "engine",
         &[
-            "base", "identity", "linux", "host", "spec", "image", "build", "runtime", "net",
+            "archive",
+            "base",
+            "build",
+            "dockerfile",
+            "host",
+            "identity",
+            "image",
+            "linux",
+            "net",
+            "registry",
+            "runtime",
+            "spec",
         ],
     ),
     ("telemetry", &["base", "host", "net", "engine"]),
@@ -31,11 +62,13 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("docker", &["base", "host", "spec"]),
     (
         "buildkit",
-        &["base", "linux", "host", "spec", "image", "docker"],
+        &[
+            "archive", "base", "docker", "host", "image", "linux", "registry", "spec",
+        ],
     ),
     ("compose", &["base", "identity", "host", "spec"]),
     ("store", &["base"]),
-    ("kube", &["base", "identity", "store"]),
+    ("kube", &["base", "identity"]),
     ("swarm", &["base", "identity", "host", "kube"]),
     (
         "apiserver",
@@ -72,8 +105,16 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "client",
         &[
-            "base", "tls", "build", "compose", "docker", "engine", "host", "image", "linux",
-            "spec", "ui",
+            "archive",
+            "base",
+            "compose",
+            "docker",
+            "dockerfile",
+            "host",
+            "registry",
+            "spec",
+            "tls",
+            "ui",
         ],
     ),
     (
@@ -84,15 +125,23 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "apply",
-        &[
-            "base", "compose", "host", "image", "kube", "spec", "ui", "store",
-        ],
+        &["base", "compose", "host", "kube", "registry", "spec", "ui"],
     ),
     (
         "project",
         &[
-            "apply", "base", "build", "client", "swarm", "kube", "spec", "compose", "docker",
-            "engine", "host", "image", "ui",
+            "apply",
+            "archive",
+            "base",
+            "client",
+            "compose",
+            "docker",
+            "dockerfile",
+            "host",
+            "kube",
+            "spec",
+            "swarm",
+            "ui",
         ],
     ),
     (
@@ -111,10 +160,58 @@ const LAYERS: &[(&str, &[&str])] = &[
             "ui",
         ],
     ),
+    (
+        "cli",
+        &[
+            "apply",
+            "base",
+            "client",
+            "cluster",
+            "compose",
+            "dashboard",
+            "docker",
+            "host",
+            "kube",
+            "project",
+            "registry",
+            "spec",
+            "ui",
+        ],
+    ),
 ];
 
+/// The layers of the client, which is also built for macOS and Windows. They use only each other.
+const CLIENT: &[&str] = &[
+    "apply",
+    "archive",
+    "attention",
+    "base",
+    "cli",
+    "client",
+    "cluster",
+    "compose",
+    "dashboard",
+    "docker",
+    "dockerfile",
+    "host",
+    "identity",
+    "kube",
+    "project",
+    "registry",
+    "spec",
+    "swarm",
+    "tls",
+    "ui",
+];
+
+/// The names of the modules that may use the interfaces of one operating system, within the client's layers.
+const SYSTEM_MODULES: &[&str] = &["linux", "macos", "unix", "windows"];
+
+/// The parts of the client's layers that only the daemon compiles.
+const DAEMON_ONLY: &[&str] = &["base/bridge_net.rs", "docker/server"];
+
 /// Crates that any layer's `testing.rs` or `tests.rs` may use: only tests compile those files.
-const OF_TESTS: &[&str] = &["hostile", "apiserver"];
+const OF_TESTS: &[&str] = &["hostile", "apiserver", "store"];
 
 /// Layers that speak to a machine only through their seams: see their `clippy.toml`.
 const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "spec", "compose", "swarm", "cluster"];
@@ -203,6 +300,69 @@ fn code_uses_only_lower_layers() {
                     file.display()
                 );
             }
+        }
+    }
+}
+
+/// Asks Cargo, so that features and the tables of each target count.
+#[test]
+fn the_client_is_built_without_the_daemon() {
+    let output = std::process::Command::new(env!("CARGO"))
+        .args(["tree", "--frozen", "--package=orc", "--no-default-features"])
+        .args(["--edges=normal", "--prefix=none"])
+        .current_dir(crate::REPOSITORY)
+        .output()
+        .expect("cargo");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    let tree = String::from_utf8_lossy(&output.stdout);
+    let used = tree.lines().filter_map(|line| line.strip_prefix("orc-"));
+    assert_eq!(
+        used.map(word).collect::<BTreeSet<_>>(),
+        CLIENT.iter().copied().collect()
+    );
+}
+
+#[test]
+fn the_client_uses_an_operating_system_only_in_its_modules() {
+    for file in CLIENT
+        .iter()
+        .flat_map(|layer| rust_files(&source().join(layer)))
+    {
+        let path = file.strip_prefix(source()).expect("below src");
+        let is_named = |names: &[&str]| {
+            let path = path.with_extension("");
+            path.iter()
+                .any(|part| names.iter().any(|name| part == *name))
+        };
+        if is_named(SYSTEM_MODULES)
+            || is_named(&["tests"])
+            || DAEMON_ONLY.iter().any(|part| path.starts_with(part))
+        {
+            continue;
+        }
+        // An item for Unix alone, such as the implementation of a trait for one of its types.
+        let code = code(&file);
+        let items = code
+            .split("\n\n")
+            .filter(|item| !item.starts_with("#[cfg(unix)]"));
+        let code = items.collect::<String>();
+        for interface in [
+            "std::os::",
+            "rustix::",
+            "libc::",
+            "windows_sys::",
+            "signal::unix",
+            "UnixStream",
+        ] {
+            assert!(
+                !code.contains(interface),
+                "{} uses {interface}: see `orc_base::os`",
+                path.display()
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_image::oci::config::{ConfigFile, MAX_LAYERS};
+use orc_registry::oci::config::{ConfigFile, MAX_LAYERS};
 
 fuzz_target!(|bytes: &[u8]| {
     match ConfigFile::parse(bytes) {

@@ -3,14 +3,14 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_build::graph::Bases;
-use orc_build::plan::make::{plan, wanted};
-use orc_build::plan::options::PlanOptions;
-use orc_image::oci::config::ConfigFile;
-use orc_build::dockerfile::ast::Dockerfile;
-use orc_build::dockerfile::environment::Environment;
-use orc_build::dockerfile::expand::Expander;
-use orc_image::oci::platform::Platform;
+use orc_dockerfile::graph::Bases;
+use orc_dockerfile::plan::make::{plan, wanted};
+use orc_dockerfile::plan::options::PlanOptions;
+use orc_dockerfile::syntax::ast::Dockerfile;
+use orc_dockerfile::syntax::environment::Environment;
+use orc_dockerfile::syntax::expand::Expander;
+use orc_registry::oci::config::ConfigFile;
+use orc_registry::oci::platform::Platform;
 
 /// Triggers of bases may want more bases; these have none, so once more is enough.
 const ROUNDS: usize = 3;

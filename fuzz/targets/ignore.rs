@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_build::dockerfile::ignore::Ignore;
+use orc_dockerfile::syntax::ignore::Ignore;
 use orc_spec::glob::{Glob, split_wildcards};
 
 fuzz_target!(|text: &str| {

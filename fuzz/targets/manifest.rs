@@ -3,8 +3,10 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_image::oci::manifest::{DOCKER_INDEX, DOCKER_MANIFEST, Document, MAX_ENTRIES, OCI_INDEX, OCI_MANIFEST, require_image};
-use orc_image::oci::platform::{self, Platform};
+use orc_registry::oci::manifest::{
+    DOCKER_INDEX, DOCKER_MANIFEST, Document, MAX_ENTRIES, OCI_INDEX, OCI_MANIFEST, require_image,
+};
+use orc_registry::oci::platform::{self, Platform};
 
 fuzz_target!(|bytes: &[u8]| {
     let Some((first, bytes)) = bytes.split_first() else {

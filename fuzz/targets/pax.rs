@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_image::unpack::pax;
+use orc_archive::pax;
 
 fuzz_target!(|bytes: &[u8]| {
     let one = pax::parse(bytes).map(|_| ());

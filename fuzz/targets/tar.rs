@@ -3,9 +3,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_image::unpack::entry::EntryKind;
-use orc_image::unpack::path;
-use orc_image::unpack::tar::Reader;
+use orc_archive::entry::EntryKind;
+use orc_archive::linux::path;
+use orc_archive::reader::Reader;
 
 fuzz_target!(|bytes: &[u8]| {
     let bytes = with_checksums(bytes);
@@ -60,7 +60,9 @@ fn with_checksums(bytes: &[u8]) -> Vec<u8> {
 
 fn stays_inside(place: &path::EntryPath) {
     use std::path::Component;
-    let (path::EntryPath::File(path) | path::EntryPath::Whiteout(path) | path::EntryPath::Opaque(path)) = place
+    let (path::EntryPath::File(path)
+    | path::EntryPath::Whiteout(path)
+    | path::EntryPath::Opaque(path)) = place
     else {
         return;
     };

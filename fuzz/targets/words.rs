@@ -3,8 +3,8 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use orc_build::dockerfile::environment::Environment;
-use orc_build::dockerfile::words::{MAX_EXPANDED, Words};
+use orc_dockerfile::syntax::environment::Environment;
+use orc_dockerfile::syntax::words::{MAX_EXPANDED, Words};
 
 fuzz_target!(|text: &str| {
     let mut environment = Environment::default();

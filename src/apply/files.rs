@@ -44,7 +44,7 @@ async fn read_one(name: &str, recursive: bool) -> Result<Vec<(String, String)>> 
         return Ok(vec![("standard input".to_owned(), stdin()?)]);
     }
     if name.starts_with("http://") || name.starts_with("https://") {
-        let bytes = orc_image::download::download(name, MAX_BYTES).await?;
+        let bytes = orc_registry::download::download(name, MAX_BYTES).await?;
         return Ok(vec![(name.to_owned(), text::decode(name, &bytes)?)]);
     }
     let path = Path::new(name);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::fs::{Durability, create_dir_all, write_atomic};
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Context, Error, Kind, Result, os};
 use orc_compose::output::render::document;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use crate::kubeconfig;
 pub fn default_path() -> Result<PathBuf> {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let listed = set("KUBECONFIG").and_then(|files| std::env::split_paths(&files).next());
-    let home = || Some(PathBuf::from(set("HOME")?).join(".kube/config"));
+    let home = || Some(os::home()?.join(".kube/config"));
     listed
         .or_else(home)
         .ok_or_else(|| Error::invalid("cannot locate the kubeconfig: set KUBECONFIG or HOME"))
@@ -22,7 +22,7 @@ pub fn default_path() -> Result<PathBuf> {
 /// Merges `own` into the file under `name`, keeping a backup. Returns whether the file changed.
 pub fn merge(path: &Path, own: &Value, name: &str) -> Result<bool> {
     // The file behind a link is written, not the link.
-    let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let path = &os::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let before = match kubeconfig::load_plain(path) {
         Err(error) if error.kind() == Kind::NotFound => None,
         read => Some(read?),

@@ -3,7 +3,6 @@
 //! Two roots, so that several daemons can live side by side: the *data root* survives a reboot, the
 //! *run root* does not. All places are named here and nowhere else.
 
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::{Context, Result};
@@ -56,7 +55,7 @@ impl Dirs {
             true => "orc".to_owned(),
             false => format!(
                 "orc_{:08x}",
-                crc32fast::hash(self.run.as_os_str().as_bytes())
+                crc32fast::hash(self.run.as_os_str().as_encoded_bytes())
             ),
         }
     }

@@ -25,7 +25,6 @@ pub fn failpoint(operation: &str, step: &str) {
         && let Some(directory) = DIRECTORY.get()
         && std::fs::remove_file(directory.join(format!("{operation}.{step}"))).is_ok()
     {
-        use rustix::process::{Signal, getpid, kill_process};
-        let _ = kill_process(getpid(), Signal::KILL);
+        crate::os::kill_self();
     }
 }

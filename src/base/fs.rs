@@ -1,23 +1,21 @@
 //! Files of orc's own that must survive a crash whole.
 //!
 //! Paths here are ours; whatever an image, a container or a user names goes through
-//! [`orc_linux::root::Root`].
+//! `orc_linux::root::Root`.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::{Context, Error, Kind, Result};
-use crate::seal;
+use crate::{os, seal};
 
 /// Makes `path` and its missing parents with `mode`; an existing directory is left as it is.
 pub fn create_dir_all(path: &Path, mode: u32) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(mode).create(path)?;
+    os::directory_builder(mode).recursive(true).create(path)?;
     Ok(())
 }
 
@@ -51,23 +49,17 @@ fn write_and_rename(
     bytes: &[u8],
     durability: Durability,
 ) -> Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(beside)?;
+    let mut file = os::private_file().create_new(true).open(beside)?;
     file.write_all(bytes)?;
     if durability == Durability::Synced {
         file.sync_data()?;
     }
-    if durability == Durability::Volatile
-        && renameat_with(CWD, beside, CWD, path, RenameFlags::EXCHANGE).is_ok()
-    {
+    if durability == Durability::Volatile && os::exchange(beside, path) {
         return remove_file(beside);
     }
     std::fs::rename(beside, path)?;
     if let (Durability::Synced, Some(parent)) = (durability, path.parent()) {
-        File::open(parent)?.sync_all()?;
+        os::sync_directory(parent)?;
     }
     Ok(())
 }
@@ -116,9 +108,7 @@ pub fn overwrite_json(path: &Path, value: &impl Serialize) -> Result<()> {
 
 /// Makes the entries of a directory durable.
 pub fn sync_directory(path: &Path) -> Result<()> {
-    File::open(path)
-        .and_then(|directory| directory.sync_all())
-        .context(|| format!("sync {}", path.display()))
+    os::sync_directory(path).context(|| format!("sync {}", path.display()))
 }
 
 /// Reads a JSON file of at most `limit` bytes. `Invalid` when it is damaged, or another value.

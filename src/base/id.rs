@@ -55,17 +55,10 @@ pub fn hex(bytes: &[u8]) -> String {
         })
 }
 
-/// Bytes from the kernel's random source, `getrandom(2)`.
+/// Bytes from the system's random source.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    let mut filled = 0;
-    while filled < N {
-        match rustix::rand::getrandom(&mut bytes[filled..], rustix::rand::GetRandomFlags::empty()) {
-            Ok(count) => filled += count,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(errno) => panic!("getrandom cannot fail on Linux 3.17 or newer: {errno}"),
-        }
-    }
+    getrandom::fill(&mut bytes).expect("the system has a random source");
     bytes
 }
 

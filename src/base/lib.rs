@@ -3,6 +3,7 @@
 //! Nothing here knows what a container is. A thing belongs in this crate only when at least two
 //! layers that do not know each other need it.
 
+#[cfg(target_os = "linux")]
 pub mod bridge_net;
 pub mod clock;
 pub mod commit;
@@ -15,7 +16,9 @@ pub mod http_time;
 pub mod id;
 pub mod metrics;
 pub mod name;
+pub mod os;
 mod random_name;
+pub mod revision;
 pub mod schedule;
 mod seal;
 pub mod server;

@@ -7,7 +7,7 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// The delay after a failed `accept`. The usual cause is `EMFILE`, which lasts until a file is closed.
@@ -30,8 +30,9 @@ impl Listener for TcpListener {
     }
 }
 
-impl Listener for UnixListener {
-    type Connection = UnixStream;
+#[cfg(unix)]
+impl Listener for tokio::net::UnixListener {
+    type Connection = tokio::net::UnixStream;
 
     async fn try_accept(&self) -> io::Result<Self::Connection> {
         Ok(self.accept().await?.0)

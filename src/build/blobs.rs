@@ -5,12 +5,12 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::task::JoinHandle;
 
+use orc_archive::compression::Compression;
 use orc_base::{Context, Error, Result, Time};
-use orc_image::oci::manifest::Descriptor;
 use orc_image::pack::blob;
 use orc_image::pack::layer::{PackOptions, RootLook};
 use orc_image::store::Ingest;
-use orc_image::unpack::compression::Compression;
+use orc_registry::oci::manifest::Descriptor;
 use orc_spec::digest::Digest;
 
 /// The blobs of one build's layers, by diff id.

@@ -13,33 +13,29 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::Semaphore;
 
+use orc_archive::compression::Compression;
+use orc_archive::pipe::blocking;
 use orc_base::{Error, Result, Time};
 use orc_host::build_session::BuildResult;
 use orc_host::image_build::{BuildEvent, BuildSpec, BuildStep};
-use orc_image::archive::pipe::blocking;
 use orc_image::image::Image;
 use orc_image::images::Images;
-use orc_image::oci::emulation;
-use orc_image::oci::manifest::Descriptor;
-use orc_image::oci::platform::Platform;
-use orc_image::registry::http::Http;
 use orc_image::store::Store;
 use orc_image::store::index::StoredIndex;
 use orc_image::transfer::flight::Flights;
-use orc_image::unpack::compression::Compression;
+use orc_registry::client::http::Http;
+use orc_registry::oci::emulation;
+use orc_registry::oci::manifest::Descriptor;
+use orc_registry::oci::platform::Platform;
 use orc_spec::digest::Digest;
 
 use crate::blobs::{Blobs, Packing};
 use crate::contexts::ContextArchive;
-use crate::dockerfile::ignore::Ignore;
 use crate::executor::{self, Outcome};
 use crate::fingerprint::Fingerprints;
 use crate::finish;
-use crate::graph::{Network, Op, Plan};
 use crate::input::{self, Input};
 use crate::place::WorkDirs;
-use crate::plan::make;
-use crate::plan::options::PlanOptions;
 use crate::platform_events::PlatformEvents;
 use crate::remote_cache::{self, CacheLocation as CachePlace, Export, RemoteCache, Spec};
 use crate::request::{Events, Request};
@@ -47,6 +43,10 @@ use crate::runner::StepRunner;
 use crate::shared::Shared;
 use crate::sources;
 use crate::stop::{Stop, StopOnDrop};
+use orc_dockerfile::graph::{Network, Op, Plan};
+use orc_dockerfile::plan::make;
+use orc_dockerfile::plan::options::PlanOptions;
+use orc_dockerfile::syntax::ignore::Ignore;
 
 /// What all builds of a store share.
 #[derive(Debug, Clone)]

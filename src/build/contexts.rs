@@ -7,24 +7,23 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use orc_dockerfile::MAX_DOCKERFILE_BYTES;
 use rustix::fs::OFlags;
 
+use orc_archive::compression::MAGIC_BYTES;
+use orc_archive::pipe::{self, blocking};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::image_build::ContextSource;
-use orc_image::archive::pipe::{self, blocking};
-use orc_image::fetch;
-use orc_image::progress::Silent;
+use orc_host::progress::Silent;
 use orc_image::unpack::build_input;
-use orc_image::unpack::compression::MAGIC_BYTES;
 use orc_linux::root::Root;
+use orc_registry::fetch;
 
-use crate::dockerfile::ignore::MAX_BYTES as MAX_IGNORE_BYTES;
 use crate::git;
 use crate::session;
 use crate::shared::Shared;
+use orc_dockerfile::syntax::ignore::MAX_BYTES as MAX_IGNORE_BYTES;
 
-/// The most bytes of a Dockerfile.
-const MAX_DOCKERFILE_BYTES: u64 = 4 << 20;
 /// How much of a download decides what it is.
 const START_BYTES: usize = 512;
 
@@ -120,8 +119,8 @@ async fn take(shared: &Arc<Shared>, archive: ContextArchive) -> Result<Opened> {
 
 fn unpack(shared: &Shared, mut source: impl Read + Send) -> Result<Opened> {
     let mut start = vec![0; MAGIC_BYTES];
-    let count = orc_image::unpack::stream::read_full(&mut source, &mut start)
-        .map_err(orc_image::unpack::stream::error)?;
+    let count = orc_archive::stream::read_full(&mut source, &mut start)
+        .map_err(orc_archive::stream::error)?;
     start.truncate(count);
     if start.is_empty() {
         return Err(Error::invalid("the input is empty"));

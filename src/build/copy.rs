@@ -22,19 +22,19 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 
+use orc_archive::linux::attributes::set_xattrs;
+use orc_archive::linux::look;
+use orc_archive::stream::read_full;
 use orc_base::{Context, Error, Result};
-use orc_image::pack::look;
-use orc_image::unpack::attributes::set_xattrs;
-use orc_image::unpack::stream::read_full;
 use orc_linux::root::Root;
 use orc_linux::userns;
 
-use crate::chmod::Chmod;
 use crate::entry::{Entry, Kind, Meta, Version};
 use crate::owner::Ids;
 use crate::stop::Stop;
 use crate::target;
 use crate::view::{View, open_plain, what_is};
+use orc_dockerfile::chmod::Chmod;
 
 /// Files up to this are read and written in one go.
 const SMALL_BYTES: usize = 256 << 10;

@@ -12,13 +12,13 @@ use orc_host::build_session::FileFilter;
 use orc_host::image_build::{BuildEvent, ContextSource, StepState};
 
 use crate::files::Files;
-use crate::graph::{Copy, CopyFrom, Mount, Op, Plan, Source, Step, StepId};
 use crate::layering::{Made, Wanted};
 use crate::session;
 use crate::shared::Shared;
 use crate::step_copy::{self, Tree};
 use crate::step_run::{self, Failure};
 use crate::view::View;
+use orc_dockerfile::graph::{Copy, CopyFrom, Mount, Op, Plan, Source, Step, StepId};
 
 /// What the sources of a plan are.
 pub(crate) type Sources = BTreeMap<Source, Tree>;

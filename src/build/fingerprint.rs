@@ -13,9 +13,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use orc_archive::linux::look;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Error, Result};
-use orc_image::pack::look;
 use orc_spec::digest::{Digest, Hasher};
 
 use crate::entry::{Entry, Kind, Version};

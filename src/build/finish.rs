@@ -6,25 +6,25 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use orc_archive::pipe::blocking;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Result, Time};
-use orc_image::archive::pipe::blocking;
 use orc_image::image::Image;
-use orc_image::oci::config::ConfigFile;
-use orc_image::oci::manifest::Descriptor;
-use orc_image::oci::platform::{self, Platform};
 use orc_image::store::Commit;
 use orc_image::store::cache_records::CacheRecord;
 use orc_image::store::index::StoredIndex;
+use orc_registry::oci::config::ConfigFile;
+use orc_registry::oci::manifest::Descriptor;
+use orc_registry::oci::platform::{self, Platform};
 use orc_spec::digest::Digest;
 
 use crate::executor::Outcome;
 use crate::files::Files;
-use crate::graph::Plan;
 use crate::layering::Made;
 use crate::remote_cache::{LABEL, Travelling, label};
 use crate::shared::Shared;
 use crate::step_copy::Tree;
+use orc_dockerfile::graph::Plan;
 
 /// Writes the config and the manifest, and returns the descriptor of the manifest with its platform.
 /// With `inline` the image carries the records of its own steps.

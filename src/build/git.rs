@@ -13,8 +13,8 @@ use tokio::process::Command;
 
 use orc_base::{Context, Error, Kind, Result, fs};
 use orc_host::proxy::Proxies;
-use orc_image::fetch::shown;
 use orc_linux::root::Root;
+use orc_registry::fetch::shown;
 use orc_spec::git::Repository;
 
 use crate::session;

@@ -7,12 +7,12 @@ use orc_host::image_build::{BuildEvent, DockerfileSource};
 use orc_linux::root::Root;
 
 use crate::contexts::{self, ContextArchive, Opened};
-use crate::dockerfile::ast::Dockerfile;
-use crate::dockerfile::ignore::{self, Ignore};
-use crate::dockerfile::parse;
 use crate::session;
 use crate::shared::Shared;
 use crate::view::View;
+use orc_dockerfile::syntax::ast::Dockerfile;
+use orc_dockerfile::syntax::ignore::{self, Ignore};
+use orc_dockerfile::syntax::parse;
 
 const DEFAULT_NAME: &str = "Dockerfile";
 

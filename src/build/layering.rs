@@ -12,14 +12,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use orc_archive::linux::attributes::set_owner_and_mode;
+use orc_archive::pipe::blocking;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Result, Time, fs};
-use orc_image::archive::pipe::blocking;
-use orc_image::oci::manifest::Descriptor;
 use orc_image::pack::layer::{PackOptions, RootLook, layer};
 use orc_image::store::cache_records::CacheRecord;
 use orc_image::transfer::flight::Flight;
-use orc_image::unpack::attributes::set_owner_and_mode;
+use orc_registry::oci::manifest::Descriptor;
 use orc_spec::digest::{Digest, Hasher};
 
 use crate::files::Files;

@@ -11,13 +11,13 @@ use orc_base::{Context, Error, Result, fs};
 use orc_image::archive::layout::{
     Annotated, Index, Named, OCI_INDEX, OCI_LAYOUT, OCI_LAYOUT_TEXT, REF_NAME, blob_path,
 };
-use orc_image::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use orc_image::oci::manifest::{
-    Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_INDEX as INDEX_TYPE, resolve,
-};
-use orc_image::oci::platform::Platform;
 use orc_image::store::content::Content;
 use orc_linux::root::Root;
+use orc_registry::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use orc_registry::oci::manifest::{
+    Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_INDEX as INDEX_TYPE, resolve,
+};
+use orc_registry::oci::platform::Platform;
 use orc_spec::digest::Digest;
 
 use crate::regular_file;

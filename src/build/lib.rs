@@ -1,15 +1,15 @@
 //! From a Dockerfile to an image.
 //!
 //! ```text
-//! dockerfile/ ── text ─► instructions ─┐
+//! Dockerfile ─── text ─► instructions ─┐
 //! contexts ── files ───────────────────┤
 //! base images ── configs ──────────────┴─► plan (pure) ─► graph ─► executor ─► layers ─► image
 //!                                                                     │
 //!                                                                     └─ RUN ─► StepRunner (the engine)
 //! ```
 //!
-//! `request` is what someone asks for, `graph` what is to be done, `runner` the seam behind which
-//! programs run.
+//! `orc-dockerfile` parses and plans. `request` is what someone asks for, and `runner` the trait through which
+//! commands run.
 //!
 //! ```ignore
 //! let images = Images::open(&directory, registries, limits)?;
@@ -19,10 +19,8 @@
 
 mod blobs;
 pub mod builder;
-mod chmod;
 pub mod contexts;
 mod copy;
-pub mod dockerfile;
 mod entry;
 mod executor;
 #[cfg(test)]
@@ -31,7 +29,6 @@ mod files;
 mod fingerprint;
 mod finish;
 mod git;
-pub mod graph;
 mod input;
 mod key;
 mod layering;
@@ -40,7 +37,6 @@ mod material;
 mod mounts;
 mod owner;
 mod place;
-pub mod plan;
 mod platform_events;
 mod regular_file;
 mod remote_cache;
@@ -55,8 +51,6 @@ mod step_copy;
 mod step_run;
 mod stop;
 mod target;
-#[cfg(test)]
-mod testing;
 #[cfg(test)]
 mod tests;
 mod view;

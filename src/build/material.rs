@@ -4,21 +4,22 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use orc_archive::linux::attributes;
+use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Result, Time};
-use orc_image::archive::pipe::blocking;
-use orc_image::fetch;
-use orc_image::unpack::{attributes, build_input};
+use orc_image::unpack::build_input;
 use orc_linux::root::Root;
+use orc_registry::fetch;
 
 use crate::copy::Picked;
-use crate::dockerfile::ignore::Ignore;
 use crate::entry::Kind;
 use crate::git;
-use crate::graph::{Copy, CopyFrom, InlineFile};
 use crate::key::KeyHasher;
 use crate::select::Select;
 use crate::shared::Shared;
 use crate::view::View;
+use orc_dockerfile::graph::{Copy, CopyFrom, InlineFile};
+use orc_dockerfile::syntax::ignore::Ignore;
 
 /// Where one source of an instruction is.
 #[derive(Debug, Clone)]

@@ -15,16 +15,15 @@ use rustix::mount::{
     fsopen,
 };
 
+use orc_archive::linux::attributes::set_owner_and_mode;
+use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Result, fs};
-use orc_image::archive::pipe::blocking;
 use orc_image::store::cache_mount::CacheMount;
-use orc_image::unpack::attributes::set_owner_and_mode;
 use orc_linux::root::Root;
 use orc_spec::digest::Digest;
 
 use crate::copy::{Copier, Picked};
 use crate::files::Files;
-use crate::graph::{InlineFile, Mount};
 use crate::key::KeyHasher;
 use crate::runner::StepMount;
 use crate::select::Select;
@@ -33,6 +32,7 @@ use crate::shared::{Shared, lock};
 use crate::stack::{Writable, stack};
 use crate::step_copy::Tree;
 use crate::view::View;
+use orc_dockerfile::graph::{InlineFile, Mount};
 
 /// The most bytes of all secrets of a step.
 const SECRETS_BYTES: &str = "16777216";

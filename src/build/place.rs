@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, UnmountFlags, move_mount, unmount};
 
+use orc_archive::linux::removal;
 use orc_base::{Context, Error, Result, fs, id};
-use orc_image::store::removal;
 
 const GONE: &str = ".gone-";
 const MAX_MOUNTINFO: u64 = 64 << 20;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use orc_host::image_build::{BuildEvent, BuildStep};
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 
 use crate::request::Events;
 use crate::shared::lock;

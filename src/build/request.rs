@@ -6,7 +6,7 @@ use orc_base::{Error, Result};
 use orc_host::build_session::BuildSession;
 use orc_host::image::Credentials;
 use orc_host::image_build::{BuildEvent, BuildSpec, MAX_SECRET};
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 use orc_spec::reference::Reference;
 
 /// The most platforms of one build.

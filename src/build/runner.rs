@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use orc_base::{Id, Result};
 use orc_image::store::snapshot::Snapshot;
 
-use crate::graph::Network;
+use orc_dockerfile::graph::Network;
 
 /// Runs the program of one step.
 #[async_trait]

@@ -14,10 +14,10 @@ use orc_base::{Error, Kind, Result};
 use orc_spec::glob::Glob;
 
 use crate::copy::Picked;
-use crate::dockerfile::ignore::Ignore;
 use crate::place::base;
 use crate::stop::Stop;
 use crate::view::{Found, Keep, View, left_by, relative};
+use orc_dockerfile::syntax::ignore::Ignore;
 
 /// How sources are looked for.
 #[derive(Debug)]

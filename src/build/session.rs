@@ -9,9 +9,9 @@ use orc_base::{Context, Error, Result};
 use orc_host::build_session::{FileFilter, TransferProgress};
 use orc_linux::root::Root;
 
-use crate::dockerfile::paths;
-use crate::graph::{CopyFrom, Mount, Op, Plan, StepId};
 use crate::shared::Shared;
+use orc_dockerfile::graph::{CopyFrom, Mount, Op, Plan, StepId};
+use orc_dockerfile::syntax::paths;
 
 /// Above this number of paths the whole directory is requested: they travel in HTTP headers.
 const MAX_PATHS: usize = 1000;

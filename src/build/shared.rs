@@ -9,18 +9,17 @@ use tokio::sync::Semaphore;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Result};
 use orc_host::image_build::{BuildEvent, StepState};
-use orc_image::oci::platform::Platform;
-use orc_image::registry::http::Http;
 use orc_image::store::layers::Layers;
 use orc_image::store::{Ingest, Store};
 use orc_image::transfer::flight::Flights;
 use orc_linux::root::Root;
+use orc_registry::client::http::Http;
+use orc_registry::oci::platform::Platform;
 use orc_spec::digest::Digest;
 
 use crate::blobs::{Blobs, Packing};
 use crate::files::Files;
 use crate::fingerprint::Fingerprints;
-use crate::graph::StepId;
 use crate::place::WorkDir;
 use crate::remote_cache::RemoteCache;
 use crate::request::{Events, Request};
@@ -28,6 +27,7 @@ use crate::runner::StepRunner;
 use crate::stack;
 use crate::stop::Stop;
 use crate::view::View;
+use orc_dockerfile::graph::StepId;
 
 /// One build.
 pub(crate) struct Shared {

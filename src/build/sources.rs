@@ -8,31 +8,31 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 
+use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::image::Progress;
 use orc_host::image_build::{BuildEvent, BuildStep, StepState};
-use orc_image::archive::pipe::blocking;
-use orc_image::oci::config::ConfigFile;
-use orc_image::oci::manifest::{self, Descriptor, MAX_DOCUMENT_BYTES, Manifest};
-use orc_image::oci::platform::Platform;
-use orc_image::progress::ProgressSink;
+use orc_host::progress::ProgressSink;
 use orc_image::transfer::pull::{self, PullOptions};
 use orc_image::unpack::unpacker;
+use orc_registry::oci::config::ConfigFile;
+use orc_registry::oci::manifest::{self, Descriptor, MAX_DOCUMENT_BYTES, Manifest};
+use orc_registry::oci::platform::Platform;
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::contexts::{self, Opened};
-use crate::dockerfile::ast::Dockerfile;
-use crate::dockerfile::ignore::Ignore;
 use crate::executor::Sources;
 use crate::files::Files;
-use crate::graph::{Bases, Source};
 use crate::layout::Layout;
-use crate::plan::make;
-use crate::plan::options::PlanOptions;
 use crate::shared::Shared;
 use crate::step_copy::Tree;
 use crate::view::View;
+use orc_dockerfile::graph::{Bases, Source};
+use orc_dockerfile::plan::make;
+use orc_dockerfile::plan::options::PlanOptions;
+use orc_dockerfile::syntax::ast::Dockerfile;
+use orc_dockerfile::syntax::ignore::Ignore;
 
 /// What was found.
 pub(crate) struct Found {

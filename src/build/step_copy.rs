@@ -9,18 +9,15 @@ use std::sync::Arc;
 
 use rustix::fs::OFlags;
 
+use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Result};
 use orc_host::image_build::{BuildEvent, StepState};
-use orc_image::archive::pipe::blocking;
 use orc_image::unpack::build_input;
 use orc_linux::root::Root;
 use orc_spec::digest::Digest;
 
-use crate::chmod::Chmod;
 use crate::copy::{Copier, Picked};
-use crate::dockerfile::ignore::Ignore;
 use crate::files::Files;
-use crate::graph::{Copy, CopyFrom};
 use crate::key::KeyHasher;
 use crate::layering::{Changes, Made, Wanted};
 use crate::material::{Chosen, Material};
@@ -29,6 +26,9 @@ use crate::shared::Shared;
 use crate::stack::{Writable, stack};
 use crate::target;
 use crate::view::{View, open_plain};
+use orc_dockerfile::chmod::Chmod;
+use orc_dockerfile::graph::{Copy, CopyFrom};
+use orc_dockerfile::syntax::ignore::Ignore;
 
 /// Where the files of a tree are.
 #[derive(Debug, Clone)]

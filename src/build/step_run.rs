@@ -5,19 +5,19 @@
 
 use std::sync::Arc;
 
+use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Id, Result};
 use orc_host::image_build::{BuildEvent, StepState};
 use orc_host::stream::Output;
-use orc_image::archive::pipe::blocking;
 use orc_image::store::snapshot::Snapshot;
 use orc_spec::digest::Digest;
 
-use crate::graph::{Network, Run};
 use crate::layering::{Changes, Made, Wanted};
 use crate::mounts::{self, Mounts};
 use crate::runner::RunStep;
 use crate::shared::Shared;
 use crate::step_copy::{Tree, begin};
+use orc_dockerfile::graph::{Network, Run};
 
 /// A step that did not end well.
 #[derive(Debug)]

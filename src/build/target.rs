@@ -11,8 +11,8 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
+use orc_archive::linux::attributes::set_owner_and_mode;
 use orc_base::{Context, Error, Kind, Result};
-use orc_image::unpack::attributes::set_owner_and_mode;
 use orc_linux::root::Root;
 
 use crate::owner::Ids;

@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 
+use orc_archive::linux::walk::{self, Met, Next, Visitor};
 use orc_base::{Context, Error, Kind as Why, Result};
-use orc_image::pack::walk::{self, Met, Next, Visitor};
 use orc_linux::root::Root;
 
-use crate::dockerfile::ignore::Ignore;
 use crate::entry::{Entry, Kind, Meta};
 use crate::stop::Stop;
+use orc_dockerfile::syntax::ignore::Ignore;
 
 /// The most files that one source may have.
 const MAX_ENTRIES: usize = 2_000_000;

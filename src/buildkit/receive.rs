@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
+use orc_archive::entry::{Device, Entry, EntryKind};
+use orc_archive::limits::Limits;
+use orc_archive::linux::unpack::{Files, Tree};
+use orc_archive::pipe::blocking;
 use orc_base::error::excerpt;
 use orc_base::{Error, Result, Time};
 use orc_host::build_session::TransferProgress;
 use orc_host::stream::Stream;
-use orc_image::archive::pipe::blocking;
-use orc_image::unpack::entry::{Device, Entry, EntryKind};
-use orc_image::unpack::limits::Limits;
-use orc_image::unpack::tree::{Files, Tree};
 use orc_linux::root::Root;
 use rustix::fs::FileType;
 use tokio::sync::mpsc;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use orc_host::Host;
-use orc_image::oci::emulation;
+use orc_registry::oci::emulation;
 
 use crate::proto::control::{BuildkitVersion, Platform, WorkerRecord};
 

@@ -18,8 +18,8 @@ use orc_spec::flags::{env, limits, network};
 use orc_ui::out;
 use orc_ui::progress::Mode;
 
-use crate::cli::build::options::Build;
-use crate::cli::session::Session;
+use crate::build::options::Build;
+use crate::session::Session;
 
 impl Build {
     /// Builds, prints the id when `quiet`, and does what the outputs ask for.

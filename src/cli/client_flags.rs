@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_client::remote::tcp::Tls;
-use orc_image::credentials::config_file;
+use orc_registry::credentials::config_file;
 
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct ClientFlags {
+pub struct ClientFlags {
     /// Context to use; see `orc context` [ORC_CONTEXT]
     #[arg(short, long, value_name = "NAME")]
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
     /// Deploy and view the project of this kubeconfig's namespace over the cluster port, without a daemon
     #[arg(
         long,
@@ -53,7 +53,7 @@ impl ClientFlags {
         if self.as_docker {
             return Some(config_file::default_file()?.parent()?.to_owned());
         }
-        let home = || Some(PathBuf::from(variable("HOME")?).join(".config"));
+        let home = || Some(orc_base::os::home()?.join(".config"));
         let base = variable("XDG_CONFIG_HOME").map(PathBuf::from).or_else(home);
         Some(base?.join("orc"))
     }

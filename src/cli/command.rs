@@ -3,33 +3,30 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use orc_base::Context;
+use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use orc_base::{Context, Error};
 use orc_client::exit::Outcome;
 use orc_host::swarm::SourceKind;
-use orc_ui::{error, out};
+use orc_ui::{error, out, terminal};
 
-use crate::cli::apply::command::Apply;
-use crate::cli::apply::delete::Delete;
-use crate::cli::build::options;
-use crate::cli::client_flags::ClientFlags;
-use crate::cli::completion::{Completion, Man};
-use crate::cli::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
-use crate::cli::container::{
-    commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update,
-};
-use crate::cli::context::Contexts;
-use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::image::{images, login, registry, transfer};
-use crate::cli::kube::command::Kube;
-use crate::cli::service::command::Service;
-use crate::cli::session::Session;
-use crate::cli::stacks::command::Stack;
-use crate::cli::swarm::sources::Sources;
-use crate::cli::swarm::{self, nodes, why};
-use crate::cli::system::daemon::Daemon;
-use crate::cli::system::{self, doctor, metering, ui};
-use crate::cli::{groups, help, inspect, lab, networks, routes, usage, volumes};
+use crate::apply::command::Apply;
+use crate::apply::delete::Delete;
+use crate::build::options;
+use crate::client_flags::ClientFlags;
+use crate::completion::{Completion, Man};
+use crate::compose::command::{Compose, ShortDown, ShortPlan, ShortUp};
+use crate::container::{commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update};
+use crate::context::Contexts;
+use crate::endpoint::{DaemonEndpoint, LocalDaemon};
+use crate::image::{images, login, registry, transfer};
+use crate::kube::command::Kube;
+use crate::service::command::Service;
+use crate::session::Session;
+use crate::stacks::command::Stack;
+use crate::swarm::sources::Sources;
+use crate::swarm::{self, nodes, why};
+use crate::system::{self, doctor, metering, ui};
+use crate::{groups, help, inspect, networks, routes, usage, volumes};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]
@@ -192,8 +189,6 @@ enum Command {
     Kube(Kube),
     /// Explain the state and placement of a service, container or pod
     Why(why::Why),
-    /// Run a multi-node cluster on this host for learning and testing
-    Lab(lab::Lab),
 
     /// Open the web dashboard
     Ui(ui::Ui),
@@ -215,8 +210,6 @@ enum Command {
     /// Manage contexts (named daemon addresses)
     #[command(subcommand)]
     Context(Contexts),
-    /// Run, stop, restart or query the daemon
-    Daemon(Box<Daemon>),
     /// Generate a shell completion script
     Completion(Completion),
     /// Write the man pages to a directory
@@ -224,23 +217,18 @@ enum Command {
     Man(Man),
 }
 
+/// The definitions of all commands.
+pub fn tree(local: &dyn LocalDaemon) -> clap::Command {
+    local.add_commands(Cli::command())
+}
+
 /// Runs what was typed and ends the process.
-pub(crate) fn main(words: &[OsString]) -> ! {
-    let parse = || usage::parse(help::command::<Cli>, words);
-    let mut cli = match parse_frequent(words).map_or_else(parse, Ok) {
-        Ok(cli) => cli,
-        Err(code) => out::exit(code.into()),
-    };
-    if let Some(directory) = &cli.client.config {
-        // SAFETY: no other thread has been started. Credential helpers read the variable too.
-        unsafe { std::env::set_var("DOCKER_CONFIG", directory) };
-    }
-    cli.place.client = std::mem::take(&mut cli.client);
-    let program = words.first().and_then(|word| Path::new(word).file_name());
-    cli.place.client.as_docker = program.is_some_and(|name| name == "docker");
-    let outcome = match foreground(&cli) {
-        Some(outcome) => outcome,
-        None => in_runtime(cli),
+pub fn main(words: &[OsString], local: &'static dyn LocalDaemon) -> ! {
+    terminal::enable_escapes();
+    let parse = || usage::parse(&|| help::grouped(tree(local)), words);
+    let outcome = match parse_frequent(words).map_or_else(parse, Ok) {
+        Ok(matches) => dispatch(words, matches, local),
+        Err(code) => Ok(code),
     };
     let code = match outcome {
         Ok(code) => code,
@@ -252,9 +240,43 @@ pub(crate) fn main(words: &[OsString]) -> ! {
     out::exit(code.into())
 }
 
+fn dispatch(
+    words: &[OsString],
+    mut matches: ArgMatches,
+    local: &'static dyn LocalDaemon,
+) -> Outcome {
+    let mut place = DaemonEndpoint {
+        client: read(&matches)?,
+        local,
+        ..read(&matches)?
+    };
+    if let Some(directory) = &place.client.config {
+        // SAFETY: no other thread has been started. Credential helpers read the variable too.
+        unsafe { std::env::set_var("DOCKER_CONFIG", directory) };
+    }
+    let program = words
+        .first()
+        .and_then(|word| Path::new(word).file_name()?.to_str());
+    place.client.as_docker = matches!(program, Some("docker" | "docker.exe"));
+    if let Some(outcome) = local.run(&matches, &place) {
+        return outcome;
+    }
+    let command = Command::from_arg_matches_mut(&mut matches)
+        .map_err(|error| Error::invalid(error.to_string()))?;
+    if let Command::Up(_) | Command::Down(_) | Command::Plan(_) | Command::Compose(_) = command {
+        local.use_fast_allocator();
+    }
+    block_on(command.run(place))
+}
+
+/// The typed form of flags that clap has accepted.
+pub fn read<T: FromArgMatches>(matches: &ArgMatches) -> Result<T, Error> {
+    T::from_arg_matches(matches).map_err(|error| Error::invalid(error.to_string()))
+}
+
 /// Parses a frequent command without defining the others, which would take a third of the program's start.
 /// Help, errors and everything else are left to the full parser.
-fn parse_frequent(words: &[OsString]) -> Option<Cli> {
+fn parse_frequent(words: &[OsString]) -> Option<ArgMatches> {
     let command = match words.get(1)?.to_str()? {
         "run" => run::Run::augment_args(clap::Command::new("run")),
         "exec" => exec::Exec::augment_args(clap::Command::new("exec")),
@@ -266,34 +288,17 @@ fn parse_frequent(words: &[OsString]) -> Option<Cli> {
     };
     let root = clap::Command::new("orc").args_override_self(true);
     let root = ClientFlags::augment_args(DaemonEndpoint::augment_args(root));
-    let mut matches = root.subcommand(command).try_get_matches_from(words).ok()?;
-    Some(Cli {
-        version: None,
-        place: FromArgMatches::from_arg_matches_mut(&mut matches).ok()?,
-        client: FromArgMatches::from_arg_matches_mut(&mut matches).ok()?,
-        command: FromArgMatches::from_arg_matches_mut(&mut matches).ok()?,
-    })
+    root.subcommand(command).try_get_matches_from(words).ok()
 }
 
-/// The daemon makes its own threads, so it runs before there are any.
-fn foreground(cli: &Cli) -> Option<Outcome> {
-    let Command::Daemon(daemon) = &cli.command else {
-        return None;
-    };
-    daemon.foreground(&cli.place)
-}
-
-fn in_runtime(cli: Cli) -> Outcome {
-    if let Command::Up(_) | Command::Down(_) | Command::Plan(_) | Command::Compose(_) = cli.command
-    {
-        orc_node::allocator::use_mimalloc();
-    }
+/// Runs a command to its end.
+pub fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
     // One thread is enough for a command that waits for a daemon, and it starts at once.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.context(|| "start")?;
-    let outcome = runtime.block_on(cli.command.run(cli.place));
+    let outcome = runtime.block_on(command);
     // A read of standard input may still be under way; it ends with the process.
     runtime.shutdown_background();
     outcome
@@ -363,7 +368,6 @@ impl Command {
             Self::Delete(verb) => verb.run(session).await,
             Self::Kube(verb) => verb.run(session).await,
             Self::Why(verb) => verb.run(session).await,
-            Self::Lab(verb) => verb.run(session).await,
             Self::Ui(verb) => verb.run(session).await,
             Self::Usage(verb) => verb.run(session).await,
             Self::Inspect(verb) => verb.run(session).await,
@@ -373,9 +377,8 @@ impl Command {
             Self::Version(verb) => verb.run(session).await,
             Self::System(verb) => verb.run(session).await,
             Self::Context(verb) => verb.run(&place).await,
-            Self::Daemon(verb) => verb.run(place).await,
-            Self::Completion(verb) => verb.run(Cli::command()),
-            Self::Man(verb) => verb.run(Cli::command()),
+            Self::Completion(verb) => verb.run(tree(place.local)),
+            Self::Man(verb) => verb.run(tree(place.local)),
         }
     }
 }
@@ -405,11 +408,13 @@ mod tests {
         ] {
             let words = Vec::from_iter(line.split(' ').map(OsString::from));
             let expected = Cli::try_parse_from(&words).ok();
-            assert_eq!(
-                format!("{:?}", parse_frequent(&words)),
-                format!("{expected:?}"),
-                "{line}"
-            );
+            let frequent = parse_frequent(&words).map(|matches| Cli {
+                version: None,
+                place: read(&matches).unwrap(),
+                client: read(&matches).unwrap(),
+                command: read(&matches).unwrap(),
+            });
+            assert_eq!(format!("{frequent:?}"), format!("{expected:?}"), "{line}");
         }
     }
 }

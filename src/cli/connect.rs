@@ -1,22 +1,12 @@
-//! Connects to the daemon, and starts the local one if it is not running.
-
-use std::path::Path;
-use std::sync::Once;
+//! Connects to the selected daemon.
 
 use async_trait::async_trait;
-use orc_base::dirs::Dirs;
-use orc_base::{Error, Kind, Result};
+use orc_base::Result;
 use orc_docker::Client;
 use orc_project::remote::cache::Cache;
 use orc_project::remote::endpoint::Endpoint;
-use orc_ui::out;
 
-use crate::cli::endpoint::DaemonEndpoint;
-use crate::daemon::rootless::paths;
-use crate::daemon::{autostart, socket};
-
-/// A command may connect several times.
-static NOTED: Once = Once::new();
+use crate::endpoint::DaemonEndpoint;
 
 #[async_trait(?Send)]
 impl Endpoint for DaemonEndpoint {
@@ -26,56 +16,21 @@ impl Endpoint for DaemonEndpoint {
 
     fn cache(&self) -> Result<Cache> {
         // A remote daemon has no socket here.
-        Cache::of(&self.dirs()?, &self.socket().unwrap_or_default())
+        Cache::of(&self.local.dirs(self)?, &self.socket().unwrap_or_default())
     }
 }
 
 /// The daemon of `place`, started when none answers.
-pub(crate) async fn connect(place: &DaemonEndpoint) -> Result<Client> {
-    // Told also when the daemon runs already, and it does not matter: it is a mistake.
-    place.log_level()?;
-    orc_base::failpoint::init(|| Some(place.dirs().ok()?.run().to_owned()));
-    if let Some(note) = other_daemon(place) {
-        NOTED.call_once(|| out::note(note));
-    }
+pub async fn connect(place: &DaemonEndpoint) -> Result<Client> {
+    place.local.prepare(place)?;
     match running(place).await? {
         Some(client) => Ok(client),
-        None => start(place, &place.socket()?).await,
+        None => place.local.start(place).await,
     }
-}
-
-/// Joining the group `orc` changes a user's default daemon, so their containers seem to vanish at the next login.
-fn other_daemon(place: &DaemonEndpoint) -> Option<&'static str> {
-    let is_default = !rustix::process::geteuid().is_root()
-        && !place.rootless
-        && std::env::var_os("ORC_ROOTLESS").is_none()
-        && place.host.is_none()
-        && place.run_root.is_none()
-        && matches!(place.remote(), Ok(None));
-    if !is_default {
-        return None;
-    }
-    if place.is_rootless() {
-        return socket::is_listed_in_group().then_some(
-            "orc: using your rootless daemon until you log in again; then the group `orc` selects the system's daemon, which has other containers",
-        );
-    }
-    // That daemon usually ends with the login, so it cannot be asked.
-    let mut containers = paths::data_root()
-        .ok()?
-        .join("containers")
-        .read_dir()
-        .ok()?;
-    // The directory of a removed container is hidden until it is deleted.
-    let is_container =
-        |entry: std::fs::DirEntry| !entry.file_name().to_string_lossy().starts_with('.');
-    containers.any(|entry| entry.is_ok_and(is_container)).then_some(
-        "orc: using the system's daemon; your rootless one has containers too: see `orc --rootless ps -a` (ORC_ROOTLESS=0 hides this note)",
-    )
 }
 
 /// The daemon of `place` if one answers. It is an error if a remote one does not.
-pub(crate) async fn running(place: &DaemonEndpoint) -> Result<Option<Client>> {
+pub async fn running(place: &DaemonEndpoint) -> Result<Option<Client>> {
     if let Some(access) = place.access()? {
         return orc_project::scoped::dial::connect(access).await.map(Some);
     }
@@ -84,47 +39,5 @@ pub(crate) async fn running(place: &DaemonEndpoint) -> Result<Option<Client>> {
     if let Some(endpoint) = remote {
         return endpoint.connect().await.map(Some);
     }
-    let socket = place.socket()?;
-    autostart::try_connect(&socket)
-        .await
-        .map_err(|error| match error.kind() {
-            Kind::Denied => denied(&socket),
-            _ => error.within(format!("connect to {}", socket.display())),
-        })
-}
-
-/// The restart gives the socket to a group that was created after the daemon started.
-fn denied(socket: &Path) -> Error {
-    Error::denied(format!(
-        "permission denied on {}: use sudo, or join the group `orc` with `sudo groupadd -rf orc && sudo usermod -aG orc $USER && sudo orc daemon restart` and log in again",
-        socket.display()
-    ))
-}
-
-async fn start(place: &DaemonEndpoint, socket: &Path) -> Result<Client> {
-    let is_user = !rustix::process::geteuid().is_root();
-    if is_user {
-        if std::env::var_os("KUBECONFIG").is_some() {
-            out::note(
-                "orc: KUBECONFIG does not replace a daemon: to deploy a Compose project with it, set ORC_KUBECONFIG",
-            );
-        }
-        place.prepare_rootless()?;
-    }
-    let dirs = place.config()?.engine.dirs;
-    if socket != dirs.socket() && Client::connect(&dirs.socket()).await.is_ok() {
-        return Err(Error::unavailable(format!(
-            "no daemon is listening on {}, and the daemon for {} listens on {}: omit `--host`, or use a different `--data-root` and `--run-root`",
-            socket.display(),
-            dirs.data().display(),
-            dirs.socket().display()
-        )));
-    }
-    let client = autostart::start(&dirs, socket, &place.arguments()?).await?;
-    if is_user && !place.rootless && !NOTED.is_completed() && Dirs::default().socket().exists() {
-        out::note(
-            "orc: started your own rootless daemon; the system's daemon needs sudo or the group `orc`",
-        );
-    }
-    Ok(client)
+    place.local.running(place).await
 }

@@ -10,10 +10,10 @@ use orc_client::remote::tcp::Tls;
 use orc_ui::format::{Column, Format, Row};
 use orc_ui::out;
 
-use crate::cli::batch::for_each;
-use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::inspect::{Object, Output};
+use crate::batch::for_each;
+use crate::endpoint::DaemonEndpoint;
+use crate::format_flags::FormatFlags;
+use crate::inspect::{Object, Output};
 
 const COLUMNS: &[Column] = &[
     ("NAME", "Name"),

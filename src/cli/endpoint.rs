@@ -1,22 +1,21 @@
 //! Where the daemon is: the flags before the command, and the environment.
 
-use std::ffi::OsString;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::fmt::Debug;
+use std::path::PathBuf;
 
-use clap::Args;
-use orc_base::dirs::{DATA_ROOT, Dirs, RUN_ROOT};
-use orc_base::{Context, Error, Result};
-use rustix::process::geteuid;
+use async_trait::async_trait;
+use clap::{ArgMatches, Args, Command};
+use orc_base::dirs::Dirs;
+use orc_base::{Error, Result, Time};
+use orc_client::exit::Outcome;
+use orc_docker::Client;
+use orc_host::doctor::Check;
 
-use crate::cli::client_flags::ClientFlags;
-use crate::daemon::config::{self, Config};
-use crate::daemon::rootless::paths;
-use crate::daemon::socket;
+use crate::client_flags::ClientFlags;
 
 /// What says which daemon is meant. Several can live side by side under different roots.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct DaemonEndpoint {
+pub struct DaemonEndpoint {
     /// Daemon configuration file [default: /etc/orc/daemon.json if it exists]
     #[arg(
         long,
@@ -24,7 +23,7 @@ pub(crate) struct DaemonEndpoint {
         value_name = "FILE",
         hide_env_values = true
     )]
-    pub(crate) config_file: Option<PathBuf>,
+    pub config_file: Option<PathBuf>,
     /// Directory for images, volumes and containers
     #[arg(
         long,
@@ -32,10 +31,10 @@ pub(crate) struct DaemonEndpoint {
         value_name = "DIR",
         hide_env_values = true
     )]
-    pub(crate) data_root: Option<PathBuf>,
+    pub data_root: Option<PathBuf>,
     /// Directory for runtime state (sockets, namespaces)
     #[arg(long, env = "ORC_RUN_ROOT", value_name = "DIR", hide_env_values = true)]
-    pub(crate) run_root: Option<PathBuf>,
+    pub run_root: Option<PathBuf>,
     /// Daemon address: unix://PATH, ssh://USER@HOST or tcp://HOST:PORT [default: orc.sock in the run
     /// root]
     #[arg(
@@ -45,13 +44,16 @@ pub(crate) struct DaemonEndpoint {
         value_name = "ADDRESS",
         hide_env_values = true
     )]
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// Use your own rootless daemon, even if you have access to the system's
     #[arg(long, env = "ORC_ROOTLESS", hide_env_values = true, value_parser = clap::builder::FalseyValueParser::new())]
-    pub(crate) rootless: bool,
+    pub rootless: bool,
     /// Not flattened, because `orc daemon` does not take these flags.
     #[arg(skip)]
-    pub(crate) client: ClientFlags,
+    pub client: ClientFlags,
+    /// How this binary reaches the daemon of its own machine.
+    #[arg(skip)]
+    pub local: &'static dyn LocalDaemon,
     /// Parent cgroup for containers
     #[arg(
         long,
@@ -59,7 +61,7 @@ pub(crate) struct DaemonEndpoint {
         value_name = "PATH",
         hide_env_values = true
     )]
-    pub(crate) cgroup_parent: Option<String>,
+    pub cgroup_parent: Option<String>,
     /// Registry to access without TLS, HOST:PORT
     #[arg(
         long,
@@ -68,7 +70,7 @@ pub(crate) struct DaemonEndpoint {
         value_name = "HOST",
         hide_env_values = true
     )]
-    pub(crate) insecure_registry: Vec<String>,
+    pub insecure_registry: Vec<String>,
     /// Registry configuration: mirrors, certificates, helpers [default:
     /// /etc/orc/registries.json if it exists]
     #[arg(
@@ -77,7 +79,7 @@ pub(crate) struct DaemonEndpoint {
         value_name = "FILE",
         hide_env_values = true
     )]
-    pub(crate) registries: Option<PathBuf>,
+    pub registries: Option<PathBuf>,
     /// Build cache size limit; 0 for unlimited [default: 10% of the disk, at least 2 GiB]
     #[arg(
         long,
@@ -86,24 +88,56 @@ pub(crate) struct DaemonEndpoint {
         value_parser = orc_base::units::parse_bytes,
         hide_env_values = true
     )]
-    pub(crate) build_cache_limit: Option<u64>,
+    pub build_cache_limit: Option<u64>,
     /// Shorthand for --log-level debug
     #[arg(short = 'D', long)]
-    pub(crate) debug: bool,
+    pub debug: bool,
     /// Daemon log level: error, warn, info, debug, trace
     #[arg(short = 'l', long, value_name = "LEVEL")]
-    pub(crate) log_level: Option<String>,
+    pub log_level: Option<String>,
 }
 
-/// The cgroup of a daemon that was given none.
-const CGROUP_PARENT: &str = "/orc";
-/// The configuration of the system's daemon.
-const CONFIG_DIRECTORY: &str = "/etc/orc";
+/// The daemon of this machine, and the commands that manage it. On Linux, it is in the same binary.
+#[async_trait(?Send)]
+pub trait LocalDaemon: Debug + Sync {
+    /// Adds `daemon`, `lab`, `system install` and `system uninstall`.
+    fn add_commands(&self, root: Command) -> Command;
+
+    /// Runs one of those commands, and returns `None` for any other. No thread has been started.
+    fn run(&self, matches: &ArgMatches, endpoint: &DaemonEndpoint) -> Option<Outcome>;
+
+    /// The daemon's roots.
+    fn dirs(&self, endpoint: &DaemonEndpoint) -> Result<Dirs>;
+
+    /// Checks the daemon's flags before any connection, also a remote one.
+    fn prepare(&self, _: &DaemonEndpoint) -> Result<()> {
+        Ok(())
+    }
+
+    /// Connects if the daemon answers.
+    async fn running(&self, endpoint: &DaemonEndpoint) -> Result<Option<Client>>;
+
+    /// Starts the daemon, or says how to get one.
+    async fn start(&self, endpoint: &DaemonEndpoint) -> Result<Client>;
+
+    /// What `doctor` can check on this machine while no daemon answers.
+    fn check_host(&self, _: &DaemonEndpoint, _: Time) -> Result<Vec<Check>> {
+        Ok(Vec::new())
+    }
+
+    /// What `doctor` checks on this machine before it joins a cluster.
+    fn check_cluster_ports(&self) -> Vec<Check> {
+        Vec::new()
+    }
+
+    /// Selects the allocator for a command that loads a Compose project.
+    fn use_fast_allocator(&self) {}
+}
 
 impl DaemonEndpoint {
     /// This one, and where it says nothing, the other.
     #[must_use]
-    pub(crate) fn or(self, other: Self) -> Self {
+    pub fn or(self, other: Self) -> Self {
         Self {
             config_file: self.config_file.or(other.config_file),
             data_root: self.data_root.or(other.data_root),
@@ -111,6 +145,7 @@ impl DaemonEndpoint {
             host: self.host.or(other.host),
             rootless: self.rootless || other.rootless,
             client: other.client,
+            local: other.local,
             cgroup_parent: self.cgroup_parent.or(other.cgroup_parent),
             insecure_registry: match self.insecure_registry.is_empty() {
                 true => other.insecure_registry,
@@ -123,66 +158,10 @@ impl DaemonEndpoint {
         }
     }
 
-    /// Whether the local daemon is the user's own. It is unless they were given the system's.
-    pub(crate) fn is_rootless(&self) -> bool {
-        let has_access = || {
-            let run = self.run_root.as_deref().unwrap_or(Path::new(RUN_ROOT));
-            // In a root that was named, only another owner makes it another's daemon.
-            match &self.run_root {
-                Some(_) => run
-                    .metadata()
-                    .is_ok_and(|root| root.uid() != geteuid().as_raw()),
-                None => socket::has_access(&Dirs::new(DATA_ROOT, run).socket()),
-            }
-        };
-        !geteuid().is_root() && (self.rootless || !has_access())
-    }
-
-    /// Creates the roots of a rootless daemon, or says why this user cannot start one.
-    pub(crate) fn prepare_rootless(&self) -> Result<()> {
-        let dirs = self.config()?.engine.dirs;
-        let is_own = |path: &Path| {
-            path.metadata()
-                .is_ok_and(|root| root.uid() == geteuid().as_raw())
-        };
-        if self.is_rootless() && dirs.create().is_ok() && is_own(dirs.data()) && is_own(dirs.run())
-        {
-            return Ok(());
-        }
-        Err(Error::denied(format!(
-            "the daemon for {} is not running, and only root can start it: use sudo, run `sudo orc system install`, or use `--rootless` with directories of your own",
-            dirs.data().display()
-        )))
-    }
-
-    /// A file that is read, if it exists, when no flag names another.
-    pub(crate) fn default_file(&self, name: &str) -> Result<PathBuf> {
-        Ok(if self.is_rootless() {
-            paths::config_home()?.join("orc").join(name)
-        } else {
-            Path::new(CONFIG_DIRECTORY).join(name)
-        })
-    }
-
-    /// Both roots, absolute: the daemon works elsewhere.
-    pub(crate) fn dirs(&self) -> Result<Dirs> {
-        let is_rootless = self.is_rootless();
-        let root = |path: &Option<PathBuf>, system: &str, own: fn() -> Result<PathBuf>| match path {
-            Some(path) => std::path::absolute(path)
-                .context(|| format!("resolve root directory {}", path.display())),
-            None if is_rootless => own(),
-            None => Ok(system.into()),
-        };
-        Ok(Dirs::new(
-            root(&self.data_root, DATA_ROOT, paths::data_root)?,
-            root(&self.run_root, RUN_ROOT, paths::run_root)?,
-        ))
-    }
-
     /// The socket of the daemon.
-    pub(crate) fn socket(&self) -> Result<PathBuf> {
+    pub fn socket(&self) -> Result<PathBuf> {
         let Some(host) = self.host.as_deref().filter(|host| !host.is_empty()) else {
-            return Ok(self.dirs()?.socket());
+            return Ok(self.local.dirs(self)?.socket());
         };
         match host.strip_prefix("unix://") {
             Some(path) if path.starts_with('/') => Ok(path.into()),
@@ -191,110 +170,12 @@ impl DaemonEndpoint {
             ))),
         }
     }
-
-    /// Below which cgroup containers run; begins with a slash.
-    pub(crate) fn cgroup_parent(&self) -> Result<String> {
-        Ok(self.given_cgroup_parent()?.unwrap_or(CGROUP_PARENT.into()))
-    }
-
-    fn given_cgroup_parent(&self) -> Result<Option<String>> {
-        let parent = self.cgroup_parent.as_deref().unwrap_or_default();
-        config::cgroup_parent(parent).context(|| format!("`--cgroup-parent {parent}`"))
-    }
-
-    /// The file about registries, absolute: the daemon works elsewhere.
-    pub(crate) fn registries(&self) -> Result<Option<PathBuf>> {
-        given(self.registries.as_deref())
-    }
-
-    /// The log level that the flags ask for.
-    pub(crate) fn log_level(&self) -> Result<Option<&'static str>> {
-        let level = self.log_level.as_deref().or(self.debug.then_some("debug"));
-        // The levels of Docker's CLI that the daemon does not have.
-        let level = level.map(|level| match level {
-            "fatal" | "panic" => "error",
-            "warning" => "warn",
-            level => level,
-        });
-        level
-            .map(|level| config::log_level(level).context(|| format!("`--log-level {level}`")))
-            .transpose()
-    }
-
-    /// The daemon's settings: its configuration file, overridden by flags and environment variables.
-    pub(crate) fn config(&self) -> Result<Config> {
-        let mut config = self.config_without_registries()?;
-        let engine = &mut config.engine;
-        let mut registries = std::mem::take(&mut engine.registries);
-        registries
-            .insecure
-            .extend_from_slice(&self.insecure_registry);
-        engine.registries = registries.load(
-            self.registries()?.as_deref(),
-            &self.default_file("registries.json")?,
-        )?;
-        Ok(config)
-    }
-
-    /// Enough to stop containers, which a broken registries file must not prevent.
-    pub(crate) fn config_without_registries(&self) -> Result<Config> {
-        let file = given(self.config_file.as_deref())?;
-        let mut config = Config::load(
-            file.as_deref(),
-            &self.default_file("daemon.json")?,
-            self.dirs()?,
-        )?;
-        config.cgroup_parent = self.given_cgroup_parent()?.or(config.cgroup_parent);
-        config.log_level = self.log_level()?.unwrap_or(config.log_level);
-        let engine = &mut config.engine;
-        engine.socket = self.socket()?;
-        if self.data_root.is_some() {
-            engine.dirs = self.dirs()?;
-        }
-        engine.build_cache_limit = self.build_cache_limit.or(engine.build_cache_limit);
-        Ok(config)
-    }
-
-    /// The given settings as flags, for a process with another directory and environment.
-    pub(crate) fn arguments(&self) -> Result<Vec<OsString>> {
-        let path =
-            |path: &Option<PathBuf>| given(path.as_deref()).map(|path| path.map(OsString::from));
-        let host = self.host.as_ref().filter(|host| !host.is_empty());
-        let cache_limit = self.build_cache_limit.map(|bytes| bytes.to_string());
-        let flags = [
-            ("--config-file", path(&self.config_file)?),
-            ("--data-root", path(&self.data_root)?),
-            ("--run-root", path(&self.run_root)?),
-            ("--registries", path(&self.registries)?),
-            ("--host", host.map(Into::into)),
-            (
-                "--cgroup-parent",
-                self.given_cgroup_parent()?.map(Into::into),
-            ),
-            ("--build-cache-limit", cache_limit.map(Into::into)),
-            ("--log-level", self.log_level()?.map(Into::into)),
-        ];
-        let insecure = self.insecure_registry.iter();
-        Ok(flags
-            .into_iter()
-            .chain(insecure.map(|registry| ("--insecure-registry", Some(registry.into()))))
-            .filter_map(|(flag, value)| Some([flag.into(), value?]))
-            .flatten()
-            .collect())
-    }
-}
-
-/// The absolute form of a path, unless it is unset or empty.
-fn given(path: Option<&Path>) -> Result<Option<PathBuf>> {
-    path.filter(|path| !path.as_os_str().is_empty())
-        .map(|path| {
-            std::path::absolute(path).context(|| format!("resolve path {}", path.display()))
-        })
-        .transpose()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     #[test]
@@ -315,21 +196,5 @@ mod tests {
         for bad in ["tcp://127.0.0.1:2375", "x.sock", "unix://x.sock"] {
             assert!(host(bad).socket().is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn cgroups_and_levels() {
-        let parent = |parent: &str| DaemonEndpoint {
-            cgroup_parent: Some(parent.into()),
-            ..DaemonEndpoint::default()
-        };
-        assert_eq!(DaemonEndpoint::default().cgroup_parent().unwrap(), "/orc");
-        assert_eq!(parent("a/b/").cgroup_parent().unwrap(), "/a/b");
-        assert!(parent("/").cgroup_parent().is_err());
-        assert!(parent("/a/../..").cgroup_parent().is_err());
-        let mut place = DaemonEndpoint::default();
-        assert_eq!(place.log_level().unwrap(), None);
-        place.log_level = Some("loud".into());
-        assert!(place.log_level().is_err());
     }
 }

@@ -7,7 +7,7 @@ use orc_ui::format::Format;
 
 /// How the rows are printed.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct FormatFlags {
+pub struct FormatFlags {
     /// Output format: table, json, or a Go template such as '{{.ID}}'
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
@@ -18,7 +18,7 @@ pub(crate) struct FormatFlags {
 
 impl FormatFlags {
     /// What they mean. `Invalid` for a template that cannot be read.
-    pub(crate) fn read(&self) -> Result<Format> {
+    pub fn read(&self) -> Result<Format> {
         Format::parse(self.format.as_deref(), self.json)
     }
 

@@ -3,14 +3,12 @@
 use clap::Subcommand;
 use orc_client::exit::Outcome;
 
-use crate::cli::build::options;
-use crate::cli::container::{
-    commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update,
-};
-use crate::cli::image::{images, transfer};
-use crate::cli::inspect;
-use crate::cli::session::Session;
-use crate::cli::system::prune;
+use crate::build::options;
+use crate::container::{commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update};
+use crate::image::{images, transfer};
+use crate::inspect;
+use crate::session::Session;
+use crate::system::prune;
 
 /// Manage containers
 #[derive(Debug, Subcommand)]

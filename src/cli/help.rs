@@ -1,7 +1,5 @@
 //! `orc --help`: all commands under headings, which clap has not for subcommands.
 
-use clap::CommandFactory;
-
 /// Every command, by what it is about.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Compose", &["up", "down", "plan", "compose"]),
@@ -77,10 +75,14 @@ Examples:
 ";
 
 /// The command line with its help put together from [`GROUPS`].
-pub(crate) fn command<C: CommandFactory>() -> clap::Command {
-    let command = C::command();
+pub(crate) fn grouped(command: clap::Command) -> clap::Command {
     let help = text(&command);
     command.override_help(help)
+}
+
+#[cfg(test)]
+pub(crate) fn command<C: clap::CommandFactory>() -> clap::Command {
+    grouped(C::command())
 }
 
 fn text(command: &clap::Command) -> String {
@@ -89,21 +91,19 @@ fn text(command: &clap::Command) -> String {
     );
     let about = |name: &str| {
         let found = command
-            .get_subcommands()
-            .find(|command| command.get_name() == name);
-        found
-            .and_then(clap::Command::get_about)
-            .map(ToString::to_string)
-            .unwrap_or_default()
+            .find_subcommand(name)
+            .filter(|found| !found.is_hide_set())?;
+        Some(format!("  {name:<11} {}\n", found.get_about()?))
     };
     for (title, names) in GROUPS {
         text.push_str(&format!("\n{title}:\n"));
-        for name in *names {
-            text.push_str(&format!("  {name:<11} {}\n", about(name)));
-        }
+        text.extend(names.iter().copied().filter_map(about));
     }
     text.push_str("\nFlags:\n");
-    for flag in command.get_arguments().filter(|flag| !flag.is_positional()) {
+    for flag in command
+        .get_arguments()
+        .filter(|flag| !flag.is_positional() && !flag.is_hide_set())
+    {
         let short = flag
             .get_short()
             .map_or("    ".into(), |short| format!("-{short}, "));
@@ -150,7 +150,9 @@ fn flag_lines(flag: &str, help: &str) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use crate::cli::command::Cli;
+    use clap::CommandFactory;
+
+    use crate::command::Cli;
 
     use super::*;
 
@@ -161,6 +163,7 @@ mod tests {
             .get_subcommands()
             .filter(|command| !command.is_hide_set())
             .map(clap::Command::get_name)
+            .chain(["daemon", "lab"])
             .collect();
         let listed: Vec<&str> = GROUPS
             .iter()
@@ -179,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_tree_holds_together() {
-        command::<Cli>().debug_assert();
+        grouped(crate::command::tree(&crate::external::External)).debug_assert();
     }
 
     #[test]

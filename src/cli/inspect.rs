@@ -9,8 +9,8 @@ use orc_docker::Client;
 use orc_ui::template::Template;
 use orc_ui::{error, escape, json, out, terminal};
 
-use crate::cli::image::platform::PlatformFlag;
-use crate::cli::session::Session;
+use crate::image::platform::PlatformFlag;
+use crate::session::Session;
 
 pub(crate) use orc_docker::client::inspect::ObjectKind as Kind;
 

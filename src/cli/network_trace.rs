@@ -11,7 +11,7 @@ use orc_host::telemetry::Telemetry as _;
 use orc_host::trace::TraceRequest;
 use orc_ui::{escape, out};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Find out what stops a connection from a container
 #[derive(Debug, Args)]

@@ -12,11 +12,11 @@ use orc_spec::flags::{env, filter, network};
 use orc_ui::out;
 use orc_ui::views::describe;
 
-use crate::cli::batch::for_each;
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::inspect;
-use crate::cli::session::Session;
-use crate::cli::system::prune;
+use crate::batch::for_each;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::inspect;
+use crate::session::Session;
+use crate::system::prune;
 
 /// Manage networks
 #[derive(Debug, Subcommand)]
@@ -36,7 +36,7 @@ pub(crate) enum Networks {
     /// Disconnect a container from a network
     Disconnect(Disconnect),
     /// Find out what stops a connection from a container
-    Trace(crate::cli::network_trace::Trace),
+    Trace(crate::network_trace::Trace),
     /// Remove all unused networks
     Prune(prune::Networks),
 }

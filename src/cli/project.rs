@@ -21,9 +21,9 @@ use orc_ui::color::Ansi;
 use orc_ui::progress::Mode;
 use orc_ui::{error, out, status};
 
-use crate::cli::compose::settings::Settings;
-use crate::cli::endpoint::DaemonEndpoint;
-use crate::cli::session::Session;
+use crate::compose::settings::Settings;
+use crate::endpoint::DaemonEndpoint;
+use crate::session::Session;
 
 /// What stands before or after the verb of `orc compose`, `orc up` and `orc down`.
 #[derive(Debug, Clone, Default, Args)]

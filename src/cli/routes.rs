@@ -8,8 +8,8 @@ use orc_project::routes;
 use orc_ui::format::{Format, Row};
 use orc_ui::out;
 
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::session::Session;
+use crate::format_flags::FormatFlags;
+use crate::session::Session;
 
 const COLUMNS: [(&str, &str); 7] = [
     ("NAME", "Name"),

@@ -16,19 +16,19 @@ use orc_host::volume::VolumeData;
 use orc_project::connection::Connection;
 use tokio::sync::OnceCell;
 
-use crate::cli::connect;
-use crate::cli::endpoint::DaemonEndpoint;
+use crate::connect;
+use crate::endpoint::DaemonEndpoint;
 
 /// One run of the command line.
-pub(crate) struct Session {
+pub struct Session {
     /// Which daemon is meant.
-    pub(crate) place: DaemonEndpoint,
+    pub place: DaemonEndpoint,
     client: OnceCell<Arc<Client>>,
 }
 
 impl Session {
     /// Nothing is connected yet.
-    pub(crate) fn new(place: DaemonEndpoint) -> Self {
+    pub fn new(place: DaemonEndpoint) -> Self {
         Self {
             place,
             client: OnceCell::new(),
@@ -36,35 +36,35 @@ impl Session {
     }
 
     /// The machine; the daemon is started when none answers.
-    pub(crate) async fn host(&self) -> Result<Arc<dyn Host>> {
+    pub async fn host(&self) -> Result<Arc<dyn Host>> {
         let client: Arc<dyn Host> = self.client().await?;
         Ok(client)
     }
 
     /// The machine's part in a cluster; the daemon is started when none answers.
-    pub(crate) async fn membership(&self) -> Result<Arc<dyn Membership>> {
+    pub async fn membership(&self) -> Result<Arc<dyn Membership>> {
         let client: Arc<dyn Membership> = self.client().await?;
         Ok(client)
     }
 
     /// Whether the daemon is a manager of a cluster.
-    pub(crate) async fn is_manager(&self) -> bool {
+    pub async fn is_manager(&self) -> bool {
         let state = async { self.membership().await?.state().await };
         matches!(state.await, Ok(LocalState::Active(node)) if node.is_manager)
     }
 
     /// What the daemon stores for the CLI; the daemon is started when none answers.
-    pub(crate) async fn storage(&self) -> Result<Arc<dyn Storage>> {
+    pub async fn storage(&self) -> Result<Arc<dyn Storage>> {
         Ok(self.client().await?)
     }
 
     /// The data of the machine's volumes; the daemon is started when none answers.
-    pub(crate) async fn volume_data(&self) -> Result<Arc<dyn VolumeData>> {
+    pub async fn volume_data(&self) -> Result<Arc<dyn VolumeData>> {
         Ok(self.client().await?)
     }
 
     /// The API client; the daemon is started when none answers.
-    pub(crate) async fn client(&self) -> Result<Arc<Client>> {
+    pub async fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.get_or_try_init(|| async {
             let client = connect::connect(&self.place).await?;
             let host = match self.place.access()? {
@@ -79,7 +79,7 @@ impl Session {
     }
 
     /// The wall clock: for ages in tables and relative times in flags.
-    pub(crate) fn now(&self) -> Time {
+    pub fn now(&self) -> Time {
         SystemClock.now()
     }
 }

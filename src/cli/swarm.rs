@@ -22,7 +22,7 @@ use orc_spec::flags::env;
 use orc_ui::out;
 use orc_ui::views::info::lost_address;
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Between two looks at a root certificate on its way.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(500);

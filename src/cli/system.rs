@@ -1,10 +1,8 @@
 //! `version`, `info` and `system prune`.
 
-pub(crate) mod daemon;
 mod dial_stdio;
 pub(crate) mod disk;
 pub(crate) mod doctor;
-pub(crate) mod install;
 pub(crate) mod metering;
 pub(crate) mod prune;
 pub(crate) mod ui;
@@ -12,12 +10,12 @@ pub(crate) mod ui;
 use clap::{Args, Subcommand};
 use orc_client::exit::{OK, Outcome};
 use orc_docker::Client;
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 use orc_ui::{out, views};
 use serde_json::{Value, json};
 
-use crate::cli::session::Session;
-use crate::cli::{connect, inspect};
+use crate::session::Session;
+use crate::{connect, inspect};
 
 /// Manage disk usage, storage checks and the systemd service
 #[derive(Debug, Subcommand)]
@@ -31,14 +29,10 @@ pub(crate) enum System {
     DialStdio(dial_stdio::DialStdio),
     /// Show system-wide information
     Info(Info),
-    /// Run the daemon as a systemd service that starts at boot, and create the group `orc`
-    Install(install::Install),
-    /// Stop all containers and remove the systemd service; data is kept
-    Uninstall(install::Scope),
     /// Remove unused data
     Prune(prune::Everything),
     /// Stream events from the daemon
-    Events(crate::cli::container::status::Events),
+    Events(crate::container::status::Events),
 }
 
 impl System {
@@ -49,8 +43,6 @@ impl System {
             Self::Df(verb) => verb.run(session).await,
             Self::DialStdio(verb) => verb.run(session).await,
             Self::Info(verb) => verb.run(session).await,
-            Self::Install(flags) => install::install(&flags, &session.place).await,
-            Self::Uninstall(scope) => install::uninstall(&scope, &session.place),
             Self::Prune(verb) => verb.run(session).await,
             Self::Events(verb) => verb.run(session).await,
         }
@@ -87,8 +79,9 @@ impl Version {
         };
         let commit = |hash: &str| if hash.is_empty() { "unknown" } else { hash }.to_owned();
         out::line(&format!(
-            "Client:\n Version:    {version}\n Git commit: {}\n OS/Arch:    linux/{}",
+            "Client:\n Version:    {version}\n Git commit: {}\n OS/Arch:    {}/{}",
             commit(orc_base::commit::get()),
+            orc_base::os::NAME,
             Platform::host().architecture
         ));
         match server {
@@ -112,7 +105,7 @@ fn client_version(session: &Session) -> Value {
         "GitCommit": orc_base::commit::get(),
         "ApiVersion": Client::api_version(),
         "DefaultAPIVersion": Client::api_version(),
-        "Os": "linux",
+        "Os": orc_base::os::NAME,
         "Arch": Platform::host().architecture,
         "Context": session.place.context_name(),
     })

@@ -14,8 +14,8 @@ use orc_client::remote::context::{DEFAULT, Store};
 use orc_client::remote::endpoint::Endpoint;
 use orc_client::settings::warn_once;
 
-use crate::cli::client_flags::variable;
-use crate::cli::endpoint::DaemonEndpoint;
+use crate::client_flags::variable;
+use crate::endpoint::DaemonEndpoint;
 
 impl DaemonEndpoint {
     pub(crate) fn contexts(&self) -> Result<Store> {
@@ -64,7 +64,7 @@ impl DaemonEndpoint {
         }
         let host = match self.given_host() {
             Some(host) => host,
-            None => format!("unix://{}", self.socket()?.display()),
+            None => format!("unix://{}", orc_base::os::slashed(self.socket()?)),
         };
         Ok(Endpoint {
             host,
@@ -89,7 +89,7 @@ impl DaemonEndpoint {
     }
 
     /// The selected daemon, unless it is the local one, which a command may start.
-    pub(crate) fn remote(&self) -> Result<Option<Endpoint>> {
+    pub fn remote(&self) -> Result<Option<Endpoint>> {
         if let Some(access) = self.access()? {
             return Ok(Some(Endpoint {
                 host: access.server,
@@ -113,7 +113,7 @@ impl DaemonEndpoint {
     }
 
     /// Refuses a command that would act on this host while another daemon is selected.
-    pub(crate) fn require_local(&self, command: &str) -> Result<()> {
+    pub fn require_local(&self, command: &str) -> Result<()> {
         match self.remote()? {
             None => Ok(()),
             Some(endpoint) => Err(Error::invalid(format!(

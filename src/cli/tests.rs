@@ -9,8 +9,8 @@ use std::process::Command as Process;
 
 use clap::{Arg, Command};
 
-use crate::cli::command::Cli;
-use crate::cli::{help, unsupported};
+use crate::command::Cli;
+use crate::{help, unsupported};
 
 const DOCKER: &str = include_str!("testdata/docker-28.txt");
 

@@ -4,20 +4,17 @@ use std::ffi::OsString;
 
 use clap::builder::{BoolishValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{ArgAction, Command, Error, FromArgMatches};
+use clap::{ArgAction, ArgMatches, Command, Error};
 use orc_base::{Result, spelling};
 use orc_ui::error;
 
-use crate::cli::unsupported;
+use crate::unsupported;
 
 /// Docker's exit code for wrong flags.
 const WRONG_FLAGS: u8 = 125;
 
 /// Reads `words`. An error was told, and is the exit code: 0 after `--help` and `--version`.
-pub(crate) fn parse<T: FromArgMatches>(
-    command: fn() -> Command,
-    words: &[OsString],
-) -> Result<T, u8> {
+pub(crate) fn parse(command: &dyn Fn() -> Command, words: &[OsString]) -> Result<ArgMatches, u8> {
     read(command, words).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             let _ = error.print();
@@ -47,10 +44,10 @@ pub(crate) fn parse<T: FromArgMatches>(
     })
 }
 
-fn read<T: FromArgMatches>(command: fn() -> Command, words: &[OsString]) -> Result<T, Error> {
+fn read(command: &dyn Fn() -> Command, words: &[OsString]) -> Result<ArgMatches, Error> {
     use ErrorKind::{InvalidValue, TooManyValues, UnknownArgument};
     // Help and most errors are better with the plain definitions, so those are tried first.
-    let matches = match command().try_get_matches_from(words) {
+    match command().try_get_matches_from(words) {
         Err(error) if matches!(error.kind(), InvalidValue | TooManyValues | UnknownArgument) => {
             let lenient = go_syntax(command()).try_get_matches_from(words);
             lenient.map_err(|second| {
@@ -62,8 +59,7 @@ fn read<T: FromArgMatches>(command: fn() -> Command, words: &[OsString]) -> Resu
             })
         }
         other => other,
-    };
-    T::from_arg_matches(&matches?)
+    }
 }
 
 /// The syntax of Go's flags: a switch takes `=false` or `=0`, and a value may start with a hyphen.
@@ -225,15 +221,17 @@ fn unsupported(error: &Error, path: &[String]) -> Option<(String, &'static str)>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::command::Cli;
-    use crate::cli::help;
+    use crate::command::Cli;
+    use crate::help;
 
     fn check(line: &str, expected: &str) {
         let words: Vec<OsString> = std::iter::once("orc")
             .chain(line.split_whitespace())
             .map(OsString::from)
             .collect();
-        let shown = match read::<Cli>(help::command::<Cli>, &words) {
+        let shown = match read(&help::command::<Cli>, &words)
+            .and_then(|matches| <Cli as clap::FromArgMatches>::from_arg_matches(&matches))
+        {
             Ok(_) => "fine".to_owned(),
             Err(error) => explain(&error, &help::command::<Cli>(), &words).0,
         };

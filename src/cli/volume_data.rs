@@ -12,7 +12,7 @@ use orc_host::container::ContainerFilter;
 use orc_host::swarm::volumes::MoveEvent;
 use orc_ui::{escape, out, terminal};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Write a volume's contents to a tar archive
 #[derive(Debug, Args)]

@@ -11,11 +11,11 @@ use orc_ui::format::{Column, Row};
 use orc_ui::out;
 use orc_ui::views::describe;
 
-use crate::cli::batch::for_each;
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::session::Session;
-use crate::cli::system::prune;
-use crate::cli::{inspect, volume_data};
+use crate::batch::for_each;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::session::Session;
+use crate::system::prune;
+use crate::{inspect, volume_data};
 
 /// Manage volumes
 #[derive(Debug, Subcommand)]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use futures_util::StreamExt;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_host::stream::{Bytes, Stream};
 use orc_ui::{out, terminal};
 use tokio::fs::{File, OpenOptions};
@@ -24,14 +24,13 @@ pub async fn save(mut chunks: Stream<Bytes>, output: Option<&Path>) -> Result<()
         return Ok(());
     };
     // What a link leads to is written, and the link stays.
-    let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let mut options = OpenOptions::new();
-    options.write(true);
+    let path = &os::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let mut options = OpenOptions::from(os::private_file());
     if std::fs::metadata(path).is_ok_and(|found| !found.is_file() && !found.is_dir()) {
         return write(&options, path, chunks).await;
     }
     // Only for its owner, as Docker's: an image may hold what others should not read.
-    options.create_new(true).mode(0o600);
+    options.create_new(true);
     let partial = partial_name(path)?;
     let written = tokio::select! {
         written = write(&options, &partial, chunks) => written,

@@ -1,24 +1,19 @@
 //! Copies files between this host and a container, like `docker cp`.
 //!
-//! A container's archive is untrusted: the layer extractor unpacks it, only below the destination.
+//! A container's archive is untrusted: it is unpacked only below the destination.
 
-use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::TryStreamExt;
-use orc_base::{Context, Error, Result, units};
-use orc_engine::tar_stream::tar_stream;
+use orc_archive::local::{self, Extract};
+use orc_base::{Context, Error, Result, os, units};
 use orc_host::Host;
 use orc_host::archive::{PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};
-use orc_image::archive::files::{self, Files};
-use orc_linux::root::Root;
 use orc_spec::flags::copy::Location;
 use orc_ui::out;
-use rustix::fs::{Mode, OFlags};
-use tokio_util::io::StreamReader;
 
 use crate::copy_paths::{self as paths, FileKind, Source, Target};
 use crate::{archive, input};
@@ -84,7 +79,7 @@ impl CopyOptions {
             return Ok(None);
         }
         let target = match to {
-            Location::Local(path) => local_target(&path)?,
+            Location::Local(path) => local_target(&os::slashed(path))?,
             Location::Container { .. } | Location::Pipe => {
                 return Err(Error::internal(
                     "both source and destination are containers",
@@ -99,19 +94,11 @@ impl CopyOptions {
         let extraction = paths::extraction(&source, &target)?;
         let called = extraction.called.unwrap_or(source.base);
         let (tar, count) = counted(found.tar);
-        let into = Files {
-            directory: "".into(),
-            keeps_kinds: true,
-            ids: None,
-            owner: match self.archive && rustix::process::geteuid().is_root() {
-                true => None,
-                false => Some(ourselves()),
-            },
+        let options = Extract {
+            keep_owners: self.archive && os::is_root(),
             rename: renaming(&found.stat, &called),
         };
-        let root = Root::open(Path::new(&extraction.directory))?;
-        let tar = StreamReader::new(tar.map_err(std::io::Error::other));
-        files::receive(root, into, tar).await?;
+        local::unpack(tar, Path::new(&extraction.directory), options).await?;
         Ok(Some((count.load(Ordering::Relaxed), target.path)))
     }
 
@@ -139,11 +126,11 @@ impl CopyOptions {
                 (tar, target.path.clone())
             }
             Location::Local(path) => {
-                let local = local_source(&path, self.follow_link)?;
+                let local = local_source(&os::slashed(path), self.follow_link)?;
                 let extraction = paths::extraction(&local.source, &target)?;
                 let called = extraction.called.unwrap_or(local.source.base);
                 (
-                    packed(local.parent, &local.name, &called),
+                    local::pack_tree(local.parent.into(), local.name.into(), called.into()),
                     extraction.directory,
                 )
             }
@@ -172,11 +159,6 @@ fn renaming(stat: &PathStat, called: &str) -> Option<(Vec<u8>, Vec<u8>)> {
     (from != to).then(|| (from.into(), to.into()))
 }
 
-fn ourselves() -> (u32, u32) {
-    let (uid, gid) = (rustix::process::geteuid(), rustix::process::getegid());
-    (uid.as_raw(), gid.as_raw())
-}
-
 /// A stream, and how many bytes have passed.
 fn counted(tar: Stream<Bytes>) -> (Stream<Bytes>, Arc<AtomicU64>) {
     let count = Arc::new(AtomicU64::new(0));
@@ -187,20 +169,9 @@ fn counted(tar: Stream<Bytes>) -> (Stream<Bytes>, Arc<AtomicU64>) {
     (Box::pin(tar), count)
 }
 
-/// The archive of something here.
-fn packed(parent: OwnedFd, name: &str, called: &str) -> Stream<Bytes> {
-    let source = files::Source {
-        parent,
-        name: name.into(),
-        called: called.into(),
-        ids: None,
-    };
-    tar_stream(|out| files::send(source, out))
-}
-
 /// What is to be copied from here.
 struct Local {
-    parent: OwnedFd,
+    parent: String,
     name: String,
     source: Source,
 }
@@ -210,8 +181,8 @@ fn local_source(path: &str, follow: bool) -> Result<Local> {
     let absolute = paths::absolute(&here, path);
     let (directory, name) = match follow || paths::wants_directory(path) {
         true => {
-            let real = std::fs::canonicalize(&absolute).context(|| format!("lstat {absolute}"))?;
-            paths::split(&paths::with_end_of(&real.to_string_lossy(), path))
+            let real = os::canonicalize(&absolute).context(|| format!("lstat {absolute}"))?;
+            paths::split(&paths::with_end_of(&os::slashed(real), path))
         }
         false => paths::split(&absolute),
     };
@@ -222,10 +193,8 @@ fn local_source(path: &str, follow: bool) -> Result<Local> {
     if paths::wants_directory(path) && !meta.is_dir() {
         return Err(Error::invalid(format!("{absolute} is not a directory")));
     }
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     Ok(Local {
-        parent: rustix::fs::open(&directory, flags, Mode::empty())
-            .context(|| format!("open {directory}"))?,
+        parent: directory,
         name,
         source: Source {
             base: paths::base(&absolute),
@@ -242,10 +211,10 @@ fn local_target(path: &str) -> Result<Target> {
         // A slash at the end would follow a link.
         let meta = Path::new(path.trim_end_matches('/')).symlink_metadata();
         let is = match meta {
-            _ if paths::clean(&path) == "/" => FileKind::Directory,
+            _ if Path::new(&path).parent().is_none() => FileKind::Directory,
             Ok(meta) if meta.is_symlink() => {
                 let link = std::fs::read_link(path.trim_end_matches('/'))?;
-                path = paths::resolve_link(&path, &link.to_string_lossy());
+                path = paths::resolve_link(&path, &os::slashed(link));
                 continue;
             }
             Ok(meta) if meta.is_dir() => FileKind::Directory,
@@ -293,7 +262,10 @@ async fn container_target(host: &dyn Host, container: &str, path: &str) -> Resul
             )));
         }
     };
-    let path = paths::with_end_of(&paths::clean(&format!("/{target}")), &target);
+    let path = paths::with_end_of(
+        &paths::clean(&format!("/{}", target.trim_start_matches('/'))),
+        &target,
+    );
     Ok(Target { path, is })
 }
 

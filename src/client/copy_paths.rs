@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, os};
 
 /// What is copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub(crate) fn split(path: &str) -> (String, String) {
         (Some(parent), Some(name)) => {
             let parent = match parent.as_os_str().is_empty() {
                 true => ".".into(),
-                false => parent.to_string_lossy().into_owned(),
+                false => os::slashed(parent),
             };
             (parent, name.to_string_lossy().into_owned())
         }
@@ -101,7 +101,7 @@ pub(crate) fn clean(path: &str) -> String {
     }
     match cleaned.as_os_str().is_empty() {
         true => ".".into(),
-        false => cleaned.to_string_lossy().into_owned(),
+        false => os::slashed(cleaned),
     }
 }
 
@@ -134,9 +134,9 @@ pub(crate) fn base(path: &str) -> String {
 
 /// Where a link in the directory of `path` leads.
 pub(crate) fn resolve_link(path: &str, link: &str) -> String {
-    match link.starts_with('/') {
+    match Path::new(link).has_root() {
         true => link.into(),
-        false => clean(&format!("{}/{link}", split(path).0)),
+        false => clean(&format!("{}/{link}", split(path).0.trim_end_matches('/'))),
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::future::Future;
 
+use orc_base::os::{SignalKind, signal};
 use orc_base::{Context, Error};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// A command that failed.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::{Image, Progress as Step};
 use orc_host::stream::Stream;
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 use orc_spec::reference::Reference;
 use orc_ui::color::Ansi;
 use orc_ui::progress::{Mode, Progress, TICK};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::image::Credentials;
-use orc_image::credentials::config_file::{self, Kept};
+use orc_registry::credentials::config_file::{self, Kept};
 use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
 use orc_ui::out;
 

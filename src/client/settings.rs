@@ -13,7 +13,7 @@ use orc_docker::client::Settings;
 use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
 use orc_host::proxy::Proxies;
-use orc_image::credentials::config_file::{ClientConfig, default_file};
+use orc_registry::credentials::config_file::{ClientConfig, default_file};
 use orc_spec::flags::detach::DetachKeys;
 use orc_spec::reference::Reference;
 use orc_ui::out;

@@ -9,6 +9,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use orc_base::os::{SignalKind, signal};
 use orc_base::{Context, Error, Result};
 use orc_host::Host;
 use orc_host::container::ContainerSpec;
@@ -16,7 +17,6 @@ use orc_host::stream::{Attached, Output, TerminalSize};
 use orc_spec::flags::detach::{DetachKeys, Typed};
 use orc_ui::{out, terminal};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::signal::unix::{SignalKind, signal};
 
 /// How a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -181,8 +181,10 @@ async fn follow_size<F: Future<Output = Result<()>>>(resize: impl Fn(TerminalSiz
     let Ok(mut changes) = signal(SignalKind::window_change()) else {
         return;
     };
+    let mut last = None;
     loop {
-        if let Some(size) = terminal::size() {
+        if let Some(size) = terminal::size().filter(|size| last != Some(*size)) {
+            last = Some(size);
             for attempt in 1..=SIZE_TRIES {
                 if resize(size).await.is_ok() {
                     break;

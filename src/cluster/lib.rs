@@ -15,6 +15,7 @@ mod events;
 pub mod images;
 pub mod in_use;
 mod informer;
+#[cfg(feature = "ingress")]
 pub mod ingress;
 pub mod metrics;
 pub mod network;

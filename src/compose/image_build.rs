@@ -51,7 +51,7 @@ impl ImageBuild {
         let mut spec = self.spec.clone();
         for context in std::iter::once(&mut spec.context).chain(spec.contexts.values_mut()) {
             if let ContextSource::Directory { path, identity } = context {
-                *identity = Some(files::identity(path)?);
+                *identity = files::identity(path)?;
             }
         }
         for (id, path) in &self.secret_files {

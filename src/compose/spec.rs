@@ -109,7 +109,9 @@ impl Paths<'_> {
             return path.to_owned();
         };
         let expanded = match (path.strip_prefix('~'), self.home) {
-            (Some(rest), Some(home)) if rest.is_empty() || rest.starts_with('/') => {
+            (Some(rest), Some(home))
+                if rest.is_empty() || rest.starts_with(std::path::is_separator) =>
+            {
                 format!("{home}{rest}")
             }
             _ => path.to_owned(),

@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use orc_archive::limits::Limits;
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result, spelling, units};
-use orc_image::registry::proxy;
-use orc_image::unpack::limits::Limits;
 use orc_net::firewall;
+use orc_registry::client::proxy;
 use orc_runtime::spec::OciRuntime;
 use orc_store::Timing;
 use serde::de::DeserializeOwned;

@@ -9,7 +9,7 @@ use orc_host::in_use::{References, Referent};
 use orc_ingress::HostIngress;
 use orc_node::Member;
 
-use crate::storage::DiskStorage;
+use crate::daemon::storage::DiskStorage;
 
 /// The components that refer to objects of the engine. Until they are set, everything is in use.
 #[derive(Default)]

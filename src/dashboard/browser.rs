@@ -1,34 +1,36 @@
-//! Opens the dashboard in the user's browser.
+//! Opens the dashboard in the user's browser, so that no other user of this machine gets its token.
+
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(target_os = "macos")]
+mod macos;
+#[cfg(windows)]
+mod windows;
 
 use std::process::Stdio;
 
+use orc_base::os;
 use orc_ui::out;
-use tokio::process::Command;
 
-use crate::guard::Guard;
+#[cfg(target_os = "linux")]
+use self::linux as system;
+#[cfg(target_os = "macos")]
+use self::macos as system;
+#[cfg(windows)]
+use self::windows as system;
+pub(crate) use system::may_launch;
 
 /// Does nothing without a desktop, or under sudo, where the browser would run as root.
-pub(crate) fn open(guard: &Guard) {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let has_desktop = variable("DISPLAY")
-        .or(variable("WAYLAND_DISPLAY"))
-        .is_some();
-    let program = variable("BROWSER").or(has_desktop.then(|| "xdg-open".into()));
-    let Some(program) = program.filter(|_| variable("SUDO_USER").is_none()) else {
+pub(crate) fn open(launch_url: impl FnOnce() -> String) {
+    let under_sudo = std::env::var_os("SUDO_USER").is_some_and(|user| !user.is_empty());
+    let Some(mut command) = (!under_sudo).then(|| system::command(launch_url)).flatten() else {
         return;
     };
-    let started = Command::new(&program)
-        .arg(guard.launch_url())
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        // Ctrl+C must not reach the browser.
-        .process_group(0)
-        .spawn();
-    if let Err(error) = started {
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    if let Err(error) = os::own_process_group(&mut command).spawn() {
         out::warning(&format!(
             "cannot run {}: {error}; open the URL yourself",
-            program.display()
+            command.as_std().get_program().display()
         ));
     }
 }

@@ -5,8 +5,10 @@ use std::sync::{Mutex, PoisonError};
 
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
-use orc_base::{Id, sockets};
+use orc_base::Id;
 use subtle::ConstantTimeEq as _;
+
+use crate::browser::may_launch;
 
 pub(crate) struct Guard {
     address: SocketAddr,
@@ -47,19 +49,8 @@ impl Guard {
     /// Uses up the launch URL, if this request may.
     pub(crate) fn launch(&self, path: &str, peer: SocketAddr) -> Option<String> {
         let mut launch = self.launch.lock().unwrap_or_else(PoisonError::into_inner);
-        launch.take_if(|own| own == path && self.is_own_user(peer))?;
+        launch.take_if(|own| own == path && may_launch(peer, self.address))?;
         Some(self.url())
-    }
-
-    fn is_own_user(&self, peer: SocketAddr) -> bool {
-        let read =
-            |file| std::fs::read_to_string(format!("/proc/self/net/{file}")).unwrap_or_default();
-        let table = read("tcp") + &read("tcp6");
-        let own = rustix::process::geteuid().as_raw();
-        // A socket that its process has closed is listed as root's, but is no longer established.
-        sockets::parse(&table).any(|row| {
-            (row.local, row.remote, row.state, row.uid) == (peer, self.address, "01", own)
-        })
     }
 
     /// A browser's WebSocket cannot set headers, so it sends the token as a subprotocol.

@@ -61,7 +61,7 @@ impl Dashboard {
 
     /// Opens the user's browser, if there is a desktop.
     pub fn open_browser(&self) {
-        browser::open(&self.guard);
+        browser::open(|| self.guard.launch_url());
     }
 
     /// Serves until it is dropped. Operations on Compose projects run on this task, through `session`.

@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::guard::header;
@@ -43,7 +44,7 @@ where
 {
     let invalid = || Error::invalid("this route requires a WebSocket handshake");
     let key = Some(header(request.headers(), SEC_WEBSOCKET_KEY)).filter(|_| is_requested(request));
-    let accept = orc_docker::websocket_accept(key.ok_or_else(invalid)?)
+    let accept = derive_accept_key(key.ok_or_else(invalid)?.as_bytes())
         .parse()
         .map_err(|_| invalid())?;
     let permit = OPEN

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use orc_archive::limits::Limits;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
@@ -16,10 +17,9 @@ use orc_host::container::RemoveOptions;
 use orc_host::proxy::Proxies;
 use orc_host::stats::Reading;
 use orc_image::images::Images;
-use orc_image::registry::config::RegistryConfig;
-use orc_image::unpack::limits::Limits;
 use orc_net::Net;
 use orc_net::cluster::wireguard;
+use orc_registry::client::config::RegistryConfig;
 use orc_runtime::Runtime;
 use tokio::sync::mpsc;
 

@@ -21,7 +21,6 @@ mod sandbox;
 mod state;
 mod stdio;
 mod system;
-pub mod tar_stream;
 mod volume;
 
 pub use crate::container::readings::LogState;

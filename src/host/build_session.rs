@@ -3,11 +3,11 @@
 //! A BuildKit client sends nothing in advance: the builder asks for what the Dockerfile turns out to
 //! need. A session works within one process, so the Docker API client does not carry it.
 
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use orc_base::Result;
+use orc_base::os::Handle;
 
 use crate::image::Credentials;
 
@@ -30,7 +30,7 @@ pub struct BuildResult {
     /// use it as the name of an image context.
     pub digest: String,
     /// The root file system for each platform, such as `linux/amd64`.
-    pub roots: Vec<(String, OwnedFd)>,
+    pub roots: Vec<(String, Handle)>,
     /// Holds the layers and blobs.
     pub guard: Box<dyn Send + Sync>,
 }

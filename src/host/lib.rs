@@ -29,6 +29,7 @@ pub mod label;
 pub mod network;
 pub mod origin;
 pub mod policy;
+pub mod progress;
 pub mod project_files;
 pub mod proxy;
 pub mod prune;

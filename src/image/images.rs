@@ -23,16 +23,9 @@ use orc_spec::reference::Reference;
 use crate::archive::commit::{self, CommitOptions};
 use crate::archive::import::{self, ImportOptions};
 use crate::archive::load::{self, Loaded};
-use crate::archive::pipe;
 use crate::archive::save::Saving;
-use crate::fetch;
 use crate::image::Image;
 use crate::pack::leftovers::Leftovers;
-use crate::progress::{ProgressSink, Silent};
-use crate::registry::config::{RegistryConfig, check_host};
-use crate::registry::http::Http;
-use crate::registry::realms::Realms;
-use crate::registry::session::{Access, Session};
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
 use crate::store::check::{self, User};
@@ -42,7 +35,14 @@ use crate::store::{Ingest, Store};
 use crate::transfer::artifact;
 use crate::transfer::pull::{self, PullOptions};
 use crate::transfer::push::{self, Push, Pushed};
-use crate::unpack::limits::Limits;
+use orc_archive::limits::Limits;
+use orc_archive::pipe;
+use orc_host::progress::{ProgressSink, Silent};
+use orc_registry::client::config::{RegistryConfig, check_host};
+use orc_registry::client::http::Http;
+use orc_registry::client::realms::Realms;
+use orc_registry::client::session::{Access, Session};
+use orc_registry::fetch;
 
 /// The images below one directory. Clones share everything.
 #[derive(Clone)]

@@ -2,25 +2,16 @@
 //!
 //! [`images::Images`] is the face. Below it, from the ground up: checked names (`digest`,
 //! `reference`), blobs on disk (`content`), unpacked layers (`layers`, `unpack`), the record of what
-//! is an image (`store`), and what brings images in and out (`transfer`, `archive`). Only this crate
-//! knows registries, tar and compression; it knows nothing of containers but their ids.
+//! is an image (`store`), and what brings images in and out (`transfer`, `archive`). It knows
+//! nothing of containers but their ids.
 
 pub mod archive;
-pub mod credentials;
-pub mod download;
-pub mod fetch;
 #[cfg(test)]
 mod format_tests;
 pub mod image;
 pub mod images;
-pub mod oci;
 pub mod pack;
-pub mod progress;
-pub mod registry;
 pub mod serve;
 pub mod store;
 pub mod transfer;
 pub mod unpack;
-
-#[cfg(test)]
-mod testing;

@@ -33,7 +33,6 @@ mod inspect;
 pub mod layers;
 pub mod partial;
 pub(crate) mod rebuild;
-pub mod removal;
 pub(crate) mod reserve;
 pub mod snapshot;
 #[cfg(test)]
@@ -57,7 +56,6 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::image::Image;
-use crate::oci::manifest::Manifest;
 use crate::store::cache_mount::CacheMounts;
 use crate::store::catalog::{Addition, Catalog, Found};
 use crate::store::catalog_file::CatalogFile;
@@ -65,7 +63,8 @@ use crate::store::content::Content;
 use crate::store::index::StoredIndex;
 use crate::store::layers::Layers;
 use crate::store::reserve::Reserve;
-use crate::unpack::limits::Limits;
+use orc_archive::limits::Limits;
+use orc_registry::oci::manifest::Manifest;
 
 /// How long an interrupted download is kept.
 pub const RESUME_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);

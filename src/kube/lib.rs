@@ -1,6 +1,6 @@
 //! Kubernetes' objects and what can be done to them: the library below the API server.
 //!
-//! [`Objects`] is the seam and [`LocalObjects`] does it on a [`orc_store::Store`]: reads at a version,
+//! [`Objects`] is the interface, which `orc-apiserver` implements on a store: reads at a version,
 //! watches, writes under admission, patches, server-side apply. Every kind is a row of [`kinds::KINDS`].
 //! Knows nothing of HTTP, of who asks, of machines, or of what controllers make of the objects.
 

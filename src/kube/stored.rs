@@ -4,8 +4,8 @@
 //! is put in where it is written.
 
 use bytes::Bytes;
+use orc_base::revision::Revision;
 use orc_base::{Error, Result};
-use orc_store::Revision;
 use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;

@@ -3,10 +3,10 @@
 //! The plan is data, for standard output. Scripts that know docker compose look for its prefix among
 //! the lines of progress, so each step is there as well where progress is plain.
 
+use orc_base::os;
 use orc_compose::plan::Plan;
 use orc_ui::progress::Mode;
 use orc_ui::{escape, out, terminal};
-use rustix::fs::fstat;
 
 /// What stands before each line of docker compose's progress when nothing is done.
 const PREFIX: &str = " DRY-RUN MODE - ";
@@ -20,18 +20,13 @@ pub(crate) fn show(plan: &Plan, mode: Mode) {
         Mode::Auto => !terminal::stderr_is_terminal(),
         Mode::Tty | Mode::Json | Mode::Quiet => false,
     };
-    if !plain || !streams_are_one_file() {
+    // After `2>&1`, the reader would get each step twice.
+    if !plain || !os::stderr_is_stdout() {
         out::bytes(text.as_bytes());
     }
     if plain {
         text.lines().for_each(|line| out::note(&prefixed(line)));
     }
-}
-
-/// As after `2>&1`, where the reader would get each step twice.
-fn streams_are_one_file() -> bool {
-    let (stdout, stderr) = (fstat(std::io::stdout()), fstat(std::io::stderr()));
-    matches!((stdout, stderr), (Ok(a), Ok(b)) if (a.st_dev, a.st_ino) == (b.st_dev, b.st_ino))
 }
 
 fn prefixed(step: &str) -> String {

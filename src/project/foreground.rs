@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use orc_base::os::{Signal, SignalKind, signal};
 use orc_base::{Result, Time};
 use orc_client::ufw;
 use orc_compose::converge::Quiet;
@@ -19,7 +20,6 @@ use orc_ui::color::Ansi;
 use orc_ui::prefix::Prefixes;
 use orc_ui::progress::{Mode, Progress};
 use orc_ui::{escape, out};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::execute::Work;
 use crate::follow::{Exited, Follower, Services};

@@ -18,7 +18,5 @@ pub struct RunOptions {
 
 /// The variables that are text; others cannot stand in a Compose file.
 pub fn environment() -> std::collections::BTreeMap<String, String> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .collect()
+    orc_base::os::variables().collect()
 }

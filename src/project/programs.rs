@@ -7,14 +7,14 @@
 //! own business: a provider may be a server that goes on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::PermissionsExt;
+use std::env::consts::EXE_SUFFIX;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use orc_base::units::format_duration;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::provider::Programs;
@@ -22,7 +22,6 @@ use orc_compose::provider::call::{Call, Program, question};
 use orc_compose::provider::metadata::Metadata;
 use orc_compose::provider::models;
 use orc_compose::state::observe::Observed;
-use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
@@ -135,14 +134,14 @@ fn find(name: &str, environment: &BTreeMap<String, String>) -> Option<PathBuf> {
     let path = environment.get("PATH").map_or("", String::as_str);
     // What is relative would be a program of whatever directory one is in.
     let directories = std::env::split_paths(path).filter(|directory| directory.is_absolute());
-    let candidates = plugins.map(|directory| directory.join(&plugin));
-    let mut candidates = candidates.chain(directories.map(|directory| directory.join(name)));
+    let candidates = plugins.map(|directory| directory.join(format!("{plugin}{EXE_SUFFIX}")));
+    let mut candidates = candidates
+        .chain(directories.map(|directory| directory.join(format!("{name}{EXE_SUFFIX}"))));
     candidates.find(|file| is_program(file))
 }
 
 fn is_program(file: &Path) -> bool {
-    std::fs::metadata(file)
-        .is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
+    std::fs::metadata(file).is_ok_and(|found| found.is_file() && os::mode(&found) & 0o111 != 0)
 }
 
 /// Runs a program to its end.
@@ -152,14 +151,13 @@ async fn run(
     limit: Duration,
     heard: &mut (dyn FnMut(&str) -> Result<()> + Send),
 ) -> Result<()> {
-    let mut child = Command::new(path)
+    let mut child = os::own_process_group(&mut Command::new(path))
         .args(&call.arguments)
         .env_clear()
         .envs(&call.environment)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        .process_group(0)
         .spawn()
         .context(|| format!("start {}", path.display()))?;
     let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
@@ -209,14 +207,10 @@ struct Running {
 impl Drop for Running {
     fn drop(&mut self) {
         // Nobody has its number any more once it was waited for.
-        let Some(pid) = self
-            .child
-            .id()
-            .and_then(|id| Pid::from_raw(id.cast_signed()))
-        else {
+        let Some(pid) = self.child.id() else {
             return;
         };
-        let _ = kill_process_group(pid, Signal::TERM);
+        os::terminate_group(pid);
         let begun = std::time::Instant::now();
         while begun.elapsed() < GRACE {
             if !matches!(self.child.try_wait(), Ok(None)) {
@@ -224,7 +218,7 @@ impl Drop for Running {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
-        let _ = kill_process_group(pid, Signal::KILL);
+        os::kill_group(pid);
     }
 }
 
@@ -304,6 +298,8 @@ impl LastWords {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     fn call(script: &str) -> Call {

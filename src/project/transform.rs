@@ -6,11 +6,10 @@
 //! can read, and goes away afterwards.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_client::copy::CopyOptions;
 use orc_client::exit::{OK, Outcome};
 use orc_client::stdio::StdioOptions;
@@ -89,7 +88,7 @@ async fn one(host: &Arc<dyn Host>, image: &str, mounts: &[Mount]) -> Outcome {
     let spec = ContainerSpec {
         image: image.to_owned(),
         env: vec!["LICENSE_AGREEMENT=true".into()],
-        user: Some(rustix::process::geteuid().as_raw().to_string()),
+        user: Some(os::user().0.to_string()),
         mounts: mounts.to_vec(),
         auto_remove: true,
         ..ContainerSpec::default()
@@ -101,7 +100,7 @@ async fn one(host: &Arc<dyn Host>, image: &str, mounts: &[Mount]) -> Outcome {
 fn bind(source: &Path, target: &str, read_only: bool) -> Result<Mount> {
     let source = std::path::absolute(source).context(|| format!("resolve {}", source.display()))?;
     Ok(Mount::Bind {
-        source,
+        source: os::daemon_path(source),
         target: target.to_owned(),
         read_only,
         propagation: None,
@@ -116,8 +115,7 @@ struct Input(PathBuf);
 impl Input {
     fn make(text: &str) -> Result<Self> {
         let directory = std::env::temp_dir().join(format!("orc-bridge-{}", slug()));
-        std::fs::DirBuilder::new()
-            .mode(0o700)
+        os::directory_builder(0o700)
             .create(&directory)
             .context(|| format!("create {}", directory.display()))?;
         let input = Self(directory);

@@ -15,6 +15,18 @@ pub const PROPAGATIONS: [&str; 6] = [
     "private", "rprivate", "shared", "rshared", "slave", "rslave",
 ];
 
+/// Which builds may use a `RUN --mount=type=cache` at the same time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Sharing {
+    /// All who say so.
+    #[default]
+    Shared,
+    /// One: who comes second gets another directory.
+    Private,
+    /// One: who comes second waits.
+    Locked,
+}
+
 /// `[SOURCE:]TARGET[:OPTIONS]`. The caller decides whether the source is a path or a volume name: only
 /// a client can resolve a relative path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

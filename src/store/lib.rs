@@ -48,7 +48,7 @@ pub use model::{
 pub use raft::fuzz::fuzz;
 pub use raft::{
     Backup, ClusterId, Extent, Lost, Member, Options, RaftStore, Role, Status, Survivor, Timing,
-    new_backup_key, recover, restore, verify,
+    recover, restore, verify,
 };
 pub use transport::{MAX_MESSAGE_BYTES, NodeId, Peer, Transport};
 pub use watch::Watch;

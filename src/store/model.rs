@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use orc_base::revision::Revision;
 use orc_base::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -15,22 +16,6 @@ const MAX_VALUE_BYTES: usize = 3 << 20;
 const MAX_STEPS: usize = 10_000;
 /// Bytes of the keys and values of a transaction, at most.
 const MAX_TRANSACTION_BYTES: usize = 16 << 20;
-
-/// Counts the changes since the cluster began. Zero is before the first.
-///
-/// Every change has one of its own, those of one transaction following each other, so a watch can go on
-/// exactly behind any change it has seen. They follow from the log alone and are the same on every
-/// member.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub struct Revision(pub u64);
-
-impl fmt::Display for Revision {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
 
 /// The name of a value: one to 1024 bytes, without control characters.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -3,17 +3,28 @@
 //! Raw mode (and reading single keys) is always undone: when its guard is dropped, when a panic unwinds, and by [`restore`],
 //! which `ui::out::exit` calls. The settings before raw mode are kept in one place for that.
 
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::sync::Mutex;
 
 use orc_base::{Context, Result};
 use orc_host::stream::TerminalSize;
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+
+#[cfg(unix)]
+use self::unix as system;
+#[cfg(windows)]
+use self::windows as system;
+use system::Settings;
+pub use system::enable_escapes;
 
 /// The longest answer that is read.
 const MAX_LINE_BYTES: u64 = 64 << 10;
 
-static BEFORE: Mutex<Option<Termios>> = Mutex::new(None);
+static BEFORE: Mutex<Option<Settings>> = Mutex::new(None);
 
 /// Standard input in raw mode until this is dropped.
 pub struct Raw(());
@@ -21,12 +32,7 @@ pub struct Raw(());
 impl Raw {
     /// Every key is passed on as it is typed; nothing is echoed.
     pub fn enter() -> Result<Self> {
-        let stdin = std::io::stdin();
-        let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
-        let mut raw = before.clone();
-        raw.make_raw();
-        *lock() = Some(before);
-        tcsetattr(&stdin, OptionalActions::Now, &raw).context(|| "set the terminal to raw mode")?;
+        change(system::raw).context(|| "set the terminal to raw mode")?;
         Ok(Self(()))
     }
 }
@@ -43,14 +49,7 @@ pub struct Keys(());
 impl Keys {
     /// See above.
     pub fn enter() -> Result<Self> {
-        let stdin = std::io::stdin();
-        let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
-        let mut keys = before.clone();
-        keys.local_modes
-            .remove(LocalModes::ECHO | LocalModes::ICANON);
-        *lock() = Some(before);
-        tcsetattr(&stdin, OptionalActions::Now, &keys)
-            .context(|| "set the terminal to non-canonical mode")?;
+        change(system::keys).context(|| "set the terminal to non-canonical mode")?;
         Ok(Self(()))
     }
 }
@@ -63,18 +62,13 @@ impl Drop for Keys {
 
 /// Asks a question and reads the answer without showing it.
 pub fn hidden_line(question: &str) -> Result<String> {
-    let stdin = std::io::stdin();
-    let before = tcgetattr(&stdin).context(|| "read terminal attributes")?;
-    let mut hidden = before.clone();
-    hidden.local_modes.remove(LocalModes::ECHO);
-    *lock() = Some(before);
     let mut err = std::io::stderr().lock();
     let _ = write!(err, "{question}").and_then(|()| err.flush());
     let mut line = String::new();
-    let read = tcsetattr(&stdin, OptionalActions::Flush, &hidden)
+    let read = change(system::hidden)
         .context(|| "disable terminal echo")
         .and_then(|()| {
-            let mut limited = stdin.lock().take(MAX_LINE_BYTES);
+            let mut limited = std::io::stdin().lock().take(MAX_LINE_BYTES);
             limited.read_line(&mut line).context(|| "read input")
         });
     restore();
@@ -86,11 +80,16 @@ pub fn hidden_line(question: &str) -> Result<String> {
 /// Puts the terminal back as it was before raw mode; nothing when it is not in raw mode.
 pub fn restore() {
     if let Some(before) = lock().take() {
-        let _ = tcsetattr(std::io::stdin(), OptionalActions::Drain, &before);
+        let _ = system::restore(&before);
     }
 }
 
-fn lock() -> std::sync::MutexGuard<'static, Option<Termios>> {
+fn change(apply: fn(Settings) -> std::io::Result<()>) -> Result<()> {
+    *lock() = Some(system::settings().context(|| "read terminal attributes")?);
+    Ok(apply(system::settings()?)?)
+}
+
+fn lock() -> std::sync::MutexGuard<'static, Option<Settings>> {
     BEFORE
         .lock()
         .unwrap_or_else(std::sync::PoisonError::into_inner)
@@ -113,19 +112,11 @@ pub fn stderr_is_terminal() -> bool {
 
 /// The size of the terminal on standard output, or else on standard input.
 pub fn size() -> Option<TerminalSize> {
-    let size = tcgetwinsize(std::io::stdout())
-        .or_else(|_| tcgetwinsize(std::io::stdin()))
-        .ok()?;
-    (size.ws_row > 0 && size.ws_col > 0).then_some(TerminalSize {
-        rows: size.ws_row,
-        columns: size.ws_col,
-    })
+    system::size(&std::io::stdout()).or_else(|| system::size(&std::io::stdin()))
 }
 
 /// Rows and columns of the terminal on standard error, or what terminals once had.
 pub(crate) fn stderr_size() -> (usize, usize) {
-    match tcgetwinsize(std::io::stderr()) {
-        Ok(size) if size.ws_row > 0 && size.ws_col > 0 => (size.ws_row.into(), size.ws_col.into()),
-        _ => (24, 80),
-    }
+    system::size(&std::io::stderr())
+        .map_or((24, 80), |size| (size.rows.into(), size.columns.into()))
 }

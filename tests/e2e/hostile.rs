@@ -206,7 +206,7 @@ fn config(streams: &[Vec<u8>]) -> String {
         .collect();
     format!(
         r#"{{"os":"linux","architecture":"{}","rootfs":{{"type":"layers","diff_ids":[{}]}}}}"#,
-        orc_image::oci::platform::Platform::host().architecture,
+        orc_registry::oci::platform::Platform::host().architecture,
         diff_ids.join(",")
     )
 }
@@ -214,7 +214,7 @@ fn config(streams: &[Vec<u8>]) -> String {
 /// The bytes that a stream unpacks to. One that is broken claims to be what nobody has: a layer that is
 /// there already is not read again.
 fn plain(stream: &[u8]) -> Vec<u8> {
-    use orc_image::unpack::compression::Compression;
+    use orc_archive::compression::Compression;
     let mut bytes = Vec::new();
     let whole = Compression::detect(stream)
         .and_then(|compression| compression.decoder(stream))

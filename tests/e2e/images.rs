@@ -2,7 +2,7 @@
 
 use orc_hostile::entry::{ACL, Entry, archive};
 use orc_hostile::tape::{tape, zstd};
-use orc_image::oci::manifest::{OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
+use orc_registry::oci::manifest::{OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
 use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 

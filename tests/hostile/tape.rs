@@ -149,3 +149,20 @@ pub fn zstd_with_window(bytes: &[u8], log: u8) -> Vec<u8> {
     let raw_last_block = (bytes.len() << 3 | 1).to_le_bytes();
     [&head, &raw_last_block[..3], bytes].concat()
 }
+
+/// Bytes compressed with xz.
+pub fn xz(bytes: &[u8]) -> Vec<u8> {
+    let options = lzma_rust2::XzOptions::with_preset(1);
+    let mut encoder =
+        lzma_rust2::XzWriter::new(Vec::new(), options).expect("memory takes any bytes");
+    encoder.write_all(bytes).expect("memory takes any bytes");
+    encoder.finish().expect("memory takes any bytes")
+}
+
+/// Bytes compressed with bzip2.
+pub fn bzip2(bytes: &[u8]) -> Vec<u8> {
+    let level = bzip2::Compression::fast();
+    let mut encoder = bzip2::write::BzEncoder::new(Vec::new(), level);
+    encoder.write_all(bytes).expect("memory takes any bytes");
+    encoder.finish().expect("memory takes any bytes")
+}

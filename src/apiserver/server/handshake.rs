@@ -8,10 +8,10 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper::{Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use orc_kube::{Result, Status};
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use crate::server::response::Reply;
 use crate::server::state::State;
-use crate::server::streams::websocket::accept_key;
 
 /// An upgrade that was agreed on.
 pub(super) struct Handshake {
@@ -78,7 +78,7 @@ impl Handshake {
         if let Some(key) = key {
             out.insert(
                 "sec-websocket-accept",
-                HeaderValue::from_str(&accept_key(key)).expect("base64 is ASCII"),
+                HeaderValue::from_str(&derive_accept_key(key.as_bytes())).expect("base64 is ASCII"),
             );
         }
         if !protocol.is_empty() {

@@ -3,7 +3,7 @@
 use orc_host::image_build::BuildEvent;
 
 use super::support::{bed, open};
-use orc_image::progress::Silent;
+use orc_host::progress::Silent;
 use orc_image::serve::options::ServeOptions;
 
 const DOCKERFILE: &str = "FROM base AS one\nRUN write /a a\nFROM base\nCOPY --from=one /a /b\nRUN write /c c\nWORKDIR /usr";

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use orc_host::image_build::{ContextSource, DockerfileSource};
 
 use super::support::bed;
-use crate::testing::{gzip, tape};
+use orc_hostile::tape::{gzip, tape};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ignore_files_hide() {

@@ -1,7 +1,7 @@
 //! What `COPY` and `ADD` put where.
 
 use super::support::{Bed, bed};
-use crate::testing::{bzip2, gzip, tape, xz};
+use orc_hostile::tape::{bzip2, gzip, tape, xz};
 
 /// A context with something of everything.
 fn context(bed: &Bed) {
@@ -434,7 +434,7 @@ async fn hard_links_attributes_and_times_are_kept() {
     let inode = |name: &str| std::fs::metadata(layer(1).join(name)).unwrap().ino();
     assert_eq!(inode("d/one"), inode("d/two"));
     let tool = std::fs::File::open(layer(0).join("tool")).unwrap();
-    let attributes = orc_image::pack::look::xattrs(std::os::fd::AsFd::as_fd(&tool)).unwrap();
+    let attributes = orc_archive::linux::look::xattrs(std::os::fd::AsFd::as_fd(&tool)).unwrap();
     assert_eq!(attributes[0].0, b"security.capability");
     let meta = tool.metadata().unwrap();
     assert_eq!((meta.mtime(), meta.uid()), (1_000, 3));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::support::{Bed, bed};
-use crate::testing::tape;
+use orc_hostile::tape::tape;
 
 /// A tree beside the context that nobody may read or change.
 fn sentinel(bed: &Bed) {

@@ -3,7 +3,7 @@
 use orc_host::image_build::BuildSpec;
 
 use super::support::{Bed, bed};
-use crate::testing::tape;
+use orc_hostile::tape::tape;
 
 const DOCKERFILE: &str = "FROM base
 ARG V=1

@@ -6,8 +6,8 @@ use orc_host::image_build::ContextSource;
 use orc_spec::reference::Reference;
 
 use super::support::{bed, open};
-use crate::testing::tape;
-use orc_image::oci::config::ConfigFile;
+use orc_hostile::tape::tape;
+use orc_registry::oci::config::ConfigFile;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn images_have_their_names_config_and_history() {
@@ -71,7 +71,7 @@ async fn what_was_built_is_what_its_blobs_say() {
     let elsewhere = bed.dir.path().join("elsewhere");
     let images = open(&elsewhere);
     let loaded = images
-        .load(&archive[..], &orc_image::progress::Silent)
+        .load(&archive[..], &orc_host::progress::Silent)
         .await
         .unwrap();
     assert_eq!(loaded[0].image.id, image.id);
@@ -100,7 +100,7 @@ async fn the_same_sources_give_the_same_digests_in_different_places() {
         let mut archive = Vec::new();
         base_archive(&mut archive, &base);
         bed.images
-            .load(&archive[..], &orc_image::progress::Silent)
+            .load(&archive[..], &orc_host::progress::Silent)
             .await
             .unwrap();
         let mut options = bed.options(
@@ -118,7 +118,7 @@ async fn the_same_sources_give_the_same_digests_in_different_places() {
 /// An archive as `save` writes it, always the same.
 fn base_archive(out: &mut Vec<u8>, layer: &[u8]) {
     let config = ConfigFile {
-        architecture: orc_image::oci::platform::Platform::host().architecture,
+        architecture: orc_registry::oci::platform::Platform::host().architecture,
         os: "linux".into(),
         diff_ids: vec![orc_spec::digest::Digest::of(layer)],
         ..ConfigFile::default()

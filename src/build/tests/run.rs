@@ -6,9 +6,9 @@ use std::time::Duration;
 use orc_host::image_build::{BuildEvent, Secret, SshAgent, StepState};
 
 use super::support::bed;
-use crate::graph::Network;
 use crate::runner::StepMount;
 use crate::shared::lock;
+use orc_dockerfile::graph::Network;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_become_layers_and_no_change_makes_none() {

@@ -8,7 +8,7 @@ use orc_base::Result;
 use orc_host::build_session::{BuildResult, BuildSession, FileFilter, TransferProgress};
 use orc_host::image::Credentials;
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource};
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 use orc_spec::reference::Reference;
 
 use super::support::{Bed, bed};

@@ -13,8 +13,8 @@ use orc_host::image_build::{BuildEvent, BuildSpec, ContextSource, DockerfileSour
 use orc_image::archive::import::ImportOptions;
 use orc_image::image::Image;
 use orc_image::images::Images;
-use orc_image::registry::config::RegistryConfig;
 use orc_linux::root::Root;
+use orc_registry::client::config::RegistryConfig;
 use orc_spec::reference::Reference;
 
 use crate::builder::Builder;
@@ -23,7 +23,7 @@ use crate::fake::FakeRunner;
 use crate::request::{Events, Request};
 use crate::shared::lock;
 use crate::stack::stack;
-use crate::testing::{Tape, tape};
+use orc_hostile::tape::{Tape, tape};
 
 /// Remembers events.
 #[derive(Debug, Default)]

@@ -19,8 +19,8 @@ use orc_ui::progress::{Mode, Progress};
 use orc_ui::{error, out};
 use serde_json::json;
 
-use crate::cli::kube::flags::ClusterFlags;
-use crate::cli::session::Session;
+use crate::kube::flags::ClusterFlags;
+use crate::session::Session;
 
 /// Dry-run modes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

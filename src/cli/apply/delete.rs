@@ -9,9 +9,9 @@ use orc_base::{Error, units};
 use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_ui::{error, out};
 
-use crate::cli::apply::command::FileFlags;
-use crate::cli::kube::flags::ClusterFlags;
-use crate::cli::session::Session;
+use crate::apply::command::FileFlags;
+use crate::kube::flags::ClusterFlags;
+use crate::session::Session;
 
 /// Delete the Kubernetes objects defined in manifests
 #[derive(Debug, Clone, Args)]

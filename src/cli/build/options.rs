@@ -4,7 +4,7 @@
 
 use clap::Args;
 
-use crate::cli::image::trust::TrustFlag;
+use crate::image::trust::TrustFlag;
 use orc_ui::progress::Mode;
 
 /// Build an image from a Dockerfile

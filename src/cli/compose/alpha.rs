@@ -8,12 +8,12 @@ use orc_client::exit::{OK, Outcome};
 use orc_compose::graph;
 use orc_ui::{escape, out};
 
-use crate::cli::compose::generate::Generate;
-use crate::cli::compose::lifecycle::Scale;
-use crate::cli::compose::publish::Publish;
-use crate::cli::compose::watch::Watch;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::compose::generate::Generate;
+use crate::compose::lifecycle::Scale;
+use crate::compose::publish::Publish;
+use crate::compose::watch::Watch;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Run experimental Docker Compose commands
 #[derive(Debug, Subcommand)]

@@ -16,8 +16,8 @@ use orc_ui::format::{Column, Format, Row};
 use orc_ui::views::describe;
 use orc_ui::{escape, out};
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Convert the project to other formats
 #[derive(Debug, Subcommand)]

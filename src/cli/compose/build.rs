@@ -13,8 +13,8 @@ use orc_spec::flags::build as parse;
 use orc_ui::out;
 use orc_ui::progress::Mode;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Build the project's images
 #[derive(Debug, Args)]

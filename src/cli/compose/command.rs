@@ -3,12 +3,12 @@
 use clap::{Args, Subcommand};
 use orc_client::exit::{Outcome, or_interrupted};
 
-use crate::cli::compose::{
+use crate::compose::{
     alpha, bridge, build, config, copy, down, exec, graph, history, lifecycle, lint, list, logs,
     pause, plan, publish, pull, push, rollback, run, status, up, watch,
 };
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Run multi-container applications defined in a Compose file
 #[derive(Debug, Args)]

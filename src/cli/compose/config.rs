@@ -16,8 +16,8 @@ use orc_project::pin::pinned;
 use orc_ui::out;
 use orc_ui::table::Table;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

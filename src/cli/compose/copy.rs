@@ -11,10 +11,10 @@ use orc_project::containers;
 use orc_spec::flags::copy::{self, Location};
 use orc_ui::out;
 
-use crate::cli::container::commit::CommitFlags;
-use crate::cli::container::cp::CopyFlags;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::container::commit::CommitFlags;
+use crate::container::cp::CopyFlags;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Copy files between a service container and the local filesystem
 #[derive(Debug, Args)]

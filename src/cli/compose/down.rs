@@ -6,8 +6,8 @@ use orc_compose::plan::{Down as Wanted, RemoveImages};
 use orc_project::target::commands;
 use orc_spec::flags::time;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Which images to remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -11,8 +11,8 @@ use orc_host::stream::Begin;
 use orc_project::containers;
 use orc_ui::terminal;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Run a command in a running service container
 #[derive(Debug, Args)]

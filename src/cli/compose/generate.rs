@@ -7,7 +7,7 @@ use orc_compose::output::generate::generate;
 use orc_compose::output::render::document;
 use orc_ui::out;
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// More containers are not put into one file.
 const MAX_CONTAINERS: usize = 1_000;

@@ -8,7 +8,7 @@ use orc_client::exit::{OK, Outcome};
 use orc_compose::graph::{self, Picture};
 use orc_ui::{escape, out};
 
-use crate::cli::project::ProjectFlags;
+use crate::project::ProjectFlags;
 
 /// Graph formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

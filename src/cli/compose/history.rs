@@ -7,9 +7,9 @@ use orc_project::revisions;
 use orc_ui::format::{Format, Row};
 use orc_ui::{escape, out, views};
 
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::format_flags::FormatFlags;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Show the project's revision history, with the Compose file and images of each revision
 #[derive(Debug, Args)]

@@ -7,9 +7,9 @@ use orc_project::target::commands;
 use orc_spec::flags::time;
 use orc_ui::{escape, out, prompt};
 
-use crate::cli::compose::up::{scales, wait_timeout};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::compose::up::{scales, wait_timeout};
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Brings the project to a goal.
 async fn converge(

@@ -6,7 +6,7 @@ use orc_compose::lint;
 use orc_compose::load::LoadOptions;
 use orc_ui::{escape, out};
 
-use crate::cli::project::ProjectFlags;
+use crate::project::ProjectFlags;
 
 /// The exit code when there is something to say; errors have the same one, as they are no less.
 const REMARKS: u8 = 1;

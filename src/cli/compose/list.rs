@@ -17,10 +17,10 @@ use orc_ui::format::{Format, Row};
 use orc_ui::out;
 use orc_ui::views::{self, describe};
 
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::project::ProjectFlags;
-use crate::cli::service::tasks::TaskFlags;
-use crate::cli::session::Session;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::project::ProjectFlags;
+use crate::service::tasks::TaskFlags;
+use crate::session::Session;
 
 /// List the project's containers
 #[derive(Debug, Args)]

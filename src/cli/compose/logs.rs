@@ -7,9 +7,9 @@ use orc_project::containers;
 use orc_ui::color::Ansi;
 use orc_ui::prefix::Prefixes;
 
-use crate::cli::container::log_flags::LogFlags;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::container::log_flags::LogFlags;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Show container logs
 #[derive(Debug, Default, Args)]

@@ -4,8 +4,8 @@ use clap::Args;
 use orc_client::exit::{OK, Outcome};
 use orc_project::pause::set_paused;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Pause or unpause the project's containers
 #[derive(Debug, Args)]

@@ -9,9 +9,9 @@ use orc_compose::plan::{self, Up as Wanted};
 use orc_ui::{escape, out};
 use serde_json::json;
 
-use crate::cli::compose::up::MakeFlags;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::compose::up::MakeFlags;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// The exit code when there is something to do.
 const TO_DO: u8 = 2;

@@ -14,8 +14,8 @@ use orc_project::publish;
 use orc_project::transfer::{images, push};
 use orc_ui::{escape, out, prompt, terminal};
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// OCI image specification versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -9,9 +9,9 @@ use orc_project::transfer::{fetch_all, report_skipped};
 use orc_ui::out;
 use orc_ui::progress::Mode;
 
-use crate::cli::compose::up::Pull as When;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::compose::up::Pull as When;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Pull the project's images
 #[derive(Debug, Args)]

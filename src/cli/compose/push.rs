@@ -6,8 +6,8 @@ use orc_project::transfer::{images, push};
 use orc_ui::out;
 use orc_ui::progress::Mode;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Push the images that the project builds
 #[derive(Debug, Args)]

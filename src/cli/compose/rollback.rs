@@ -9,8 +9,8 @@ use orc_project::rollback::roll_back;
 use orc_spec::flags::time;
 use orc_ui::out;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Roll back to the Compose file and image digests of a previous revision
 #[derive(Debug, Args)]

@@ -13,9 +13,9 @@ use orc_project::target::commands;
 use orc_spec::flags::{mount, port};
 use orc_ui::terminal;
 
-use crate::cli::compose::up::{Pull, build_policy};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::compose::up::{Pull, build_policy};
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Run a one-off command in a new service container
 #[derive(Debug, Args)]

@@ -14,9 +14,9 @@ use orc_spec::flags::time;
 use orc_ui::{escape, out, prefix, views};
 use serde_json::json;
 
-use crate::cli::container::stats::{self, StatsFlags};
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::container::stats::{self, StatsFlags};
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Show the processes running in the project's containers
 #[derive(Debug, Args)]

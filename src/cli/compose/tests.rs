@@ -5,8 +5,8 @@
 
 use clap::{Arg, Command};
 
-use crate::cli::command::Cli;
-use crate::cli::help;
+use crate::command::Cli;
+use crate::help;
 
 /// What stands before the verb.
 const GLOBAL: &str = "-f --file -p --project-name --profile --env-file --project-directory --parallel \

@@ -17,8 +17,8 @@ use orc_spec::flags::{service, time};
 use orc_ui::color::Ansi;
 use orc_ui::progress::Mode;
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Image pull policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -11,8 +11,8 @@ use orc_project::watch::runner::{Watch as Watched, rules_of, say};
 use orc_project::watch::stage::{Rebuilds, build_each_time};
 use orc_ui::{escape, out};
 
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Start the project and watch its files for changes, as configured in `develop.watch`
 #[derive(Debug, Clone, Args)]

@@ -9,7 +9,7 @@ use orc_host::Host;
 use orc_host::archive::{ChangeKind, CommitSpec};
 use orc_ui::{escape, out};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Create an image from a container's changes
 #[derive(Debug, Args)]

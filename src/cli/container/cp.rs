@@ -6,7 +6,7 @@ use orc_client::copy::CopyOptions;
 use orc_client::exit::{OK, Outcome};
 use orc_spec::flags::copy;
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Copy files between a container and the local filesystem
 #[derive(Debug, Args)]

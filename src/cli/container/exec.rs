@@ -10,8 +10,8 @@ use orc_host::exec::ExecSpec;
 use orc_project::containers::{self, Target};
 use orc_ui::terminal;
 
-use crate::cli::project::{ProjectFlags, ServiceFlags};
-use crate::cli::session::Session;
+use crate::project::{ProjectFlags, ServiceFlags};
+use crate::session::Session;
 
 /// Run a command in a running container
 #[derive(Debug, Args)]

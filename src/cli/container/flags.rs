@@ -5,9 +5,9 @@
 use clap::{ArgAction, Args, ValueEnum};
 use orc_compose::plan::PullPolicy;
 
-use crate::cli::container::health_flags::HealthFlags;
-use crate::cli::container::limit_flags::LimitFlags;
-use crate::cli::image::trust::TrustFlag;
+use crate::container::health_flags::HealthFlags;
+use crate::container::limit_flags::LimitFlags;
+use crate::image::trust::TrustFlag;
 
 /// Flags of `run` and `create` alike.
 #[derive(Debug, Default, Clone, Args)]

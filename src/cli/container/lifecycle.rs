@@ -8,9 +8,9 @@ use orc_host::container::{RemoveOptions, WaitFor};
 use orc_host::stop::StopOptions;
 use orc_spec::flags::time;
 
-use crate::cli::batch::{for_each, for_each_found};
-use crate::cli::container::targets::Targets;
-use crate::cli::session::Session;
+use crate::batch::{for_each, for_each_found};
+use crate::container::targets::Targets;
+use crate::session::Session;
 
 /// Stop or restart containers
 #[derive(Debug, Args)]

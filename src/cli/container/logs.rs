@@ -11,10 +11,10 @@ use orc_project::containers::{self, Target};
 use orc_ui::out;
 use orc_ui::prefix::{self, Prefixes};
 
-use crate::cli::compose::logs as project_logs;
-use crate::cli::container::log_flags::LogFlags;
-use crate::cli::project::{ProjectFlags, ServiceFlags};
-use crate::cli::session::Session;
+use crate::compose::logs as project_logs;
+use crate::container::log_flags::LogFlags;
+use crate::project::{ProjectFlags, ServiceFlags};
+use crate::session::Session;
 
 /// Show or search the logs of containers
 #[derive(Debug, Args)]

@@ -10,8 +10,8 @@ use orc_ui::out;
 use orc_ui::views::describe;
 use serde_json::Value;
 
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::session::Session;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::session::Session;
 
 /// The filters that only the API server applies.
 const SERVER_FILTERS: [&str; 5] = ["before", "since", "publish", "expose", "is-task"];

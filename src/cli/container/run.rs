@@ -11,9 +11,9 @@ use orc_host::container::ContainerSpec;
 use orc_spec::flags::written::RunFlags;
 use orc_ui::out;
 
-use crate::cli::container::flags::CreateFlags;
-use crate::cli::container::spec;
-use crate::cli::session::Session;
+use crate::container::flags::CreateFlags;
+use crate::container::spec;
+use crate::session::Session;
 
 /// What `--attach` takes.
 const STREAMS: [&str; 6] = ["stdin", "stdout", "stderr", "STDIN", "STDOUT", "STDERR"];

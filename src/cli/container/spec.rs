@@ -13,7 +13,7 @@ use orc_host::system_mounts::SystemMounts;
 use orc_spec::flags::env::{self, Environment};
 use orc_spec::flags::{gpus, limits, mount, network, port, time};
 
-use crate::cli::container::flags::CreateFlags;
+use crate::container::flags::CreateFlags;
 
 /// The container that `flags` ask for. `attached`: someone will be at its standard input.
 pub(crate) fn spec(

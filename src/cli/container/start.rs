@@ -8,8 +8,8 @@ use orc_client::settings;
 use orc_client::stdio::StdioOptions;
 use orc_host::stream::Begin;
 
-use crate::cli::container::targets::Targets;
-use crate::cli::session::Session;
+use crate::container::targets::Targets;
+use crate::session::Session;
 
 /// Start stopped containers
 #[derive(Debug, Args)]

@@ -15,8 +15,8 @@ use orc_host::stats::Stats as Used;
 use orc_ui::format::{Format, Row};
 use orc_ui::{out, terminal, views};
 
-use crate::cli::format_flags::Listing;
-use crate::cli::session::Session;
+use crate::format_flags::Listing;
+use crate::session::Session;
 
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_secs(1);

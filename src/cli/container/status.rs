@@ -10,8 +10,8 @@ use orc_ui::views::{self, describe};
 use orc_ui::{escape, out};
 use serde_json::json;
 
-use crate::cli::inspect;
-use crate::cli::session::Session;
+use crate::inspect;
+use crate::session::Session;
 
 /// The Go type of an event in a template.
 const EVENT: &str = "events.Message";

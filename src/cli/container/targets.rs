@@ -8,9 +8,9 @@ use orc_client::exit::Outcome;
 use orc_host::Host;
 use orc_project::containers::{self, Target};
 
-use crate::cli::batch::for_each_found;
-use crate::cli::project::{ProjectFlags, ServiceFlags};
-use crate::cli::session::Session;
+use crate::batch::for_each_found;
+use crate::project::{ProjectFlags, ServiceFlags};
+use crate::session::Session;
 
 #[derive(Debug, Args)]
 pub(crate) struct Targets {

@@ -7,9 +7,9 @@ use orc_host::update::ContainerUpdate;
 use orc_spec::flags::limits;
 use orc_ui::out;
 
-use crate::cli::container::limit_flags::LimitFlags;
-use crate::cli::container::targets::Targets;
-use crate::cli::session::Session;
+use crate::container::limit_flags::LimitFlags;
+use crate::container::targets::Targets;
+use crate::session::Session;
 
 /// Update the resource limits and restart policy of containers
 #[derive(Debug, Args)]

@@ -12,10 +12,10 @@ use orc_ui::format::{Format, Row};
 use orc_ui::out;
 use orc_ui::views::{self, describe};
 
-use crate::cli::batch::for_each;
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::image::platform::PlatformFlag;
-use crate::cli::session::Session;
+use crate::batch::for_each;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::image::platform::PlatformFlag;
+use crate::session::Session;
 
 /// List images
 #[derive(Debug, Args)]

@@ -7,10 +7,10 @@ use orc_base::{Context, Error, Result};
 use orc_client::exit::{OK, Outcome};
 use orc_client::login;
 use orc_host::image::Credentials;
-use orc_image::credentials::config_file;
+use orc_registry::credentials::config_file;
 use orc_ui::{out, terminal};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// The longest password that is read.
 const MAX_SECRET_BYTES: u64 = 64 << 10;

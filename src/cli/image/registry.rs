@@ -10,7 +10,7 @@ use orc_client::exit::{OK, Outcome};
 use orc_host::registry::{ServeEvent, ServeSpec, ServeTls};
 use orc_ui::{escape, out};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// The longest file of certificates or keys.
 const MAX_PEM_BYTES: u64 = 1 << 20;

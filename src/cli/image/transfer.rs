@@ -14,10 +14,10 @@ use orc_spec::reference::Reference;
 use orc_ui::progress::Mode;
 use orc_ui::{escape, out, terminal};
 
-use crate::cli::container::flags::Pull as When;
-use crate::cli::image::platform::PlatformFlag;
-use crate::cli::image::trust::TrustFlag;
-use crate::cli::session::Session;
+use crate::container::flags::Pull as When;
+use crate::image::platform::PlatformFlag;
+use crate::image::trust::TrustFlag;
+use crate::session::Session;
 
 fn mode(quiet: bool) -> Mode {
     if quiet { Mode::Quiet } else { Mode::Auto }

@@ -5,7 +5,7 @@ use clap::Args;
 use orc_base::{Error, Result};
 use orc_ui::out;
 
-use crate::cli::client_flags::variable;
+use crate::client_flags::variable;
 
 /// True, as for Docker, when it is not given.
 #[derive(Debug, Clone, Copy, Default, Args)]

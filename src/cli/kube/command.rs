@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::{Args, Subcommand};
 use orc_client::exit::{Outcome, or_interrupted};
 
-use crate::cli::kube::flags::ClusterFlags;
-use crate::cli::kube::{config, kubectl};
-use crate::cli::session::Session;
+use crate::kube::flags::ClusterFlags;
+use crate::kube::{config, kubectl};
+use crate::session::Session;
 
 /// Run kubectl against the cluster, or export its kubeconfig
 #[derive(Debug, Args)]

@@ -14,8 +14,8 @@ use orc_compose::output::render::document;
 use orc_ui::out;
 use orc_ui::views::info::lost_address;
 
-use crate::cli::kube::flags::ClusterFlags;
-use crate::cli::session::Session;
+use crate::kube::flags::ClusterFlags;
+use crate::session::Session;
 
 const USER_LIFE: Duration = Duration::from_secs(720 * 3600);
 

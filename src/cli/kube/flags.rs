@@ -16,7 +16,7 @@ use orc_base::Result;
 use orc_host::swarm::LocalState;
 use orc_ui::out;
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Cluster selection flags.
 #[derive(Debug, Clone, Default, Args)]

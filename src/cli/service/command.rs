@@ -11,13 +11,13 @@ use orc_ui::out;
 use orc_ui::views::describe::short_id;
 use orc_ui::views::{pretty, service};
 
-use crate::cli::batch::for_each;
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::inspect::{self, InspectFlags};
-use crate::cli::service::create::{Create, Update, WaitFlags};
-use crate::cli::service::logs::Logs;
-use crate::cli::service::tasks::Ps;
-use crate::cli::session::Session;
+use crate::batch::for_each;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::inspect::{self, InspectFlags};
+use crate::service::create::{Create, Update, WaitFlags};
+use crate::service::logs::Logs;
+use crate::service::tasks::Ps;
+use crate::session::Session;
 
 /// Manage services on the cluster
 #[derive(Debug, Subcommand)]

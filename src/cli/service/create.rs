@@ -10,11 +10,11 @@ use orc_project::stack::converge;
 use orc_spec::flags::env::Environment;
 use orc_ui::out;
 
-use crate::cli::service::flags::ServiceFlags;
-use crate::cli::service::lists::{Lists, Removals, as_added};
-use crate::cli::service::{edit, spec};
-use crate::cli::session::Session;
-use crate::cli::stacks::empty_volumes::EmptyVolumes;
+use crate::service::flags::ServiceFlags;
+use crate::service::lists::{Lists, Removals, as_added};
+use crate::service::{edit, spec};
+use crate::session::Session;
+use crate::stacks::empty_volumes::EmptyVolumes;
 
 /// Whether the command waits for the service.
 #[derive(Debug, Default, Clone, Copy, Args)]

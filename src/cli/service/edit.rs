@@ -9,7 +9,7 @@ use orc_host::swarm::{ServicePort, ServiceSpec, SourceKind};
 use orc_spec::flags::env::{self, Environment};
 use orc_spec::flags::{limits, mount, network, port, service};
 
-use crate::cli::service::lists::{Lists, Removals};
+use crate::service::lists::{Lists, Removals};
 
 /// Puts `item` in the place of the one that is the `same`, or at the end.
 fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {

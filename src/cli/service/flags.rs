@@ -4,7 +4,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::container::health_flags::HealthFlags;
+use crate::container::health_flags::HealthFlags;
 
 /// Flags shared by `create` and `update`.
 #[derive(Debug, Default, Clone, Args)]
@@ -106,7 +106,7 @@ pub(crate) struct ServiceFlags {
     pub(crate) rollback: RollbackFlags,
 
     #[command(flatten)]
-    pub(crate) registry_auth: crate::cli::image::registry_auth::RegistryAuth,
+    pub(crate) registry_auth: crate::image::registry_auth::RegistryAuth,
     // Nodes ask the registry themselves.
     #[arg(long, hide = true)]
     no_resolve_image: bool,

@@ -10,8 +10,8 @@ use orc_ui::prefix::timestamp;
 use orc_ui::views::describe::short_id;
 use orc_ui::views::service::Names;
 
-use crate::cli::container::log_flags::LogFlags;
-use crate::cli::session::Session;
+use crate::container::log_flags::LogFlags;
+use crate::session::Session;
 
 /// Show the logs of a service or task
 #[derive(Debug, Args)]

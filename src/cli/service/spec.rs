@@ -10,7 +10,7 @@ use orc_host::swarm::{
 };
 use orc_spec::flags::{env, limits};
 
-use crate::cli::service::flags::{self, Condition, EndpointMode, Order, Policy, ServiceFlags};
+use crate::service::flags::{self, Condition, EndpointMode, Order, Policy, ServiceFlags};
 
 /// How tasks are replaced when nobody says: one after the other.
 fn usual_policy() -> UpdatePolicy {

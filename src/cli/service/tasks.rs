@@ -8,8 +8,8 @@ use orc_spec::flags::filter;
 use orc_ui::out;
 use orc_ui::views::service::{self, Names};
 
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::session::Session;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::session::Session;
 
 /// Filter and output flags.
 #[derive(Debug, Default, Clone, Args)]

@@ -3,8 +3,8 @@
 use clap::Subcommand;
 use orc_client::exit::{Outcome, or_interrupted};
 
-use crate::cli::session::Session;
-use crate::cli::stacks::{deploy, list, remove, status};
+use crate::session::Session;
+use crate::stacks::{deploy, list, remove, status};
 
 /// Manage stacks (Compose projects on the cluster)
 #[derive(Debug, Subcommand)]

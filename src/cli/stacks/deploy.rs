@@ -12,10 +12,10 @@ use orc_project::stack::images;
 use orc_ui::out;
 use orc_ui::progress::Mode;
 
-use crate::cli::image::registry_auth::RegistryAuth;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
-use crate::cli::stacks::empty_volumes::EmptyVolumes;
+use crate::image::registry_auth::RegistryAuth;
+use crate::project::ProjectFlags;
+use crate::session::Session;
+use crate::stacks::empty_volumes::EmptyVolumes;
 
 /// When to resolve image tags to digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -7,7 +7,7 @@ use orc_client::exit::{OK, Outcome};
 use orc_compose::stack::deploy::stack_of;
 use orc_ui::format::{Column, Format, Row};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 const COLUMNS: &[Column] = &[("NAME", "Name"), ("SERVICES", "Services")];
 

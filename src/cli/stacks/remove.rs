@@ -7,7 +7,7 @@ use orc_ui::color::Ansi;
 use orc_ui::error;
 use orc_ui::progress::{Mode, Progress};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Remove stacks and the resources they own
 #[derive(Debug, Args)]

@@ -7,9 +7,9 @@ use orc_host::swarm::Task;
 use orc_project::stack::services;
 use orc_ui::out;
 
-use crate::cli::service::command::List;
-use crate::cli::service::tasks::TaskFlags;
-use crate::cli::session::Session;
+use crate::service::command::List;
+use crate::service::tasks::TaskFlags;
+use crate::session::Session;
 
 /// List the tasks of a stack
 #[derive(Debug, Args)]

@@ -9,12 +9,12 @@ use orc_spec::flags::{env, filter};
 use orc_ui::format::Format;
 use orc_ui::{out, views};
 
-use crate::cli::batch::for_each;
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::inspect::{self, InspectFlags};
-use crate::cli::service::tasks::TaskFlags;
-use crate::cli::session::Session;
-use crate::cli::swarm::{NodeAvailability, Role, provision};
+use crate::batch::for_each;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::inspect::{self, InspectFlags};
+use crate::service::tasks::TaskFlags;
+use crate::session::Session;
+use crate::swarm::{NodeAvailability, Role, provision};
 
 /// Manage cluster nodes
 #[derive(Debug, Subcommand)]

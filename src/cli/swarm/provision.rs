@@ -11,8 +11,8 @@ use orc_client::provision::{self, Binary, NewNode};
 use orc_host::swarm::find;
 use orc_ui::out;
 
-use crate::cli::session::Session;
-use crate::cli::swarm::Role;
+use crate::session::Session;
+use crate::swarm::Role;
 
 #[derive(Debug, Args)]
 struct InstallFlags {

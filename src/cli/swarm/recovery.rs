@@ -2,20 +2,22 @@
 
 use std::fs::File;
 use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use futures_util::StreamExt as _;
-use orc_base::{Context as _, Kind, Result};
+use orc_base::{Context as _, Kind, Result, id, os};
 use orc_client::archive;
 use orc_client::exit::{OK, Outcome};
 use orc_client::input::read_file;
 use orc_host::swarm::{InitSpec, Membership, Survivors};
 use orc_ui::{out, prompt};
 
-use crate::cli::session::Session;
-use crate::cli::swarm::advertised;
+use crate::session::Session;
+use crate::swarm::advertised;
+
+/// Backups are encrypted with AES-256.
+const KEY_BYTES: usize = 32;
 
 /// Back up the cluster state
 ///
@@ -39,7 +41,7 @@ impl Backup {
         let key_file = key_file(self.key_file, &self.file);
         let key = match read_file(&key_file.display().to_string()) {
             Err(error) if error.kind() == Kind::NotFound => {
-                let key = orc_store::new_backup_key();
+                let key = id::hex(&id::random_bytes::<KEY_BYTES>());
                 writeln!(create(&key_file)?, "{key}").context(|| written(&key_file))?;
                 key
             }
@@ -78,8 +80,8 @@ fn written(path: &Path) -> String {
 
 /// A file for its owner alone.
 fn create(path: &Path) -> Result<File> {
-    let mut options = File::options();
-    options.create(true).write(true).truncate(true).mode(0o600);
+    let mut options = os::private_file();
+    options.create(true).truncate(true);
     options.open(path).context(|| written(path))
 }
 

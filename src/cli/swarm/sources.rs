@@ -9,10 +9,10 @@ use orc_host::swarm::{SourceKind, SourceSpec, find};
 use orc_spec::flags::{env, filter};
 use orc_ui::{out, views};
 
-use crate::cli::batch::for_each;
-use crate::cli::format_flags::{FormatFlags, Listing};
-use crate::cli::inspect::{self, InspectFlags};
-use crate::cli::session::Session;
+use crate::batch::for_each;
+use crate::format_flags::{FormatFlags, Listing};
+use crate::inspect::{self, InspectFlags};
+use crate::session::Session;
 
 /// More than any cluster takes of one.
 const MAX_BYTES: u64 = 2 << 20;

@@ -10,7 +10,7 @@ use orc_host::swarm::{LocalState, Membership, Rotate};
 use orc_spec::flags::env;
 use orc_ui::{out, terminal};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Unlock this manager after a restart
 #[derive(Debug, Args)]

@@ -7,9 +7,9 @@ use orc_compose::load::load;
 use orc_project::diagnosis::{Report, explain};
 use orc_ui::{escape, out};
 
-use crate::cli::kube::flags::ClusterFlags;
-use crate::cli::project::ProjectFlags;
-use crate::cli::session::Session;
+use crate::kube::flags::ClusterFlags;
+use crate::project::ProjectFlags;
+use crate::session::Session;
 
 /// Explain the state and placement of a service, container or pod
 #[derive(Debug, Args)]

@@ -4,7 +4,7 @@ use clap::Args;
 use orc_client::exit::{OK, Outcome};
 use orc_docker::tunnel;
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Connect the standard streams to the daemon
 #[derive(Debug, Args)]

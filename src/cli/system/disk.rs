@@ -8,7 +8,7 @@ use orc_ui::format::Format;
 use orc_ui::views::{self, disk_usage};
 use orc_ui::{escape, out};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Show disk usage of images, containers, volumes and the build cache
 #[derive(Debug, Args)]

@@ -1,19 +1,16 @@
 //! `orc doctor`. The daemon runs the checks, so they need no privileges here and see what it sees.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_client::exit::{Failure, OK, Outcome};
 use orc_client::ufw;
 use orc_docker::health::Health as _;
 use orc_host::doctor::{Check, Status};
-use orc_host::swarm::{LocalState, PORT};
-use orc_net::cluster::overlay;
+use orc_host::swarm::LocalState;
 use orc_ui::views::info::lost_address;
 use orc_ui::{escape, out};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Check that this host can run containers, and print the fix if not
 #[derive(Debug, Args)]
@@ -72,7 +69,7 @@ async fn ask_daemon(session: &Session) -> Result<Vec<Check>> {
     }));
     checks.extend(problems(session).await?);
     if state == LocalState::Inactive && session.place.remote()?.is_none() {
-        checks.extend(cluster_ports());
+        checks.extend(session.place.local.check_cluster_ports());
     }
     Ok(checks)
 }
@@ -105,30 +102,11 @@ async fn problems(session: &Session) -> Result<Vec<Check>> {
 /// The machine's checks may show why the daemon does not start.
 fn without_daemon(session: &Session, error: Error) -> Result<Vec<Check>> {
     let mut checks = vec![Check::new("daemon", Status::Failed, Err(error))];
-    if rustix::process::geteuid().is_root() && matches!(session.place.remote(), Ok(None)) {
-        checks.extend(orc_engine::check_machine(
-            session.place.dirs()?.data(),
-            session.now(),
-        ));
-    }
+    checks.extend(
+        session
+            .place
+            .local
+            .check_host(&session.place, session.now())?,
+    );
     Ok(checks)
-}
-
-fn cluster_ports() -> [Check; 2] {
-    let any = Ipv4Addr::UNSPECIFIED;
-    let tcp = TcpListener::bind((any, PORT)).map(drop);
-    let udp = UdpSocket::bind((any, overlay::PORT)).map(drop);
-    [("tcp", PORT, tcp), ("udp", overlay::PORT, udp)].map(|(protocol, port, bound)| {
-        let result = bound.map(|()| String::new()).map_err(|error| {
-            Error::conflict(format!(
-                "{}: `sudo ss -lpn sport = :{port}` shows the process",
-                Error::from(error)
-            ))
-        });
-        Check::new(
-            format!("cluster port {port}/{protocol}"),
-            Status::Warning,
-            result,
-        )
-    })
 }

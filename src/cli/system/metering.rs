@@ -10,8 +10,8 @@ use orc_spec::flags::time;
 use orc_ui::format::{Format, Row};
 use orc_ui::out;
 
-use crate::cli::format_flags::FormatFlags;
-use crate::cli::session::Session;
+use crate::format_flags::FormatFlags;
+use crate::session::Session;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Group {

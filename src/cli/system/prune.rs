@@ -12,7 +12,7 @@ use orc_host::unused::{Prunable, Prune};
 use orc_spec::flags::filter;
 use orc_ui::{out, prompt};
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// What all of them ask.
 #[derive(Debug, Args)]

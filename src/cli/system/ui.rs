@@ -6,7 +6,7 @@ use orc_client::remote::address::Address;
 use orc_dashboard::{Dashboard, Options};
 use orc_ui::out;
 
-use crate::cli::session::Session;
+use crate::session::Session;
 
 /// Open the web dashboard
 #[derive(Debug, Args)]

@@ -1,12 +1,12 @@
 //! The images that a build will pull or push, as far as the client can tell.
 
 use orc_base::fs;
-use orc_build::dockerfile::ast::Dockerfile;
-use orc_build::graph::Source;
-use orc_build::plan::make;
-use orc_build::plan::options::PlanOptions;
+use orc_dockerfile::graph::Source;
+use orc_dockerfile::plan::make;
+use orc_dockerfile::plan::options::PlanOptions;
+use orc_dockerfile::syntax::ast::Dockerfile;
 use orc_host::image_build::{BuildSpec, ContextSource, DockerfileSource};
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 use orc_spec::flags::build as parse;
 
 const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;

@@ -3,11 +3,10 @@
 //! A directory is only identified here; `upload` uploads it if the daemon cannot read it.
 
 use std::io::ErrorKind;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use futures_util::{StreamExt, stream};
-use orc_base::{Context, Error, Kind, Result, fs};
+use orc_base::{Context, Error, Kind, Result, fs, os};
 use orc_host::image_build::{ContextSource, DockerfileSource};
 use orc_host::stream::{Bytes, Stream};
 use orc_spec::flags::mount::absolute;
@@ -76,7 +75,7 @@ fn identified(path: PathBuf) -> Result<ContextSource> {
         .metadata()
         .context(|| format!("stat {}", path.display()))?;
     Ok(ContextSource::Directory {
-        identity: Some((seen.dev(), seen.ino())),
+        identity: os::identity(&seen),
         path,
     })
 }
@@ -84,7 +83,7 @@ fn identified(path: PathBuf) -> Result<ContextSource> {
 /// The real path of a directory.
 fn open_directory(path: &Path) -> Result<PathBuf> {
     let shown = path.display();
-    let real = std::fs::canonicalize(path).map_err(|error| match error.kind() {
+    let real = os::canonicalize(path).map_err(|error| match error.kind() {
         ErrorKind::NotFound => Error::not_found(format!("build context {shown} does not exist")),
         _ => Error::from(error).within(format!("open build context {shown}")),
     })?;
@@ -154,7 +153,7 @@ fn is_archive(first: &[u8]) -> bool {
 /// A Dockerfile of its own: in the context by its path there, else with its text.
 fn named(root: &Path, file: &str, directory: &Path) -> Result<DockerfileSource> {
     let path = absolute(file, directory);
-    let real = match std::fs::canonicalize(&path) {
+    let real = match os::canonicalize(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let meant = root.join(file);
             let hint = match meant.is_file() {
@@ -173,7 +172,7 @@ fn named(root: &Path, file: &str, directory: &Path) -> Result<DockerfileSource> 
     };
     let inside = real.strip_prefix(root).ok().and_then(Path::to_str);
     if let Some(inside) = inside {
-        return Ok(DockerfileSource::Path(inside.into()));
+        return Ok(DockerfileSource::Path(os::slashed(inside)));
     }
     let bytes = fs::read_limited(&real, MAX_FILE)?;
     let DockerfileSource::Text { name, text, .. } = text_of(file, &bytes)? else {
@@ -220,7 +219,7 @@ fn default(root: &Path) -> Result<DockerfileSource> {
 }
 
 /// What lies there and looks like one.
-fn suggestions(directory: &Path) -> String {
+pub(crate) fn suggestions(directory: &Path) -> String {
     let names = fs::list(directory).unwrap_or_default();
     let mut names: Vec<String> = names
         .iter()
@@ -274,6 +273,8 @@ pub fn identify(source: ContextSource) -> Result<ContextSource> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use super::*;
 
     fn text(source: &DockerfileSource) -> &str {

@@ -2,16 +2,13 @@
 
 use std::path::Path;
 
-use futures_util::TryStreamExt;
+use orc_archive::local::{self, Extract};
 use orc_base::{Context, Result};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, IMAGE_VIEW_LABEL, NetworkMode};
 use orc_host::stream::{Bytes, Stream};
-use orc_image::archive::files::{self, Files};
-use orc_linux::root::Root;
 use orc_spec::flags::build::{Output, Target};
 use orc_ui::progress::Mode;
-use tokio_util::io::StreamReader;
 
 use crate::archive::save;
 use crate::image;
@@ -73,17 +70,7 @@ async fn container(host: &dyn Host, image: &str) -> Result<String> {
 pub(crate) async fn unpack(tar: Stream<Bytes>, directory: &Path) -> Result<()> {
     std::fs::create_dir_all(directory)
         .context(|| format!("create directory {}", directory.display()))?;
-    let root = Root::open(directory)?;
-    let files = Files {
-        owner: Some((
-            rustix::process::geteuid().as_raw(),
-            rustix::process::getegid().as_raw(),
-        )),
-        keeps_kinds: true,
-        ..Files::default()
-    };
-    let tar = StreamReader::new(tar.map_err(std::io::Error::other));
-    files::receive(root, files, tar).await
+    local::unpack(tar, directory, Extract::default()).await
 }
 
 fn file(target: &Target) -> Option<&Path> {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result, fs};
+use orc_base::{Context, Error, Result, fs, os};
 use orc_host::image_build::{MAX_SECRET, Secret, SshAgent};
 use orc_spec::flags::build::{self as parse, SecretFrom};
 use orc_spec::flags::mount::absolute;
@@ -24,13 +24,12 @@ pub fn secret(text: &str, directory: &Path) -> Result<Secret> {
 }
 
 fn variable(id: &str, name: &str) -> Result<Vec<u8>> {
-    use std::os::unix::ffi::OsStringExt;
     let value = std::env::var_os(name).ok_or_else(|| {
         Error::not_found(format!(
             "secret {id}: environment variable `{name}` is not set"
         ))
     })?;
-    let value = value.into_vec();
+    let value = value.into_encoded_bytes();
     match value.len() <= MAX_SECRET {
         true => Ok(value),
         false => Err(Error::exhausted(format!(
@@ -57,8 +56,7 @@ pub fn agent(text: &str, directory: &Path) -> Result<SshAgent> {
     let found = socket
         .metadata()
         .context(|| format!("`--ssh {text}`: {}", socket.display()))?;
-    use std::os::unix::fs::FileTypeExt;
-    match found.file_type().is_socket() {
+    match os::is_socket(&found) {
         true => Ok(SshAgent { id, socket }),
         false => Err(Error::unsupported(format!(
             "`--ssh {text}`: {} is not an SSH agent socket: add the key to an ssh-agent and pass its socket",

@@ -4,23 +4,21 @@
 //! mount namespace, FUSE, NFS with root_squash) the client uploads it. A local cache export is always
 //! downloaded and written by the client, so that its files belong to the user.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
-use orc_base::{Context, Error, Kind, Name, Result};
-use orc_build::contexts;
-use orc_build::dockerfile::ignore::{self, Ignore};
+use orc_archive::local::{self, Named};
+use orc_base::{Context, Error, Kind, Name, Result, fs, os, text};
 use orc_docker::Client;
 use orc_docker::storage::{StagingDirectory, Storage};
-use orc_engine::tar_stream::tar_stream;
+use orc_dockerfile::MAX_DOCKERFILE_BYTES;
+use orc_dockerfile::syntax::ignore::{self, Ignore};
 use orc_host::image_build::{BuildEvent, BuildRequest, BuildSpec, ContextSource, DockerfileSource};
 use orc_host::stream::Stream;
-use orc_image::archive::files::{self, Named};
-use orc_linux::root::Root;
 
+use crate::build::context::suggestions;
 use crate::build::output::unpack;
 
 /// Runs a build. Installed with [`Client::with_build_hook`], so it covers Compose and stacks too.
@@ -109,7 +107,7 @@ impl Transfer {
     }
 
     async fn stage(&mut self, entries: Vec<Named>) -> Result<StagingDirectory> {
-        let tar = tar_stream(|out| files::send_each(entries, (0, 0), out));
+        let tar = local::pack_each(entries);
         let mut lease = self.client.upload(tar).await?;
         let staged = lease.next().await;
         self.leases.push(lease);
@@ -144,7 +142,8 @@ async fn needs_upload(client: &Client, path: &Path) -> Result<bool> {
     let Some(local) = path.metadata().ok().filter(|local| local.is_dir()) else {
         return Ok(false);
     };
-    Ok(client.directory_identity(path).await? != Some((local.dev(), local.ino())))
+    let there = client.directory_identity(path).await?;
+    Ok(there.is_none() || there != os::identity(&local))
 }
 
 /// Splits a `type=local` cache into its other options and its directory, made absolute. The daemon
@@ -165,15 +164,24 @@ fn local_cache(text: &str) -> Option<(String, PathBuf)> {
 /// Reads the ignore rules of a context. They may exclude the Dockerfile and the ignore file, so both
 /// are moved into the request.
 fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Result<Ignore> {
-    let root = Root::open(context)?;
-    let read =
-        |names: &[String]| contexts::ignore_file(&root, names).map(Option::unwrap_or_default);
+    let read = |names: &[String]| {
+        let first = names.iter().find(|name| context.join(name).exists());
+        first.map_or(Ok(String::new()), |name| {
+            read_text(context, name, ignore::MAX_BYTES as u64)
+        })
+    };
     let Some(dockerfile) = dockerfile else {
         return Ignore::parse(&read(&[".dockerignore".into()])?);
     };
     let (name, text, rules) = match std::mem::take(dockerfile) {
         DockerfileSource::Path(name) => {
-            let text = orc_base::text::decode(&name, &contexts::dockerfile(&root, &name)?)?;
+            if !context.join(&name).exists() {
+                return Err(Error::not_found(format!(
+                    "failed to read dockerfile: open {name}: no such file or directory{}",
+                    suggestions(context)
+                )));
+            }
+            let text = read_text(context, &name, MAX_DOCKERFILE_BYTES)?;
             let rules = read(&ignore::names(&name))?;
             (name, text, rules)
         }
@@ -194,15 +202,24 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
     parsed
 }
 
+fn read_text(context: &Path, name: &str, limit: u64) -> Result<String> {
+    let path = context.join(name);
+    // Opening a named pipe would block.
+    if !path.is_file() {
+        return Err(Error::invalid(format!("read {name}: not a regular file")));
+    }
+    text::decode(name, &fs::read_limited(&path, limit)?)
+}
+
 /// The entries below `root` that are not ignored, parents first. Ignored directories are not opened:
 /// they often hold a database's files, which the user may not read.
 fn included(root: &Path, ignore: &Ignore) -> Result<Vec<Named>> {
     let mut entries = Vec::new();
     let mut pending = vec![root.to_owned()];
     while let Some(directory) = pending.pop() {
-        for path in orc_base::fs::list(&directory)? {
+        for path in fs::list(&directory)? {
             let called = path.strip_prefix(root).unwrap_or(&path).to_owned();
-            let name = called.to_string_lossy();
+            let name = os::slashed(&called);
             let is_directory = path.symlink_metadata().is_ok_and(|entry| entry.is_dir());
             if ignore.excludes(&name) && !(is_directory && ignore.may_contain_included(&name)) {
                 continue;

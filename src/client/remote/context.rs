@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::fs::{self, Durability};
 use orc_base::{Context as _, Error, Kind, Result};
-use orc_image::credentials::config_file::{self, ClientConfig};
+use orc_registry::credentials::config_file::{self, ClientConfig};
 use orc_spec::digest::Digest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

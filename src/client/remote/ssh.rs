@@ -9,12 +9,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_docker::client::Dial;
 use orc_docker::tunnel::{Tunnel, relay};
 use orc_host::sandbox::Connection;
 use orc_ui::out;
-use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
@@ -89,15 +88,8 @@ impl Ssh {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true);
-        // ssh stays in our process group, so that it can prompt on the terminal. It has to survive
-        // Ctrl-C, after which a command may still stop containers, and has to end when we do.
-        let prepare = || -> std::io::Result<()> {
-            // SAFETY: ignoring a signal installs no handler.
-            unsafe { libc::signal(libc::SIGINT, libc::SIG_IGN) };
-            Ok(set_parent_process_death_signal(Some(Signal::TERM))?)
-        };
-        // SAFETY: `prepare` makes only async-signal-safe system calls.
-        unsafe { command.pre_exec(prepare) };
+        // After Ctrl-C, a command may still stop containers.
+        os::ignore_interrupt(&mut command);
         command
     }
 }

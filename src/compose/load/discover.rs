@@ -180,10 +180,10 @@ fn split_list<'a>(
 ) -> impl Iterator<Item = &'a str> {
     let separator = variables
         .get("COMPOSE_PATH_SEPARATOR")
-        .map_or(":", String::as_str);
+        .map_or("", String::as_str);
     let separator = match Address::parse(list) {
         Ok(Some(_)) => "\0",
-        _ if separator.is_empty() => ":",
+        _ if separator.is_empty() => orc_base::os::LIST_SEPARATOR,
         _ => separator,
     };
     list.split(separator).filter(|part| !part.is_empty())

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 
 /// No Compose file, `.env` file or label file is larger; more is refused.
 pub const MAX_FILE_BYTES: u64 = 8 << 20;
@@ -66,7 +66,7 @@ impl Files for Disk {
     }
 
     fn canonical(&self, path: &Path) -> PathBuf {
-        std::fs::canonicalize(path).unwrap_or_else(|_| path.to_path_buf())
+        os::canonicalize(path).unwrap_or_else(|_| path.to_path_buf())
     }
 }
 
@@ -113,20 +113,18 @@ pub(crate) struct Attributes {
 /// The attributes of a plain file of at most `most` bytes; `None` for anything else.
 #[expect(clippy::disallowed_methods, reason = "this is the file that may")]
 pub(crate) fn small_file(path: &Path, most: usize) -> Option<Attributes> {
-    use std::os::unix::fs::MetadataExt;
     let meta = std::fs::metadata(path).ok()?;
     let is_small = meta.is_file() && meta.len() <= most as u64;
     is_small.then(|| Attributes {
-        mode: meta.mode() & 0o7777,
-        uid: meta.uid(),
-        gid: meta.gid(),
+        mode: os::mode(&meta),
+        uid: os::owner(&meta).0,
+        gid: os::owner(&meta).1,
     })
 }
 
 /// What tells a directory from another one of the same name on another machine: device and inode.
 #[expect(clippy::disallowed_methods, reason = "this is the file that may")]
-pub(crate) fn identity(directory: &Path) -> Result<(u64, u64)> {
-    use std::os::unix::fs::MetadataExt;
+pub(crate) fn identity(directory: &Path) -> Result<Option<(u64, u64)>> {
     let shown = directory.display();
     let meta = std::fs::metadata(directory).map_err(|error| match error.kind() {
         std::io::ErrorKind::NotFound => {
@@ -135,7 +133,7 @@ pub(crate) fn identity(directory: &Path) -> Result<(u64, u64)> {
         _ => Error::from(error).within(format!("stat build context {shown}")),
     })?;
     match meta.is_dir() {
-        true => Ok((meta.dev(), meta.ino())),
+        true => Ok(os::identity(&meta)),
         false => Err(Error::invalid(format!(
             "build context {shown} is not a directory"
         ))),
@@ -172,6 +170,12 @@ pub(crate) fn join(base: &Path, path: &str) -> PathBuf {
         }
     }
     tidy
+}
+
+/// An absolute path of a container or of the daemon's host, without `.` and `..`.
+pub(crate) fn clean(path: &str) -> String {
+    // Windows would take two slashes for a network share.
+    os::slashed(join(Path::new("/"), path.trim_start_matches('/')))
 }
 
 /// Files in memory, for tests.

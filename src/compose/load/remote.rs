@@ -6,7 +6,7 @@
 //! `foreign.rs`. Pure: nothing is fetched here.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use orc_base::{Error, Result};
 pub use orc_spec::git::Repository;
@@ -92,7 +92,8 @@ impl Address {
         }
         let repository: Repository = text.parse()?;
         let path = repository.path.as_deref().unwrap_or_default();
-        if path.starts_with('/') || path.split('/').any(|part| part == "..") {
+        let stays = |part| matches!(part, Component::Normal(_) | Component::CurDir);
+        if !Path::new(path).components().all(stays) {
             return wrong(
                 "points outside the repository: use a relative path without `..` after `#ref:`",
             );

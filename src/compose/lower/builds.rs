@@ -137,7 +137,7 @@ fn dockerfile(build: &Build, context: &ContextSource) -> (DockerfileSource, Opti
     };
     let whole = join(root, path);
     match whole.strip_prefix(root).ok().and_then(Path::to_str) {
-        Some(inside) => (DockerfileSource::Path(inside.into()), None),
+        Some(inside) => (DockerfileSource::Path(orc_base::os::slashed(inside)), None),
         None => (DockerfileSource::default(), Some(whole)),
     }
 }

@@ -48,7 +48,7 @@ pub(crate) fn binds(project: &Project, service: &Service) -> Result<Vec<Mount>> 
         let granted = granted?;
         if let Some(source) = granted.plain_file() {
             mounts.push(Mount::Bind {
-                source: source.clone(),
+                source: orc_base::os::daemon_path(source),
                 target: granted.target(),
                 read_only: true,
                 propagation: None,

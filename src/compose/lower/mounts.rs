@@ -1,7 +1,7 @@
 //! Volumes, binds and memory mounts of a service.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use orc_base::{Error, Result};
 use orc_host::container::{Mount, Submounts, VolumesFrom};
@@ -68,7 +68,7 @@ fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
     match volume.kind.as_str() {
         "bind" => {
             let options = volume.bind.clone().unwrap_or_default();
-            let source = PathBuf::from(source.unwrap_or_default());
+            let source = orc_base::os::daemon_path(source.unwrap_or_default());
             Ok(Mount::Bind {
                 create_source: creates_source(volume),
                 source,

@@ -193,7 +193,8 @@ fn sources(project: &Project, contents: &Contents, stack: &mut Stack) -> Result<
         let name = free(project, path, &taken);
         stack.source(SourceKind::Config, &name, &file.content, false);
         taken.insert(name.clone());
-        all.files.insert(path.clone(), (name, file.clone()));
+        all.files
+            .insert(orc_base::os::daemon_path(path), (name, file.clone()));
     }
     Ok(all)
 }

@@ -33,7 +33,7 @@ use crate::state::labels;
 pub(super) struct Sources {
     /// By their keys in the file.
     pub(super) named: BTreeMap<(SourceKind, String), String>,
-    /// By their paths on this machine.
+    /// By the sources of their bind mounts.
     pub(super) files: BTreeMap<PathBuf, (String, File)>,
 }
 

@@ -4,12 +4,11 @@
 //! and orc 0.1.0 encode a few attributes differently, and their hashes are recognized too.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
 use crate::load::effective::clean_bind_sources;
-use crate::load::files::join;
+use crate::load::files::clean;
 use crate::model::service::Service;
 use crate::output::encode::{self, Dialect, Encoded};
 use crate::output::render;
@@ -172,7 +171,7 @@ pub(crate) fn of_volume(node: &Node) -> (String, String) {
     if let Some(Json::String(device)) = volume.pointer_mut("/driver_opts/device")
         && device.starts_with('/')
     {
-        *device = join(Path::new("/"), device).to_string_lossy().into_owned();
+        *device = clean(device);
     }
     (current, hash(&volume, VOLUME, Dialect::Legacy))
 }

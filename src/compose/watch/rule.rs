@@ -61,7 +61,7 @@ impl Rule {
             true if target.ends_with('/') => self.path.file_name()?.to_str()?,
             true => return Some(target.to_owned()),
         };
-        Some(format!("{into}/{name}"))
+        Some(format!("{into}/{}", orc_base::os::slashed(name)))
     }
 }
 

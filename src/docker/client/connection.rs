@@ -15,9 +15,8 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Context, Error, Kind, Result, os};
 use orc_host::sandbox::Connection;
-use tokio::net::UnixStream;
 
 use crate::body::Body;
 
@@ -49,7 +48,7 @@ pub(crate) struct Socket(pub(crate) PathBuf);
 #[async_trait]
 impl Dial for Socket {
     async fn dial(&self) -> Result<Box<dyn Connection>> {
-        let stream = UnixStream::connect(&self.0).await.map_err(|error| {
+        let stream = os::connect(&self.0).await.map_err(|error| {
             let kind = match error.kind() {
                 std::io::ErrorKind::PermissionDenied => Kind::Denied,
                 _ => Kind::Unavailable,

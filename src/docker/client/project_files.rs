@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use async_trait::async_trait;
-use orc_base::Result;
+use orc_base::{Result, os};
 use orc_host::project_files::{Attach, PathState, ProjectFiles};
 use orc_host::stream::{Bytes, Stream};
 
@@ -28,7 +28,8 @@ impl NodeFiles {
 impl ProjectFiles for NodeFiles {
     async fn inspect_path(&self, path: PathBuf, fingerprint: bool) -> Result<PathState> {
         let address = Address::new("/orc/v1/project-files/inspect").with("node", &self.node);
-        let ask = Ask::post(address.flag("fingerprint", fingerprint)).json(&path)?;
+        let ask =
+            Ask::post(address.flag("fingerprint", fingerprint)).json(&os::daemon_path(path))?;
         ask.read(&self.client.connections).await.map_err(outdated)
     }
 
@@ -40,8 +41,12 @@ impl ProjectFiles for NodeFiles {
     }
 
     async fn attach_volume(&self, name: &str, request: &Attach) -> Result<()> {
+        let request = Attach {
+            path: request.path.as_ref().map(os::daemon_path),
+            ..request.clone()
+        };
         Ask::post(self.volume(name))
-            .json(request)?
+            .json(&request)?
             .done(&self.client.connections)
             .await
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use orc_base::Result;
+use orc_base::{Result, os};
 use orc_host::container::ContainerSpec;
 use orc_host::image::Credentials;
 use orc_host::image_build::BuildSpec;
@@ -66,16 +66,16 @@ impl dyn Settings {
 
     pub(super) fn container(&self, mut spec: ContainerSpec) -> ContainerSpec {
         if let UserNamespace::KeepId(keep) = &mut spec.userns {
-            let (uid, gid) = (rustix::process::getuid(), rustix::process::getgid());
+            let (uid, gid) = os::user();
             let sudo = |name| {
                 std::env::var(name)
                     .ok()?
                     .parse()
                     .ok()
-                    .filter(|_| uid.is_root())
+                    .filter(|_| os::is_root())
             };
-            keep.host_uid = keep.host_uid.or(sudo("SUDO_UID")).or(Some(uid.as_raw()));
-            keep.host_gid = keep.host_gid.or(sudo("SUDO_GID")).or(Some(gid.as_raw()));
+            keep.host_uid = keep.host_uid.or(sudo("SUDO_UID")).or(Some(uid));
+            keep.host_gid = keep.host_gid.or(sudo("SUDO_GID")).or(Some(gid));
         }
         for (name, value) in self.proxy_variables() {
             if !spec

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use async_trait::async_trait;
-use orc_base::{Error, Kind, Name, Result};
+use orc_base::{Error, Kind, Name, Result, os};
 use orc_host::stream::{Bytes, Stream};
 use serde_json::Value;
 
@@ -52,7 +52,7 @@ impl Storage for Client {
     }
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
-        let ask = Ask::post(Address::new("/orc/v1/staging/probe")).json(&path)?;
+        let ask = Ask::post(Address::new("/orc/v1/staging/probe")).json(&os::daemon_path(path))?;
         let identity: Option<_> = ask.read(&self.connections).await.map_err(outdated)?;
         // Hosts made from one disk image have the same device and inode numbers.
         Ok(identity.filter(|_| !self.is_remote()))

@@ -1,35 +1,23 @@
 //! A container's stdio over a WebSocket (RFC 6455): output as binary messages, input as any.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::{SinkExt, StreamExt};
 use hyper::StatusCode;
 use hyper::header::{CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, UPGRADE};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use orc_base::{Error, Result};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::io::AsyncWriteExt;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::server::call::Call;
 use crate::server::hijack::{self, InputEnds, Stdio};
 use crate::server::reply::{self, Reply};
 
-/// Appended to the client's key (RFC 6455, section 1.3).
-const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The largest message that a client may send.
 const MAX_MESSAGE: usize = 1 << 20;
-
-/// The `Sec-WebSocket-Accept` for a client's `Sec-WebSocket-Key`.
-pub fn websocket_accept(key: &str) -> String {
-    STANDARD.encode(digest(
-        &SHA1_FOR_LEGACY_USE_ONLY,
-        format!("{key}{GUID}").as_bytes(),
-    ))
-}
 
 /// A valid request to open a WebSocket.
 pub(crate) struct Handshake {
@@ -43,7 +31,8 @@ impl Handshake {
         let missing = || Error::invalid("this endpoint requires a WebSocket handshake");
         let key = call.header("sec-websocket-key").ok_or_else(missing)?;
         Ok(Self {
-            accept: HeaderValue::from_str(&websocket_accept(key)).map_err(|_| missing())?,
+            accept: HeaderValue::from_str(&derive_accept_key(key.as_bytes()))
+                .map_err(|_| missing())?,
             upgrade: call.upgrade.take().ok_or_else(missing)?,
         })
     }

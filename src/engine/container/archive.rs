@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
+use orc_archive::linux::files::{self, Source};
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::archive::{PathArchive, PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};
-use orc_image::archive::files::{self, Source};
 use orc_linux::root::{Root, clean};
 use orc_linux::userns::IdMaps;
 use orc_runtime::spec::{Mount, Rootfs};
@@ -32,8 +32,8 @@ use crate::container::cell::Cell;
 use crate::core::{Core, blocking};
 use crate::isolation::users;
 use crate::state::records::ContainerRecord;
-use crate::tar_stream::tar_stream;
 use crate::volume::lease::MountLease;
+use orc_archive::pipe::tar_stream;
 
 /// Where the kernel's own file systems are.
 const KERNEL: [&str; 3] = ["/dev", "/proc", "/sys"];

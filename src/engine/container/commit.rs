@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orc_base::{Context, Kind, Result};
-use orc_build::dockerfile::apply::apply_changes;
+use orc_dockerfile::syntax::apply::apply_changes;
 use orc_host::archive::{CommitSpec, PathChange};
 use orc_host::container::Mount;
 use orc_host::image::ImageConfig;

@@ -14,7 +14,7 @@ use orc_host::container::{
 };
 use orc_host::volume::VolumeSpec;
 use orc_image::image::Image;
-use orc_image::oci::platform::Platform;
+use orc_registry::oci::platform::Platform;
 
 use crate::config::effective::effective;
 use crate::config::translate::machine_warnings;

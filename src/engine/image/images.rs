@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use futures_util::{TryStreamExt, stream};
 use orc_base::{Error, Result};
-use orc_build::dockerfile::apply::apply_changes;
+use orc_dockerfile::syntax::apply::apply_changes;
 use orc_host::container::Mount;
 use orc_host::event::Subject;
 use orc_host::image::{
     self as host, Credentials, ImageConfig, ImportSource, ImportTar, Progress, Removal,
 };
+use orc_host::progress::ProgressSink;
 use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::import::ImportOptions;
 use orc_image::image::Image;
-use orc_image::progress::ProgressSink;
 use orc_image::transfer::pull::PullOptions;
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
 use crate::core::{Core, blocking};
-use crate::tar_stream::tar_stream;
+use orc_archive::pipe::tar_stream;
 
 /// How many lines of progress wait for whoever reads them; more are dropped.
 const LINES: usize = 256;

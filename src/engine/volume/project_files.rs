@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use async_trait::async_trait;
+use orc_archive::project::{Source, kind};
 use orc_base::{Context, Kind, Result, fs};
 use orc_host::Volumes as _;
 use orc_host::container::Mount;
 use orc_host::project_files::{Attach, DIRECTORY, FILE_VOLUME, PathKind, PathState, ProjectFiles};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
-use orc_image::pack::project::{Source, kind};
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::core::{Core, blocking};

@@ -21,9 +21,9 @@ use tokio_util::io::StreamReader;
 
 use crate::core::{Core, blocking};
 use crate::engine::Engine;
-use crate::tar_stream::tar_stream;
 use crate::volume::lease::MountLease;
 use crate::volume::replica::Replica;
+use orc_archive::pipe::tar_stream;
 
 impl Engine {
     fn replica(&self, id: &str) -> Result<Arc<Replica>> {

@@ -8,14 +8,14 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::image::Image;
-use crate::oci::config::{self, ConfigFile, MAX_LAYERS};
-use crate::oci::manifest::{DOCKER_LAYER_GZIP, Descriptor, OCI_LAYER_GZIP};
 use crate::pack::blob::{self, LayerBlob};
 use crate::pack::layer::PackOptions;
 use crate::pack::leftovers::Leftovers;
 use crate::store::{Commit, Ingest};
-use crate::unpack::compression::Compression;
-use crate::unpack::stream::Watch;
+use orc_archive::compression::Compression;
+use orc_archive::stream::Watch;
+use orc_registry::oci::config::{self, ConfigFile, MAX_LAYERS};
+use orc_registry::oci::manifest::{DOCKER_LAYER_GZIP, Descriptor, OCI_LAYER_GZIP};
 
 /// What the image is to be.
 #[derive(Debug, Clone, Default)]

@@ -9,9 +9,9 @@ use orc_spec::reference::Reference;
 
 use crate::archive::intake;
 use crate::image::Image;
-use crate::oci::config::{self, ConfigFile};
-use crate::oci::platform::Platform;
 use crate::store::{Commit, Ingest};
+use orc_registry::oci::config::{self, ConfigFile};
+use orc_registry::oci::platform::Platform;
 
 /// What to make of the archive.
 #[derive(Debug, Clone, Default)]

@@ -10,11 +10,11 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use orc_base::{Context, Error, Result};
 use orc_spec::digest::Digest;
 
-use crate::oci::manifest::Descriptor;
 use crate::pack::compress::compress;
 use crate::store::Ingest;
-use crate::unpack::compression::{Compression, MAGIC_BYTES};
-use crate::unpack::stream::{self, Watch, read_full};
+use orc_archive::compression::{Compression, MAGIC_BYTES};
+use orc_archive::stream::{self, Watch, read_full};
+use orc_registry::oci::manifest::Descriptor;
 
 const CHUNKS_IN_FLIGHT: usize = 8;
 
@@ -29,7 +29,7 @@ pub(crate) struct Taken {
 pub(crate) fn take(ingest: &Ingest, mut source: impl Read + Send) -> Result<Taken> {
     let mut start = vec![0; MAGIC_BYTES];
     let count = read_full(&mut source, &mut start)
-        .map_err(crate::unpack::stream::error)
+        .map_err(orc_archive::stream::error)
         .context(|| "read the archive")?;
     start.truncate(count);
     let compression = Compression::detect(&start)?;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::manifest::Descriptor;
+use orc_registry::oci::manifest::Descriptor;
 
 pub(crate) const DOCKER_MANIFEST: &str = "manifest.json";
 pub(crate) const DOCKER_REPOSITORIES: &str = "repositories";

@@ -17,20 +17,20 @@ use crate::archive::layout::{
     Annotated, DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, OCI_INDEX, OCI_LAYOUT,
 };
 use crate::image::Image;
-use crate::oci::manifest::{
-    self, Descriptor, Document, MAX_DOCUMENT_BYTES, MAX_ENTRIES, Manifest, OCI_CONFIG, OCI_LAYER,
-};
-use crate::oci::platform::Platform;
-use crate::progress::{EXTRACTING, Reports};
 use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
 use crate::transfer::relay::Line;
-use crate::unpack::compression::{Compression, MAGIC_BYTES};
-use crate::unpack::entry::EntryKind;
-use crate::unpack::limits::Limits;
-use crate::unpack::path::{self, EntryPath};
-use crate::unpack::stream::{self, Watch, read_full};
-use crate::unpack::tar::Reader;
+use orc_archive::compression::{Compression, MAGIC_BYTES};
+use orc_archive::entry::EntryKind;
+use orc_archive::limits::Limits;
+use orc_archive::linux::path::{self, EntryPath};
+use orc_archive::reader::Reader;
+use orc_archive::stream::{self, Watch, read_full};
+use orc_host::progress::{EXTRACTING, Reports};
+use orc_registry::oci::manifest::{
+    self, Descriptor, Document, MAX_DOCUMENT_BYTES, MAX_ENTRIES, Manifest, OCI_CONFIG, OCI_LAYER,
+};
+use orc_registry::oci::platform::Platform;
 
 /// The most files an archive of images may have.
 const MAX_FILES: usize = 20_000;

@@ -18,12 +18,12 @@ use crate::archive::layout::{
     self, DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, Index, Named, OCI_INDEX, OCI_LAYOUT,
     OCI_LAYOUT_TEXT, Repositories, annotations, blob_path,
 };
-use crate::archive::pipe;
-use crate::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
-use crate::oci::platform::Platform;
 use crate::store::content::Content;
 use crate::store::index::StoredIndex;
 use crate::store::{Ingest, Store};
+use orc_archive::pipe;
+use orc_registry::oci::manifest::{self, Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
+use orc_registry::oci::platform::Platform;
 
 /// What goes into an archive.
 #[derive(Debug, Clone)]

@@ -17,11 +17,11 @@ use crate::archive::import::ImportOptions;
 use crate::archive::load::Loaded;
 use crate::image::Image;
 use crate::images::Images;
-use crate::progress::{ProgressSink, Silent};
-use crate::registry::config::RegistryConfig;
-use crate::testing::{Tape, bzip2, gzip, tape, xz};
-use crate::unpack::entry::EntryKind;
-use crate::unpack::tar::Reader;
+use orc_archive::entry::EntryKind;
+use orc_archive::reader::Reader;
+use orc_host::progress::{ProgressSink, Silent};
+use orc_hostile::tape::{Tape, bzip2, gzip, tape, xz};
+use orc_registry::client::config::RegistryConfig;
 
 struct Bench {
     dir: tempfile::TempDir,
@@ -690,8 +690,8 @@ async fn what_no_registry_takes_is_compressed_anew() {
 
 #[test]
 fn bombs_of_xz_and_bzip2_are_stopped() {
-    use crate::unpack::limits::Limits;
-    use crate::unpack::stream::{self, Watch};
+    use orc_archive::limits::Limits;
+    use orc_archive::stream::{self, Watch};
 
     let limits = Limits {
         ratio_after_bytes: 1 << 20,

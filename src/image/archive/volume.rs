@@ -14,14 +14,14 @@ use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::archive::files::{Files, extract};
-use crate::archive::pipe;
 use crate::pack::exact::pack;
 pub use crate::pack::manifest::Manifest;
-use crate::progress::Silent;
-use crate::store::removal;
-use crate::unpack::limits::Limits;
-use crate::unpack::tree::Tree;
+use orc_archive::limits::Limits;
+use orc_archive::linux::files::{Files, extract};
+use orc_archive::linux::removal;
+use orc_archive::linux::unpack::Tree;
+use orc_archive::pipe;
+use orc_host::progress::Silent;
 
 /// A copy comes from another node's disk and is not compressed, so only its own size bounds it.
 const UNLIMITED: Limits = Limits {

@@ -15,9 +15,9 @@ use orc_base::{Context, Result, Time};
 use orc_linux::overlay::opaque_xattr;
 
 use crate::pack::layer::{is_opaque, is_whiteout, open};
-use crate::pack::look;
-use crate::pack::walk::{self, Met, Next, Visitor};
-use crate::unpack::attributes::is_kept;
+use orc_archive::linux::attributes::is_kept;
+use orc_archive::linux::look;
+use orc_archive::linux::walk::{self, Met, Next, Visitor};
 
 /// Makes the directory `upper`, which nobody else uses, like its unpacked layer. Blocks.
 pub fn settle(upper: &Path, clamp: Option<Time>) -> Result<()> {

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use orc_base::{Context, Error, Result};
 use orc_spec::digest::{Digest, Hasher};
 
-use crate::archive::pipe::ChunkWriter;
-use crate::oci::manifest::Descriptor;
 use crate::pack::compress::compress;
 use crate::pack::layer::{self, PackOptions, Packed};
 use crate::pack::leftovers::Leftovers;
 use crate::store::content::Content;
-use crate::unpack::compression::Compression;
+use orc_archive::compression::Compression;
+use orc_archive::pipe::ChunkWriter;
+use orc_registry::oci::manifest::Descriptor;
 
 const CHUNKS_IN_FLIGHT: usize = 6;
 

@@ -19,7 +19,7 @@ use orc_linux::root::Root;
 
 use crate::pack::layer::{is_opaque, is_whiteout, open};
 use crate::pack::leftovers::{self, Leftovers};
-use crate::pack::walk::{self, Met, Next, Visitor};
+use orc_archive::linux::walk::{self, Met, Next, Visitor};
 
 /// The differences between the layers below and these with `upper` on top, in the
 /// order of their paths. What mounts left behind is passed over. Blocks.

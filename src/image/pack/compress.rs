@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use orc_base::{Context, Result};
 
-use crate::unpack::compression::Compression;
+use orc_archive::compression::Compression;
 
 /// Two and a half times as fast as the usual 6, for a tenth more bytes (measured).
 const GZIP_LEVEL: u32 = 1;

@@ -7,8 +7,8 @@ use std::os::unix::ffi::OsStrExt;
 use orc_base::{Kind, Result};
 use rustix::fs::FileType;
 
-use crate::pack::entries::Entries;
-use crate::pack::walk::{self, Met, Next, Visitor};
+use orc_archive::linux::entries::Entries;
+use orc_archive::linux::walk::{self, Met, Next, Visitor};
 
 /// Whether the receiver already has the regular file at a path.
 pub(crate) type Unchanged<'a> = &'a dyn Fn(&[u8]) -> bool;

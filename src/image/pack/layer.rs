@@ -13,11 +13,11 @@ use rustix::fs::{FileType, Mode, OFlags, Stat};
 use orc_base::{Context, Error, Result, Time};
 use orc_linux::overlay::opaque_xattr;
 
-use crate::pack::entries::Entries;
-pub use crate::pack::entries::Packed;
 use crate::pack::leftovers::Leftovers;
-use crate::pack::look;
-use crate::pack::walk::{self, Met, Next, Visitor};
+use orc_archive::linux::entries::Entries;
+pub use orc_archive::linux::entries::Packed;
+use orc_archive::linux::look;
+use orc_archive::linux::walk::{self, Met, Next, Visitor};
 
 const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";

@@ -18,9 +18,9 @@ use orc_base::Result;
 use orc_linux::overlay::opaque_xattr;
 use orc_linux::root::Root;
 
-use crate::pack::look;
-use crate::pack::walk::Met;
 use crate::store::init_files::{DOCKERENV, MTAB, MTAB_TARGET};
+use orc_archive::linux::look;
+use orc_archive::linux::walk::Met;
 
 /// The places that may have been made, and what was there before.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use orc_base::{Context, Error, Result};
 use rustix::fs::{FileType, Stat};
 use sha2::{Digest, Sha256};
 
-use crate::pack::look;
-use crate::pack::walk::{self, Met, Next, Visitor};
+use orc_archive::linux::look;
+use orc_archive::linux::walk::{self, Met, Next, Visitor};
 
 const MAGIC: &[u8; 16] = b"orc-manifest-v1\n";
 /// The limit of a manifest's encoding: about ten million paths.
@@ -58,7 +58,7 @@ impl Manifest {
     pub fn difference(&self, other: &Self) -> Option<String> {
         let mut paths = self.0.keys().chain(other.0.keys());
         let path = paths.find(|path| !self.agrees(other, path))?;
-        Some(crate::unpack::path::shown(path))
+        Some(orc_archive::linux::path::shown(path))
     }
 
     pub(crate) fn write(&self, out: &mut dyn Write) -> Result<()> {

@@ -18,11 +18,12 @@ use crate::pack::blob::blob;
 use crate::pack::changes::changes;
 use crate::pack::layer::{PackOptions, Packed, RootLook, layer, layer_without};
 use crate::pack::leftovers::Leftovers;
-use crate::pack::tree::{Named, one, several, tree};
 use crate::store::content::Content;
 use crate::store::layers::Layers;
-use crate::unpack::compression::Compression;
-use crate::unpack::stream::Watch;
+use orc_archive::compression::Compression;
+use orc_archive::linux::pack::{one, several, tree};
+use orc_archive::options::Named;
+use orc_archive::stream::Watch;
 
 /// All that can be seen of a file: what an archive has to keep.
 #[derive(Debug, PartialEq, Eq)]
@@ -65,8 +66,10 @@ fn one_seen(path: &Path, meta: &std::fs::Metadata) -> Seen {
     let mut xattrs = BTreeMap::new();
     if meta.is_file() || meta.is_dir() {
         let file = std::fs::File::open(path).unwrap();
-        for name in super::look::names(file.as_fd()).unwrap() {
-            let value = super::look::xattr(file.as_fd(), &name).unwrap().unwrap();
+        for name in orc_archive::linux::look::names(file.as_fd()).unwrap() {
+            let value = orc_archive::linux::look::xattr(file.as_fd(), &name)
+                .unwrap()
+                .unwrap();
             xattrs.insert(name, value);
         }
     }
@@ -389,7 +392,7 @@ fn a_merged_tree_is_packed_as_it_looks() {
     script(&root, "mkdir d; echo x > d/.wh.x; ln -s / up; ln d/.wh.x y");
     let open = std::fs::File::open(&root).unwrap();
     let names = |bytes: &[u8]| -> Vec<String> {
-        let mut reader = crate::unpack::tar::Reader::new(bytes);
+        let mut reader = orc_archive::reader::Reader::new(bytes);
         let mut names = Vec::new();
         while let Some(entry) = reader.next_entry().unwrap() {
             names.push(String::from_utf8(entry.name).unwrap());
@@ -437,7 +440,7 @@ fn single_things_are_packed_as_if_one_user_owned_them() {
     ];
     let mut bytes = Vec::new();
     several(&things, (7, 8), &mut bytes).unwrap();
-    let mut reader = crate::unpack::tar::Reader::new(&bytes[..]);
+    let mut reader = orc_archive::reader::Reader::new(&bytes[..]);
     let mut told = Vec::new();
     while let Some(entry) = reader.next_entry().unwrap() {
         assert_eq!((entry.uid, entry.gid), (7, 8));

@@ -8,11 +8,11 @@ use orc_base::Result;
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_INDEX};
 use crate::serve::intake;
 use crate::serve::refusal::Refusal;
 use crate::store::index::StoredIndex;
 use crate::store::{Ingest, Store};
+use orc_registry::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_INDEX};
 
 /// Stores a manifest or an index under `name`, if everything that it lists was pushed before. Blocks.
 pub(super) fn keep(

@@ -22,8 +22,6 @@ use orc_base::{Error, Kind, url};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::archive::pipe::blocking;
-use crate::oci::manifest::{Document, MAX_DOCUMENT_BYTES, OCI_INDEX, require_image};
 use crate::serve::lease::Lease;
 use crate::serve::options::InUse;
 use crate::serve::page;
@@ -34,6 +32,8 @@ use crate::serve::route::{self, Route, Version};
 use crate::serve::uploads::{Uploads, progress};
 use crate::serve::{artifacts, intake, names};
 use crate::store::Store;
+use orc_archive::pipe::blocking;
+use orc_registry::oci::manifest::{Document, MAX_DOCUMENT_BYTES, OCI_INDEX, require_image};
 
 /// The header with the digest of what is answered.
 const DIGEST: &str = "docker-content-digest";
@@ -141,7 +141,7 @@ impl Handler {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok());
         let is_local = || {
             let url = Url::parse(&format!("http://{}/", host.unwrap_or_default()));
-            url.is_ok_and(|url| crate::registry::address::is_loopback(&url))
+            url.is_ok_and(|url| orc_registry::client::address::is_loopback(&url))
         };
         match headers.contains_key("origin") || (self.local_only && !is_local()) {
             true => Err(Refusal::denied(

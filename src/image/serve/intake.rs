@@ -8,11 +8,11 @@ use orc_base::{Context, Kind};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::manifest::{Descriptor, Document, Manifest};
 use crate::serve::refusal::Refusal;
 use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
 use crate::unpack::unpacker::unpack_blob;
+use orc_registry::oci::manifest::{Descriptor, Document, Manifest};
 
 /// How many layers are unpacked at once.
 const PARALLEL: usize = 3;

@@ -12,8 +12,9 @@ use orc_base::clock::SystemClock;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Context, Error, Kind, Result};
 use orc_spec::digest::Digest;
+use orc_spec::mount::Sharing;
 
-use crate::store::cache_mount::{CacheMount, Sharing};
+use crate::store::cache_mount::CacheMount;
 use crate::store::cache_records::{
     CacheEntry, CacheKind, CachePrune, CachePruned, CacheRecord, Records, doomed,
 };

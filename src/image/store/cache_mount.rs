@@ -12,26 +12,15 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use orc_spec::mount::Sharing;
 use tokio::sync::Notify;
 
 use orc_base::{Context, Error, Kind, Result, fs, id};
 use orc_spec::digest::Digest;
 
-use crate::store::removal;
+use orc_archive::linux::removal;
 
 const GONE: &str = ".gone-";
-
-/// Who may have a cache directory at the same time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Sharing {
-    /// All who say so.
-    #[default]
-    Shared,
-    /// One: who comes second gets another directory.
-    Private,
-    /// One: who comes second waits.
-    Locked,
-}
 
 /// The cache directories below one directory. Clones share everything.
 #[derive(Debug, Clone)]

@@ -14,7 +14,7 @@ use orc_base::format::Format;
 use orc_base::{Error, Result, Time};
 use orc_spec::digest::Digest;
 
-use crate::oci::manifest::Descriptor;
+use orc_registry::oci::manifest::Descriptor;
 
 const VERSION: u32 = 1;
 /// The format of `cache.json`.

@@ -2,8 +2,8 @@
 
 use super::tests::{Bench, nobody};
 use super::*;
-use crate::store::cache_mount::Sharing;
 use crate::store::cache_records::{CacheKind, CachePrune, CacheRecord, CachedBlob};
+use orc_spec::mount::Sharing;
 
 fn key(text: &str) -> Digest {
     Digest::of(text.as_bytes())

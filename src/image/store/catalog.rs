@@ -14,8 +14,8 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::image::Image;
-use crate::oci::config::ConfigFile;
 use crate::store::index::StoredIndex;
+use orc_registry::oci::config::ConfigFile;
 
 const VERSION: u32 = 1;
 /// The fewest digits that may stand for an image; Docker takes any.

@@ -20,14 +20,14 @@ use orc_host::storage::CheckOutcome::{Dropped, Left, Mended};
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
 use orc_spec::digest::Digest;
 
-use crate::archive::pipe::blocking;
-use crate::registry::http::Http;
 use crate::store::cache_records::CacheKind;
 use crate::store::catalog::{Need, Parts, Role};
 use crate::store::compare;
 use crate::store::{Ingest, Store};
 use crate::transfer::refetch::{BadBlob, fetch_again};
-use crate::unpack::stream::Watch;
+use orc_archive::pipe::blocking;
+use orc_archive::stream::Watch;
+use orc_registry::client::http::Http;
 
 const CHUNK_BYTES: usize = 1 << 20;
 /// The values of [`CheckFinding::part`], in the order of the report.

@@ -16,8 +16,8 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use orc_base::{Context, Error, Result};
 use orc_linux::overlay::opaque_xattr;
 
-use crate::pack::look;
-use crate::unpack::attributes;
+use orc_archive::linux::attributes;
+use orc_archive::linux::look;
 
 /// Differences that are told; one is enough to know.
 const MAX_TOLD: usize = 8;

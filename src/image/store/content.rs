@@ -20,12 +20,12 @@ use std::time::Duration;
 use orc_base::{Context, Error, Kind, Result, Time, fs};
 use orc_spec::digest::{Algorithm, Digest};
 
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::manifest::{
-    Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_CONFIG, OCI_MANIFEST,
-};
 use crate::store::partial::{Incoming, Partial};
 use crate::transfer::flight::{Flight, Flights};
+use orc_registry::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use orc_registry::oci::manifest::{
+    Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_CONFIG, OCI_MANIFEST,
+};
 
 /// The blobs below one directory. Clones share everything.
 #[derive(Debug, Clone)]

@@ -11,8 +11,8 @@ use orc_base::Result;
 use orc_spec::digest::Digest;
 
 use crate::archive::layout::{Index, Named};
-use crate::oci::manifest::{Descriptor, OCI_INDEX};
 use crate::store::content::Content;
+use orc_registry::oci::manifest::{Descriptor, OCI_INDEX};
 
 /// An image index, or the manifest of an artifact, in the content store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use orc_base::Result;
 
-use crate::pack::look;
-use crate::unpack::attributes::{ACCESS_ACL, DEFAULT_ACL, is_kept, set_xattr};
+use orc_archive::linux::attributes::{ACCESS_ACL, DEFAULT_ACL, is_kept, set_xattr};
+use orc_archive::linux::look;
 
 /// An empty file by which programs detect a container.
 pub(crate) const DOCKERENV: &str = ".dockerenv";

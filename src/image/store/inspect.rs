@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use orc_base::{Result, Time, fs};
 use orc_spec::digest::Digest;
 
-use crate::oci::platform::Platform;
 use crate::store::catalog::{Parts, Role};
 use crate::store::{Ingest, RESUME_WITHIN, Store, Sweep, lock};
+use orc_registry::oci::platform::Platform;
 
 impl Store {
     /// All images with all that they are made of.

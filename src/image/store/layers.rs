@@ -26,11 +26,11 @@ use orc_spec::digest::Digest;
 use crate::pack::adopt;
 use crate::pack::layer::{Packed, RootLook};
 use crate::store::catalog::Layer;
-use crate::store::removal;
 use crate::transfer::flight::{Flight, Flights};
 use crate::unpack::layer::{Options, Unpacked, unpack};
-use crate::unpack::limits::Limits;
-use crate::unpack::stream::Watch;
+use orc_archive::limits::Limits;
+use orc_archive::linux::removal;
+use orc_archive::stream::Watch;
 
 /// The format of a layer's `facts.json`.
 pub const FORMAT: Format = Format {
@@ -363,7 +363,7 @@ fn is_opaque(root: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{gzip, tape};
+    use orc_hostile::tape::{gzip, tape};
 
     fn store() -> (tempfile::TempDir, Layers) {
         let dir = tempfile::tempdir().unwrap();

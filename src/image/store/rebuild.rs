@@ -6,10 +6,10 @@
 use orc_base::Result;
 use orc_spec::digest::Digest;
 
-use crate::oci::manifest::MAX_DOCUMENT_BYTES;
 use crate::store::catalog::{Addition, Catalog};
 use crate::store::content::Content;
 use crate::store::layers::Layers;
+use orc_registry::oci::manifest::MAX_DOCUMENT_BYTES;
 
 /// All images that are here whole, without names.
 pub(crate) fn catalog(content: &Content, layers: &Layers) -> Result<Catalog> {

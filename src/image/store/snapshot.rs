@@ -17,9 +17,9 @@ use orc_base::{Context, Error, Id, Kind, Result, fs, id};
 use orc_spec::digest::Digest;
 
 use crate::store::layers::Layers;
-use crate::store::removal;
 use crate::store::usage::Usage;
-use crate::unpack::attributes::set_owner_and_mode;
+use orc_archive::linux::attributes::set_owner_and_mode;
+use orc_archive::linux::removal;
 
 const NEW: &str = ".new-";
 const GONE: &str = ".gone-";
@@ -174,8 +174,8 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
-    use crate::testing::{Tape, tape};
-    use crate::unpack::stream::Watch;
+    use orc_archive::stream::Watch;
+    use orc_hostile::tape::{Tape, tape};
 
     struct Place {
         dir: tempfile::TempDir,

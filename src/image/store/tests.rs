@@ -3,10 +3,10 @@
 use orc_host::image::ImageConfig;
 
 use super::*;
-use crate::oci::config::ConfigFile;
-use crate::oci::manifest::{Descriptor, Manifest, OCI_LAYER_GZIP};
-use crate::testing::{gzip, tape};
-use crate::unpack::stream::Watch;
+use orc_archive::stream::Watch;
+use orc_hostile::tape::{gzip, tape};
+use orc_registry::oci::config::ConfigFile;
+use orc_registry::oci::manifest::{Descriptor, Manifest, OCI_LAYER_GZIP};
 
 pub(super) struct Bench {
     pub(super) dir: tempfile::TempDir,

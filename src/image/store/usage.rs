@@ -253,6 +253,6 @@ mod tests {
             fd = rustix::fs::openat(&fd, "d", OFlags::PATH, Mode::empty()).unwrap();
         }
         assert_eq!(Usage::of(&top).unwrap().inodes, 601);
-        crate::store::removal::remove_tree(&top).unwrap();
+        orc_archive::linux::removal::remove_tree(&top).unwrap();
     }
 }

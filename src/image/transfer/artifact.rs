@@ -16,13 +16,13 @@ use orc_host::registry::{Artifact, ArtifactLayer, Found, PulledArtifact};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_MANIFEST};
-use crate::oci::platform::Platform;
-use crate::registry::documents::Fetched;
-use crate::registry::http::Http;
-use crate::registry::session::{Access, Session};
 use crate::transfer::push::Pushed;
+use orc_registry::client::documents::Fetched;
+use orc_registry::client::http::Http;
+use orc_registry::client::session::{Access, Session};
+use orc_registry::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use orc_registry::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_MANIFEST};
+use orc_registry::oci::platform::Platform;
 
 /// The config of an artefact that has none, and its bytes (image-spec 1.1, "Guidance for an Empty
 /// Descriptor").

@@ -13,15 +13,15 @@ use tokio::sync::mpsc;
 use orc_base::{Error, Kind, Result};
 use orc_spec::digest::Digest;
 
-use crate::archive::pipe::blocking;
-use crate::oci::manifest::Descriptor;
-use crate::registry::retry::{Failure, Tries};
-use crate::registry::session::Session;
 use crate::store::Ingest;
 use crate::store::content::Content;
 use crate::store::partial::Partial;
 use crate::transfer::flight::Flight;
 use crate::transfer::tail::Tail;
+use orc_archive::pipe::blocking;
+use orc_registry::client::retry::{Failure, Tries};
+use orc_registry::client::session::Session;
+use orc_registry::oci::manifest::Descriptor;
 
 /// How many chunks may wait for the disk; the HTTP library makes them up to 400 KiB large.
 const QUEUE: usize = 4;
@@ -117,7 +117,7 @@ enum From {
 /// Fetches what is missing of `blob`, over as many connections as it takes and [`Limits`] allow.
 /// `arrived` is told how many of its bytes are here.
 ///
-/// [`Limits`]: crate::registry::config::Limits
+/// [`Limits`]: orc_registry::client::config::Limits
 pub(crate) async fn complete(
     session: &Session,
     blob: &Descriptor,

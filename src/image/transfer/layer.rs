@@ -18,10 +18,6 @@ use tokio::sync::Semaphore;
 use orc_base::{Error, Kind, Result};
 use orc_spec::digest::Digest;
 
-use crate::archive::pipe::blocking;
-use crate::oci::manifest::Descriptor;
-use crate::progress::{DOWNLOADING, EXTRACTING};
-use crate::registry::session::Session;
 use crate::store::Ingest;
 use crate::store::layers::Staged;
 use crate::transfer::download::{self, Held};
@@ -29,6 +25,10 @@ use crate::transfer::flight::Flight;
 use crate::transfer::relay::Line;
 use crate::transfer::writeback::Writeback;
 use crate::unpack::unpacker::{self, Unpacking, Work};
+use orc_archive::pipe::blocking;
+use orc_host::progress::{DOWNLOADING, EXTRACTING};
+use orc_registry::client::session::Session;
+use orc_registry::oci::manifest::Descriptor;
 
 /// A layer to be brought here.
 pub struct Layer {

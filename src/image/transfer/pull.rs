@@ -20,17 +20,17 @@ use orc_base::{Context, Result};
 use orc_host::image::{Credentials, Progress};
 use orc_spec::reference::Reference;
 
-use crate::archive::pipe::blocking;
 use crate::image::Image;
-use crate::oci::platform::Platform;
-use crate::progress::ProgressSink;
-use crate::registry::http::Http;
-use crate::registry::session::{Access, Session};
 use crate::store::{Commit, Ingest, Store};
 use crate::transfer::layer::Layer;
 use crate::transfer::relay::{self, Line};
 use crate::transfer::resolve::{self, Resolved};
 use crate::transfer::writeback::Writeback;
+use orc_archive::pipe::blocking;
+use orc_host::progress::ProgressSink;
+use orc_registry::client::http::Http;
+use orc_registry::client::session::{Access, Session};
+use orc_registry::oci::platform::Platform;
 
 /// How to pull.
 #[derive(Debug, Clone, Default)]

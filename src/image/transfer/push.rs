@@ -18,13 +18,13 @@ use orc_host::image::{Credentials, Progress};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
-use crate::progress::ProgressSink;
-use crate::registry::http::Http;
-use crate::registry::session::{Access, Session};
-use crate::registry::upload::Local;
 use crate::store::content::Content;
 use crate::transfer::relay::{self, Line};
+use orc_host::progress::ProgressSink;
+use orc_registry::client::http::Http;
+use orc_registry::client::session::{Access, Session};
+use orc_registry::client::upload::Local;
+use orc_registry::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest};
 
 /// How often a count of sent bytes is looked at.
 const TICK: Duration = Duration::from_millis(100);

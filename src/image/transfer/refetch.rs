@@ -10,12 +10,12 @@ use orc_base::{Error, Result};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::progress::Silent;
-use crate::registry::http::Http;
 use crate::store::Store;
 use crate::store::catalog::{Parts, Role};
 use crate::store::content::Aside;
 use crate::transfer::pull::{self, PullOptions};
+use orc_host::progress::Silent;
+use orc_registry::client::http::Http;
 
 /// A blob that is not what it should be.
 #[derive(Debug, Clone)]

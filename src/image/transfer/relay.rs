@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use orc_base::{Error, Result};
 use orc_host::image::Progress;
 
-use crate::progress::{ProgressSink, Reports};
+use orc_host::progress::{ProgressSink, Reports};
 
 /// How often at most one layer tells its byte count.
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -9,13 +9,13 @@ use orc_base::{Context, Error, Result};
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
-use crate::oci::manifest::{self, Document, MAX_DEPTH, Manifest};
-use crate::oci::platform::Platform;
-use crate::registry::documents::Fetched;
-use crate::registry::session::Session;
 use crate::store::Store;
 use crate::store::content::Content;
+use orc_registry::client::documents::Fetched;
+use orc_registry::client::session::Session;
+use orc_registry::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
+use orc_registry::oci::manifest::{self, Document, MAX_DEPTH, Manifest};
+use orc_registry::oci::platform::Platform;
 
 /// What a name leads to.
 #[derive(Debug, Clone)]

@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering;
 
 use orc_base::{Context, Error, Result};
 
-use crate::unpack::compression::{Compression, MAGIC_BYTES};
-use crate::unpack::entry::Entry;
-use crate::unpack::limits::Limits;
-use crate::unpack::path::{self, EntryPath};
-use crate::unpack::stream::{self, Watch, read_full};
-use crate::unpack::tar::Reader;
-use crate::unpack::tree::Tree;
+use orc_archive::compression::{Compression, MAGIC_BYTES};
+use orc_archive::entry::Entry;
+use orc_archive::limits::Limits;
+use orc_archive::linux::path::{self, EntryPath};
+use orc_archive::linux::unpack::Tree;
+use orc_archive::reader::Reader;
+use orc_archive::stream::{self, Watch, read_full};
 
 /// Unpacks the tar archive `source`, compressed or not, into the open directory, for `owner` instead
 /// of the archive's if there is one. Calls `check_cancelled` before each entry. Blocks.

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 
 use orc_base::{Error, Result};
 
-use crate::unpack::limits::Limits;
-use crate::unpack::stream::{self, Passed, Uncompressed, Watch};
-use crate::unpack::tar::Reader;
-use crate::unpack::tree::{Tree, Written};
+use orc_archive::limits::Limits;
+use orc_archive::linux::unpack::{Tree, Written};
+use orc_archive::reader::Reader;
+use orc_archive::stream::{self, Passed, Uncompressed, Watch};
 
 /// How one layer is to be read.
 pub struct Options<'a> {

@@ -15,7 +15,7 @@ use orc_spec::digest::Digest;
 use crate::store::Ingest;
 use crate::store::layers::Staged;
 use crate::transfer::flight::Flight;
-use crate::unpack::stream::Watch;
+use orc_archive::stream::Watch;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::store::Store;
-    use crate::testing::{gzip, tape};
+    use orc_hostile::tape::{gzip, tape};
 
     #[tokio::test]
     async fn two_share_one_layer() {

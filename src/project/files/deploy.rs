@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use orc_base::{Kind, Result};
+use orc_base::{Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::develop::WatchAction;
 use orc_compose::plan::Up;
@@ -108,25 +108,19 @@ pub(crate) async fn watch_rules(work: &Work<'_>, wanted: &Up) -> Result<Vec<Rule
         .filter_map(|name| project.services.get(name))
     {
         for (path, _) in mounts::binds(project, service).filter(|(_, mount)| mount.read_only) {
-            let path = path.canonicalize().unwrap_or_default();
+            let path = os::canonicalize(path).unwrap_or_default();
             let source = transfer.images.values().find(|source| source.path == path);
-            rules.extend(source.map(|source| {
-                Rule {
-                    service: service.name.clone(),
-                    path,
-                    action: WatchAction::Rebuild,
-                    target: None,
-                    exec: None,
-                    initial_sync: false,
-                    ignore: source
-                        .hidden
-                        .iter()
-                        .map(|path| path.display().to_string())
-                        .collect(),
-                    include: Vec::new(),
-                    context: None,
-                    plans: Vec::new(),
-                }
+            rules.extend(source.map(|source| Rule {
+                service: service.name.clone(),
+                path,
+                action: WatchAction::Rebuild,
+                target: None,
+                exec: None,
+                initial_sync: false,
+                ignore: source.hidden.iter().map(os::slashed).collect(),
+                include: Vec::new(),
+                context: None,
+                plans: Vec::new(),
             }));
         }
     }

@@ -1,10 +1,9 @@
 //! Secrets and configs with `file:`, for a daemon or node that does not have the file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::resources::FileSource;
 use orc_compose::model::service::{Grant, Service, ServiceVolume};
@@ -160,9 +159,9 @@ pub(super) async fn send_small(
         );
         let id = |id: u32| Some(if as_root { 0 } else { id }.to_string());
         let attributes = (
-            id(found.uid()),
-            id(found.gid()),
-            Some(format!("{:o}", found.mode() & 0o777)),
+            id(os::owner(&found).0),
+            id(os::owner(&found).1),
+            Some(format!("{:o}", os::mode(&found) & 0o777)),
         );
         for service in project.services.values_mut() {
             for grant in grants(service, is_secret)

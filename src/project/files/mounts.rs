@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use orc_base::os;
 use orc_compose::model::Project;
 use orc_compose::model::service::{ImageOptions, Service, ServiceVolume, VolumeOptions};
 use orc_compose::state::labels;
@@ -89,7 +90,7 @@ pub(super) fn join(base: impl AsRef<Path>, rest: &Path) -> String {
         .components()
         .chain(rest.components())
         .collect();
-    path.display().to_string()
+    os::slashed(path)
 }
 
 impl Replacements {

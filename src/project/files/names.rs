@@ -4,6 +4,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use orc_base::os;
 use orc_compose::model::Project;
 use orc_host::project_files::{BIND_VOLUME, FILE_VOLUME, FILES_IMAGE};
 
@@ -17,7 +18,7 @@ pub(super) fn shown(project: &Project, path: &Path) -> String {
     } else {
         "../".repeat(up)
     };
-    format!("{start}{}", rest.display())
+    format!("{start}{}", os::slashed(rest))
         .trim_end_matches('/')
         .to_owned()
 }

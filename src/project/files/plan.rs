@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use orc_base::{Error, Kind, Result};
+use orc_archive::project::{Source, kind};
+use orc_base::{Error, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_compose::stack::position;
@@ -12,7 +13,6 @@ use orc_host::container::Mount;
 use orc_host::project_files::{PathKind, SEED, is_cluster_image, is_project_volume, mounted_image};
 use orc_host::swarm::NodeState;
 use orc_host::swarm::volumes::{PER_NODE, local_volume};
-use orc_image::pack::project::{Source, kind};
 use orc_ui::out;
 
 use crate::connection::Connection;
@@ -188,7 +188,7 @@ impl Planner<'_> {
     fn source(&self, path: &Path) -> Source {
         let nested = self.roots.iter().filter(|root| *root != path);
         Source {
-            path: path.canonicalize().unwrap_or_else(|_| path.to_owned()),
+            path: os::canonicalize(path).unwrap_or_else(|_| path.to_owned()),
             hidden: nested
                 .filter_map(|root| Some(root.strip_prefix(path).ok()?.to_owned()))
                 .collect(),
@@ -450,7 +450,7 @@ impl Planner<'_> {
             if let Ok(rest) = path.strip_prefix(root)
                 && kind(path).is_ok_and(|kind| !kind.has_content())
             {
-                planned.attach.directories.push(rest.display().to_string());
+                planned.attach.directories.push(os::slashed(rest));
             }
         }
         planned

@@ -1,11 +1,10 @@
 //! What the daemon, or its cluster, has of a project's files. The daemon's own node has the empty name here.
 
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use orc_base::{Context, Kind, Result};
+use orc_base::{Context, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_host::container::Mount;
 use orc_host::project_files::PathState;
@@ -55,7 +54,7 @@ impl Server {
             .working_dir
             .metadata()
             .ok()
-            .map(|found| (found.dev(), found.ino()));
+            .and_then(|found| os::identity(&found));
         let is_local = match session
             .storage()
             .await?

@@ -1,21 +1,18 @@
 //! Executes what [`crate::files::prepare`] has decided.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use orc_archive::pipe::blocking;
+use orc_archive::project::Source;
 use orc_base::{Context, Error, Kind, Result};
-use orc_engine::tar_stream::tar_stream;
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
 use orc_host::project_files::{Attach, CONTENT, copy_tag};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::swarm::{LocalState, Membership};
-use orc_image::archive::files::send_project;
-use orc_image::archive::pipe::blocking;
-use orc_image::pack::project::Source;
 use orc_ui::out;
 
 use crate::connection::Connection;
@@ -84,11 +81,11 @@ pub(super) async fn fingerprint(source: &Source) -> Result<String> {
         .context(|| format!("read {}", source.path.display()))
 }
 
-fn archive(source: &Source, root: &str) -> Stream<Bytes> {
+fn archive(source: &Source, root: &'static str) -> Stream<Bytes> {
     if source.path.exists() {
         out::note(&format!("Sending {}", source.path.display()));
     }
-    tar_stream(|out| send_project(source.clone(), PathBuf::from(root), out))
+    source.archive(root)
 }
 
 async fn upload(host: &dyn Host, name: &str, source: &Source, verify: bool) -> Result<()> {

@@ -7,12 +7,10 @@
 //! (CVE-2025-62725).
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_compose::load::remote::Fetched;
 use orc_host::Host;
 use orc_host::registry::Artifact;
@@ -72,8 +70,7 @@ pub async fn fetch(host: &dyn Host, cache: &Cache, name: &str) -> Result<Fetched
 
 fn write(directory: &Path, name: &str, text: &str) -> Result<()> {
     let path: PathBuf = directory.join(name);
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(0o600).open(&path);
+    let file = os::private_file().create_new(true).open(&path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.context(|| format!("write {}", path.display()))
 }
@@ -138,7 +135,8 @@ fn plain<'a>(name: &'a str, annotation: &str) -> Result<&'a str> {
     let wrong = name.is_empty()
         || name.len() > MAX_NAME_BYTES
         || matches!(name, "." | "..")
-        || name.contains(strange);
+        || name.contains(strange)
+        || os::file_name(name.as_bytes()).is_none();
     match wrong {
         false => Ok(name),
         true => {

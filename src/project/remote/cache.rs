@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::dirs::Dirs;
 use orc_base::id::random_bytes;
-use orc_base::{Context, Error, Result, fs, id};
+use orc_base::{Context, Error, Result, fs, id, os};
 
 /// The directory of all copies.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ impl Cache {
     /// The cache of the current user, whose daemon has these directories and this socket.
     pub fn of(dirs: &Dirs, socket: &Path) -> Result<Self> {
         let mut cache = Self::at(&home()?.join("orc/remote"))?;
-        if socket == dirs.socket() && rustix::process::geteuid().is_root() {
+        if socket == dirs.socket() && os::is_root() {
             cache.legacy = dirs.data().join("compose/remote").canonicalize().ok();
         }
         Ok(cache)
@@ -40,7 +40,7 @@ impl Cache {
         let made = fs::create_dir_all(directory, 0o700);
         made.context(|| format!("create {}", directory.display()))?;
         let directory =
-            std::fs::canonicalize(directory).context(|| format!("open {}", directory.display()))?;
+            os::canonicalize(directory).context(|| format!("open {}", directory.display()))?;
         Ok(Self {
             directory,
             legacy: None,

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use orc_base::os::{SignalKind, signal};
 use orc_base::{Context, Error, Result};
 use orc_compose::load::remote::{Address, Fetched, Remotes};
 use orc_ui::out;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::remote::endpoint::Endpoint;
 use crate::remote::{artifact, git};

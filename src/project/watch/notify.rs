@@ -5,8 +5,8 @@
 //! looked at. Where the kernel says nothing (file systems over a network, no watches left) everything is
 //! looked at every second instead.
 //!
-//! Each directory gets its own non-recursive watch, because a recursive watch of the `notify` crate would
-//! also cover ignored trees such as `node_modules`.
+//! On Linux, each directory gets its own non-recursive watch, because a recursive watch of the `notify` crate would
+//! also cover ignored trees such as `node_modules`. On macOS and Windows, a whole tree takes only one.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind::OutOfMemory;
@@ -19,7 +19,7 @@ use notify::event::ModifyKind;
 use notify::{
     Config, ErrorKind, Event, EventKind, EventKindMask, RecommendedWatcher, RecursiveMode, Watcher,
 };
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_compose::watch::decide::Change;
 use orc_compose::watch::rule::Rule;
 use tokio::sync::mpsc;
@@ -37,19 +37,6 @@ const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 const QUEUE: usize = 1;
 /// How many changed paths are remembered. Beyond that, everything is rescanned.
 const MAX_DIRTY: usize = 100_000;
-
-/// `f_type` of file systems whose files change where this kernel does not see it (statfs(2)): NFS, SMB
-/// (three), 9p, FUSE, VirtualBox's and Ceph's.
-const REMOTE: [u32; 8] = [
-    0x6969,
-    0x517b,
-    0xff53_4d42,
-    0xfe53_4d42,
-    0x0102_1997,
-    0x6573_5546,
-    0x786f_4256,
-    0x00c3_6400,
-];
 
 /// What is heard.
 #[derive(Debug)]
@@ -203,6 +190,8 @@ impl Listening {
 /// The kernel's side: which directories it tells of.
 struct Kernel {
     watcher: RecommendedWatcher,
+    /// The directories with a recursive watch.
+    trees: BTreeSet<PathBuf>,
     /// Filled by the watcher's thread, which must never wait for ours: adding a watch waits for it.
     dirty: Arc<Mutex<Dirty>>,
     /// Signals an addition to `dirty`.
@@ -226,9 +215,12 @@ impl Kernel {
         // The default includes opens, which our own scans cause.
         let kinds = EventKindMask::CORE | EventKindMask::ACCESS_CLOSE;
         let watcher = RecommendedWatcher::new(record, Config::default().with_event_kinds(kinds))
-            .map_err(|error| Error::exhausted(error.to_string()).within("initialize inotify"))?;
+            .map_err(|error| {
+                Error::exhausted(error.to_string()).within("initialize the file watcher")
+            })?;
         Ok(Self {
             watcher,
+            trees: BTreeSet::new(),
             dirty,
             woken,
             silent: None,
@@ -249,16 +241,24 @@ impl Ears for Kernel {
         if self.silent.is_some() {
             return;
         }
-        let remote = rustix::fs::statfs(directory)
-            .is_ok_and(|found| REMOTE.contains(&(found.f_type as u32)));
-        if remote {
+        if os::misses_changes(directory) {
             let path = directory.display();
             self.silent = Some(format!(
                 "{path} is on a filesystem that does not report changes"
             ));
             return;
         }
-        let added = self.watcher.watch(directory, RecursiveMode::NonRecursive);
+        let added = if !os::WATCHES_TREES {
+            self.watcher.watch(directory, RecursiveMode::NonRecursive)
+        } else if directory
+            .ancestors()
+            .any(|above| self.trees.contains(above))
+        {
+            return;
+        } else {
+            self.trees.insert(directory.to_owned());
+            self.watcher.watch(directory, RecursiveMode::Recursive)
+        };
         let is_exhausted = added.is_err_and(|error| match error.kind {
             ErrorKind::MaxFilesWatch => true,
             ErrorKind::Io(error) => error.kind() == OutOfMemory,
@@ -275,7 +275,9 @@ impl Ears for Kernel {
 
     fn leave(&mut self, directory: &Path) {
         // This fails if the watch has already ended with its directory.
-        let _ = self.watcher.unwatch(directory);
+        if !os::WATCHES_TREES || self.trees.remove(directory) {
+            let _ = self.watcher.unwatch(directory);
+        }
     }
 }
 

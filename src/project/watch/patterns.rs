@@ -5,9 +5,9 @@
 
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Kind, Result, fs};
-use orc_build::dockerfile::ignore::{self, Ignore};
+use orc_base::{Context, Kind, Result, fs, os};
 use orc_compose::watch::rule::Rule;
+use orc_dockerfile::syntax::ignore::{self, Ignore};
 
 /// What nobody wants sent: Git's directory, and what JetBrains' editors, Emacs and Vim write beside a
 /// file while they save it. The same as docker compose's.
@@ -68,7 +68,7 @@ impl Patterns {
 
     /// Whether something at `below`, seen from the rule's path, counts.
     pub(crate) fn counts(&self, below: &Path) -> bool {
-        let Some(name) = self.name(below) else {
+        let Some(name) = &self.name(below) else {
             return false;
         };
         let included = self.include.as_ref().is_none_or(|some| some.excludes(name));
@@ -77,7 +77,7 @@ impl Patterns {
 
     /// Whether something below the directory at `below` may count.
     pub(crate) fn may_enter(&self, below: &Path) -> bool {
-        let Some(name) = below.to_str() else {
+        let Some(name) = &below.to_str().map(os::slashed) else {
             return false;
         };
         let own = !self.ignore.excludes(name) || self.ignore.may_contain_included(name);
@@ -96,10 +96,10 @@ impl Patterns {
     }
 
     /// What the patterns of the rule itself are held against: a file is seen from its directory.
-    fn name<'p>(&'p self, below: &'p Path) -> Option<&'p str> {
+    fn name(&self, below: &Path) -> Option<String> {
         match below.as_os_str().is_empty() {
-            true => self.root.file_name()?.to_str(),
-            false => below.to_str(),
+            true => self.root.file_name()?.to_str().map(String::from),
+            false => below.to_str().map(os::slashed),
         }
     }
 
@@ -113,7 +113,7 @@ impl Patterns {
         let (directory, ignore) = self.context.as_ref()?;
         let whole = self.root.join(below);
         let inside = whole.strip_prefix(directory).ok()?.to_str()?;
-        Some((inside.trim_end_matches('/').to_owned(), ignore))
+        Some((os::slashed(inside).trim_end_matches('/').to_owned(), ignore))
     }
 }
 

@@ -6,13 +6,12 @@
 
 use std::path::PathBuf;
 
+use orc_archive::local::{self, Named};
 use orc_base::{Error, Kind, Result};
 use orc_compose::watch::decide::Sync;
-use orc_engine::tar_stream::tar_stream;
 use orc_host::Host;
 use orc_host::archive::WriteOptions;
 use orc_host::stream::{Bytes, Stream};
-use orc_image::archive::files::{self, Named};
 
 /// How many paths are removed by one request.
 const REMOVED_AT_ONCE: usize = 1000;
@@ -58,7 +57,7 @@ fn archive(sync: &Sync) -> Stream<Bytes> {
         path: path.clone(),
         called: PathBuf::from(place.trim_start_matches('/')),
     });
-    tar_stream(|out| files::send_each(things.collect(), (0, 0), out))
+    local::pack_each(things.collect())
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
+use std::fs::{FileType, Metadata};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Result, os};
 use orc_compose::watch::decide::{Change, Now};
 
 use crate::watch::patterns::Patterns;
@@ -50,27 +50,28 @@ enum Seen {
 /// What tells a file from the one that was there before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Stamp {
+    kind: FileType,
     mode: u32,
     size: u64,
-    /// Seconds and nanoseconds.
-    modified: (i64, i64),
-    changed: (i64, i64),
-    inode: (u64, u64),
+    modified: Option<SystemTime>,
+    changed: i128,
+    inode: Option<(u64, u64)>,
 }
 
 impl Stamp {
     fn of(meta: &Metadata) -> Self {
         Self {
-            mode: meta.mode(),
-            size: meta.size(),
-            modified: (meta.mtime(), meta.mtime_nsec()),
-            changed: (meta.ctime(), meta.ctime_nsec()),
-            inode: (meta.dev(), meta.ino()),
+            kind: meta.file_type(),
+            mode: os::mode(meta),
+            size: meta.len(),
+            modified: meta.modified().ok(),
+            changed: os::change_time(meta),
+            inode: os::identity(meta),
         }
     }
 
     fn is_directory(&self) -> bool {
-        self.mode & 0o170_000 == 0o040_000
+        self.kind.is_dir()
     }
 
     /// Whether somebody who has a copy of `self` needs another. What is in a directory is told by

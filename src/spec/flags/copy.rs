@@ -18,13 +18,13 @@ pub enum Location {
     Pipe,
 }
 
-/// Reads a word: `CONTAINER:PATH`, `PATH` or `-`. What begins with `/` or `.` is a path here.
+/// Reads a word: `CONTAINER:PATH`, `PATH` or `-`. What begins with `/`, `.` or, on Windows, a drive is a path here.
 pub fn location(word: &str) -> Location {
     if word == "-" {
         return Location::Pipe;
     }
     match word.split_once(':') {
-        Some((name, path)) if !word.starts_with('/') && !name.starts_with('.') => {
+        Some((name, path)) if !std::path::Path::new(word).has_root() && !name.starts_with('.') => {
             Location::Container {
                 name: name.into(),
                 path: path.into(),

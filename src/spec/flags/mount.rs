@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result, units};
+use orc_base::{Context, Error, Result, os, units};
 use orc_host::container::{Mount, Submounts, VolumesFrom};
 
 use crate::flags::csv::{self, BareQuote};
@@ -22,13 +22,21 @@ pub enum Volume {
 /// missing one is made; anything else is the name of a volume.
 pub fn volume(text: &str, directory: &Path) -> Result<Volume> {
     let flag = || format!("invalid `-v {text}`");
-    let spec = text.parse::<VolumeSpec>().context(flag)?;
+    // The colon of a drive is not a separator.
+    let plain = Path::new(text)
+        .is_absolute()
+        .then(|| os::slashed(os::daemon_path(text)));
+    let spec = plain
+        .as_deref()
+        .unwrap_or(text)
+        .parse::<VolumeSpec>()
+        .context(flag)?;
     if spec.target == "/" {
         return Err(Error::invalid("the target cannot be `/`").within(flag()));
     }
     match spec.source.as_deref() {
         None => Ok(Volume::Anonymous(spec.target)),
-        Some(path) if is_path(path) => Ok(Volume::Mount(spec.bind(absolute(path, directory)))),
+        Some(path) if is_path(path) => Ok(Volume::Mount(spec.bind(bind_source(path, directory)))),
         Some(name) if name.parse::<orc_base::Name>().is_ok() => {
             Ok(Volume::Mount(spec.volume(name)))
         }
@@ -40,7 +48,17 @@ pub fn volume(text: &str, directory: &Path) -> Result<Volume> {
 }
 
 fn is_path(source: &str) -> bool {
-    source.starts_with(['/', '.'])
+    source.starts_with('.') || Path::new(source).has_root()
+}
+
+/// On Windows too, a source that starts with `/` is a path of the daemon's host, and gets no drive.
+fn bind_source(source: &str, directory: &Path) -> PathBuf {
+    let base = if source.starts_with('/') {
+        Path::new("")
+    } else {
+        directory
+    };
+    os::daemon_path(absolute(source, base))
 }
 
 /// A path here without `.` and `..`, which are taken literally: links are followed by the engine.
@@ -94,7 +112,7 @@ pub fn mount(text: &str, directory: &Path) -> Result<Mount> {
     }
     match (kind.as_str(), fields.source) {
         ("bind", Some(source)) if is_path(&source) => Ok(Mount::Bind {
-            source: absolute(&source, directory),
+            source: bind_source(&source, directory),
             target,
             read_only: fields.read_only,
             propagation: fields.propagation,

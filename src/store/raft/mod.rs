@@ -25,5 +25,5 @@ mod types;
 
 pub use members::{Member, Role, Status};
 pub use options::{ClusterId, Options, Timing};
-pub use repair::{Backup, Extent, Lost, Survivor, new_backup_key, recover, restore, verify};
+pub use repair::{Backup, Extent, Lost, Survivor, recover, restore, verify};
 pub use store::RaftStore;

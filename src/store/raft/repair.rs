@@ -12,12 +12,12 @@ use std::sync::Arc;
 use openraft::StoredMembership;
 use openraft::vote::RaftLeaderId as _;
 use orc_base::fs::{self, Durability};
-use orc_base::{Context as _, Error, Kind, Result, id};
+use orc_base::{Context as _, Error, Kind, Result};
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Directory, Disk};
 use crate::frame::{self, HEAD, Head};
-use crate::keys::{self, KeySource, Keys};
+use crate::keys::{KeySource, Keys};
 use crate::map::{Limits, Map};
 use crate::raft::log::{self, Kept};
 use crate::raft::machine::State;
@@ -80,11 +80,6 @@ pub(crate) fn belongs(options: &Options) -> Result<()> {
         }
         Err(error) => Err(error),
     }
-}
-
-/// A key for backups, as 64 hexadecimal digits.
-pub fn new_backup_key() -> String {
-    id::hex(&keys::random_key())
 }
 
 /// All that a member knew at one moment. It takes a while to write.

@@ -242,8 +242,8 @@ impl RaftStore {
         }
     }
 
-    /// All that this member knows and is latest, to be sealed by `key`: 64 hexadecimal digits, as
-    /// [`new_backup_key`](crate::new_backup_key) makes them. [`restore`](crate::restore) takes both.
+    /// All that this member knows and is latest, to be sealed by `key`: 64 hexadecimal digits.
+    /// [`restore`](crate::restore) takes both.
     pub async fn backup(&self, key: &str) -> Result<Backup> {
         self.latest().await?;
         let map = self.0.machine.map().read(crate::map::Map::clone);

@@ -353,7 +353,7 @@ async fn a_backup_gives_everything_back() {
             .unwrap();
     }
     let mut backup = Vec::new();
-    let key = crate::new_backup_key();
+    let key = orc_base::id::hex(&crate::keys::random_key());
     let written = store.backup(&key).await.unwrap();
     written.write(&mut backup).unwrap();
     assert!(!backup.windows(7).any(|window| window == b"planted"));

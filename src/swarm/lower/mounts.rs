@@ -179,7 +179,7 @@ fn said(mount: &Mount) -> Option<(Volume, VolumeMount)> {
 fn is_plain(source: &Path) -> bool {
     let text = source.to_str();
     let up = |text: &str| text.split('/').any(|part| part == "..");
-    text.is_some_and(|text| source.is_absolute() && !asks(text) && !up(text))
+    text.is_some_and(|text| source.has_root() && !asks(text) && !up(text))
 }
 
 pub(super) fn place(target: &str, read_only: bool) -> VolumeMount {

@@ -2,7 +2,6 @@
 //!
 //! tungstenite does the framing and answers pings. Messages and buffers are bounded; no extensions are offered.
 
-use base64::Engine;
 use bytes::Bytes;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -16,20 +15,9 @@ use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 
 /// Maximum size of a message in bytes. kubectl sends up to 32 KiB at a time.
 pub(super) const MAX_MESSAGE: usize = 1 << 20;
-/// RFC 6455, section 1.3.
-const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 pub(super) type Reader<S> = SplitStream<WebSocketStream<S>>;
 pub(super) type Writer<S> = SplitSink<WebSocketStream<S>, Message>;
-
-/// `Sec-WebSocket-Accept` for a client's `Sec-WebSocket-Key`. tungstenite's version would add a second SHA-1 crate.
-pub(in crate::server) fn accept_key(key: &str) -> String {
-    let digest = ring::digest::digest(
-        &ring::digest::SHA1_FOR_LEGACY_USE_ONLY,
-        format!("{key}{GUID}").as_bytes(),
-    );
-    base64::engine::general_purpose::STANDARD.encode(digest)
-}
 
 /// Starts the protocol after the HTTP handshake.
 pub(super) async fn open<S: AsyncRead + AsyncWrite + Unpin>(io: S) -> (Writer<S>, Reader<S>) {
@@ -122,8 +110,6 @@ mod tests {
 
     #[tokio::test]
     async fn accepts_the_examples_of_the_rfc() {
-        let accept = accept_key("dGhlIHNhbXBsZSBub25jZQ==");
-        assert_eq!(accept, "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         // Section 5.7: a single-frame masked text message.
         let hello = [
             0x81, 0x85, 0x37, 0xfa, 0x21, 0x3d, 0x7f, 0x9f, 0x4d, 0x51, 0x58,

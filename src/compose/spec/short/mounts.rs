@@ -84,9 +84,10 @@ fn split(text: &str) -> Vec<&str> {
     parts
 }
 
-/// `C:\…`; with a slash it is a volume with a short name.
+/// `C:\…`; with a slash it is a volume with a short name, except on Windows.
 fn is_drive(text: &str) -> bool {
-    is_windows_absolute(text) && text.as_bytes().get(2) == Some(&b'\\')
+    is_windows_absolute(text)
+        && (text.as_bytes().get(2) == Some(&b'\\') || std::path::Path::new(text).is_absolute())
 }
 
 /// Whether a source is a path rather than the name of a volume.
@@ -168,9 +169,7 @@ pub(crate) fn finish(node: &mut Node, paths: &Paths<'_>, trail: &Trail<'_>) -> R
         && let Value::Text(path) = &mut target.value
         && path.starts_with('/')
     {
-        *path = crate::load::files::join(std::path::Path::new("/"), path)
-            .to_string_lossy()
-            .into_owned();
+        *path = crate::load::files::clean(path);
     }
     Ok(())
 }

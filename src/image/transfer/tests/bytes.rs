@@ -5,14 +5,14 @@ use orc_host::image::Progress;
 use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 
-use crate::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
-use crate::oci::platform::Platform;
-use crate::progress::Silent;
-use crate::testing::tape;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::{Fixture, docker_style};
 use crate::transfer::tests::scripted::{Reply, Server};
 use crate::transfer::tests::{Bench, Recorder, assert_error, name, spoiled, spoiled_at};
+use orc_host::progress::Silent;
+use orc_hostile::tape::tape;
+use orc_registry::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST};
+use orc_registry::oci::platform::Platform;
 
 #[tokio::test]
 async fn a_good_image_arrives_whole() {

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
 
 use super::*;
-use crate::oci::manifest::OCI_MANIFEST;
 use crate::store::check::{User, check};
-use crate::testing::{tape, zstd};
-use crate::unpack::compression::Compression;
+use orc_archive::compression::Compression;
+use orc_hostile::tape::{tape, zstd};
+use orc_registry::oci::manifest::OCI_MANIFEST;
 
 async fn look(bench: &Bench, options: CheckOptions) -> CheckReport {
     check(&bench.http, &bench.store, options, Vec::new())

@@ -6,11 +6,11 @@ use serde_json::{Value, json};
 
 use orc_spec::digest::Digest;
 
-use crate::oci::manifest::{
+use crate::transfer::tests::scripted::{Reply, Request};
+use orc_hostile::tape::{gzip, tape};
+use orc_registry::oci::manifest::{
     DOCKER_LAYER_GZIP, OCI_CONFIG, OCI_INDEX, OCI_LAYER_GZIP, OCI_MANIFEST,
 };
-use crate::testing::{gzip, tape};
-use crate::transfer::tests::scripted::{Reply, Request};
 
 /// The repository every test asks for.
 pub(super) const REPOSITORY: &str = "test/app";
@@ -59,7 +59,7 @@ impl Fixture {
         let layers: Vec<(Digest, usize)> = archives.iter().map(|tar| keep(gzip(tar))).collect();
         let config = json!({
             "os": "linux",
-            "architecture": crate::oci::platform::Platform::host().architecture,
+            "architecture": orc_registry::oci::platform::Platform::host().architecture,
             "config": {"Cmd": ["/file-0"]},
             "rootfs": {"type": "layers", "diff_ids": diff_ids},
         });
@@ -171,8 +171,8 @@ pub(super) fn unknown(code: &str, message: &str) -> Reply {
 
 /// The Docker spelling of a manifest.
 pub(super) fn docker_style(manifest: &mut Value) {
-    manifest["mediaType"] = json!(crate::oci::manifest::DOCKER_MANIFEST);
-    manifest["config"]["mediaType"] = json!(crate::oci::manifest::DOCKER_CONFIG);
+    manifest["mediaType"] = json!(orc_registry::oci::manifest::DOCKER_MANIFEST);
+    manifest["config"]["mediaType"] = json!(orc_registry::oci::manifest::DOCKER_CONFIG);
     for layer in manifest["layers"].as_array_mut().unwrap() {
         layer["mediaType"] = json!(DOCKER_LAYER_GZIP);
     }

@@ -5,11 +5,11 @@ use orc_host::image::Credentials;
 use orc_spec::reference::Reference;
 
 use crate::image::Image;
-use crate::registry::config::{HostConfig, Mirror, RegistryConfig};
-use crate::registry::session::{Access, Session};
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Server, Then};
 use crate::transfer::tests::{Bench, assert_error, spoiled, spoiled_at};
+use orc_registry::client::config::{HostConfig, Mirror, RegistryConfig};
+use orc_registry::client::session::{Access, Session};
 
 fn mirrored(config: &mut RegistryConfig, of: &Server, mirrors: &[&Server]) {
     let mirrors = mirrors
@@ -181,9 +181,8 @@ async fn what_a_mirror_makes_up_is_not_taken() {
     let mirror = Server::start(move |request, _| {
         let bytes = lie.manifests["latest"].1.clone();
         match request.path.contains("/manifests/") {
-            true => {
-                Reply::new(200, bytes).header("Content-Type", crate::oci::manifest::OCI_MANIFEST)
-            }
+            true => Reply::new(200, bytes)
+                .header("Content-Type", orc_registry::oci::manifest::OCI_MANIFEST),
             false => Reply::new(200, "{}"),
         }
     })
@@ -193,7 +192,7 @@ async fn what_a_mirror_makes_up_is_not_taken() {
     let name = format!("{}/test/app@{}", upstream.host(), fixture.manifest);
     let options = crate::transfer::pull::PullOptions::default();
     let image = bench
-        .pull_with(&name, &options, &crate::progress::Silent)
+        .pull_with(&name, &options, &orc_host::progress::Silent)
         .await;
     assert_eq!(image.unwrap().manifest, fixture.manifest);
 }

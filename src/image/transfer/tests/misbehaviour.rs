@@ -14,14 +14,14 @@ use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX};
-use crate::oci::platform::Platform;
-use crate::progress::Silent;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::pushes::{Given, stocked, takes};
 use crate::transfer::tests::scripted::{Reply, Request, Server, Then};
 use crate::transfer::tests::{Bench, name, spoiled};
+use orc_host::progress::Silent;
+use orc_registry::oci::manifest::{DOCKER_MANIFEST, OCI_INDEX};
+use orc_registry::oci::platform::Platform;
 
 /// No single registry may take longer, on a busy machine too.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -308,7 +308,7 @@ fn is_hit(row: &Row, fixture: &Fixture, request: &Request) -> bool {
     }
 }
 
-fn impatient(bench: &mut crate::registry::config::RegistryConfig) {
+fn impatient(bench: &mut orc_registry::client::config::RegistryConfig) {
     bench.limits.answer = Duration::from_millis(1_000);
     bench.limits.blob_answer = bench.limits.answer;
     bench.limits.document = Duration::from_millis(1_000);

@@ -32,15 +32,15 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::image::Image;
-use crate::oci::platform::Platform;
-use crate::progress::{ProgressSink, Silent};
-use crate::registry::config::{Limits, RegistryConfig};
-use crate::registry::http::Http;
-use crate::registry::realms::Realms;
 use crate::store::Store;
 use crate::transfer::pull::{PullOptions, pull};
 use crate::transfer::push::{Push, Pushed, push};
 use fixture::{Fixture, REPOSITORY};
+use orc_host::progress::{ProgressSink, Silent};
+use orc_registry::client::config::{Limits, RegistryConfig};
+use orc_registry::client::http::Http;
+use orc_registry::client::realms::Realms;
+use orc_registry::oci::platform::Platform;
 use scripted::{Reply, Request, Server};
 
 /// Patient with a busy machine, and quick to try again.

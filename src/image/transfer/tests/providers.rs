@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use orc_base::Kind;
 
-use crate::oci::platform::Platform;
-use crate::registry::config::Mirror;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::logins::{BASIC, ann, registry, token};
 use crate::transfer::tests::pushes::{stocked, takes};
 use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error, name, spoiled};
+use orc_registry::client::config::Mirror;
+use orc_registry::oci::platform::Platform;
 
 const CHUNK_BYTES: usize = 64 << 10;
 

@@ -3,12 +3,12 @@
 use orc_base::{Kind, Result};
 
 use crate::image::Image;
-use crate::progress::Silent;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::logins::{BASIC, bearer, token};
 use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error};
+use orc_host::progress::Silent;
 
 async fn pull(proxy: &Server, password: &str) -> Result<Image> {
     let bench = Bench::with(|config| {

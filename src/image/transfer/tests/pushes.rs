@@ -113,7 +113,7 @@ async fn everything_arrives_and_the_manifest_last() {
     assert!(last.is("PUT", "/v2/test/app/manifests/new"));
     assert_eq!(
         last.header("content-type"),
-        Some(crate::oci::manifest::OCI_MANIFEST)
+        Some(orc_registry::oci::manifest::OCI_MANIFEST)
     );
 }
 
@@ -315,7 +315,7 @@ async fn too_large_for_one_request_goes_in_chunks() {
     let bytes: Vec<u8> = (0..17 << 10)
         .flat_map(|_| orc_base::id::random_bytes::<1024>())
         .collect();
-    let archive = crate::testing::tape().file("large", &bytes).end();
+    let archive = orc_hostile::tape::tape().file("large", &bytes).end();
     let fixture = Fixture::from_archives(&[archive], |_| {});
     let given = Arc::<Mutex<Given>>::default();
     let state = Arc::clone(&given);
@@ -470,8 +470,8 @@ async fn only_tags_are_pushed_and_only_whole_images() {
         .content()
         .read(&image.manifest, 1 << 20)
         .unwrap();
-    let manifest = crate::oci::manifest::Document::parse(&manifest, &[]).unwrap();
-    let crate::oci::manifest::Document::Manifest(manifest) = manifest else {
+    let manifest = orc_registry::oci::manifest::Document::parse(&manifest, &[]).unwrap();
+    let orc_registry::oci::manifest::Document::Manifest(manifest) = manifest else {
         panic!("not a manifest");
     };
     bench

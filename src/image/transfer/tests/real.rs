@@ -11,10 +11,10 @@ use orc_base::Kind;
 use orc_host::image::Credentials;
 use orc_spec::reference::Reference;
 
-use crate::progress::Silent;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::{Bench, assert_error, spoiled};
+use orc_host::progress::Silent;
 
 const PROGRAM: &str = "/usr/bin/docker-registry";
 /// `ann` and `s3cr3t`, as `htpasswd -B` writes them.

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use orc_base::{Kind, Result};
 use orc_host::image::Credentials;
 
-use crate::registry::session::Session;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::logins::{BASIC, ann, bearer, registry, token};
 use crate::transfer::tests::scripted::{Reply, Server};
 use crate::transfer::tests::{Bench, assert_error, spoiled};
+use orc_registry::client::session::Session;
 
 /// A registry whose challenge names one of two token services.
 struct GitLab {

@@ -12,13 +12,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::image::Image;
-use crate::oci::manifest::{DOCKER_MANIFEST, Descriptor, OCI_INDEX, OCI_MANIFEST};
-use crate::progress::Silent;
 use crate::serve::options::ServeOptions;
 use crate::serve::server::Server;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::{Bench, assert_error, spoiled};
+use orc_host::progress::Silent;
+use orc_registry::oci::manifest::{DOCKER_MANIFEST, Descriptor, OCI_INDEX, OCI_MANIFEST};
 
 /// A machine that serves the fixture's image, under the name `test/app:1`.
 struct Served {

@@ -9,13 +9,13 @@ use orc_base::Kind;
 use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 
-use crate::oci::manifest::OCI_MANIFEST;
-use crate::progress::Silent;
-use crate::testing::{gzip, tape};
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Then};
 use crate::transfer::tests::{Bench, Recorder, assert_error, name, spoiled, spoiled_at};
+use orc_host::progress::Silent;
+use orc_hostile::tape::{gzip, tape};
+use orc_registry::oci::manifest::OCI_MANIFEST;
 
 /// Bytes that compress to about a half.
 fn text(size: usize) -> Vec<u8> {

@@ -11,7 +11,7 @@ use crate::archive::load::load;
 use crate::archive::save::Saving;
 use crate::store::cache_records::{CachePrune, CacheRecord};
 use crate::store::check::check;
-use crate::testing::tape;
+use orc_hostile::tape::tape;
 
 /// A small generator: the same seed gives the same wishes, if not the same order of deeds.
 struct Dice(u64);

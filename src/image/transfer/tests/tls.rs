@@ -14,13 +14,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::image::Image;
-use crate::progress::Silent;
-use crate::registry::config::{ClientCertificate, HostConfig, RegistryConfig};
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::certificates::{AUTHORITY, EXPIRED, GOOD, KEY, OTHER_NAME};
 use crate::transfer::tests::fixture::Fixture;
 use crate::transfer::tests::scripted::{Reply, Request, Server};
 use crate::transfer::tests::{Bench, assert_error};
+use orc_host::progress::Silent;
+use orc_registry::client::config::{ClientCertificate, HostConfig, RegistryConfig};
 
 /// An honest registry behind this certificate; its threads end with the test's process.
 fn serve(certificate: &str) -> u16 {

@@ -6,12 +6,12 @@ use std::time::Duration;
 use orc_base::{Kind, fs};
 use rustix::mount::{MountFlags, UnmountFlags};
 
-use crate::progress::Silent;
-use crate::registry::config::RegistryConfig;
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::{Fixture, ranged};
 use crate::transfer::tests::scripted::{Reply, Server, Then};
 use crate::transfer::tests::{Bench, assert_error, name, spoiled, spoiled_at};
+use orc_host::progress::Silent;
+use orc_registry::client::config::RegistryConfig;
 
 /// Long enough for a busy machine to answer, short enough to wait for.
 fn hasty(config: &mut RegistryConfig) {

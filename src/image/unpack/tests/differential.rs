@@ -6,9 +6,9 @@ use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::unpack::limits::Limits;
-use crate::unpack::tar::Reader;
-use crate::unpack::tree::Tree;
+use orc_archive::limits::Limits;
+use orc_archive::linux::unpack::Tree;
+use orc_archive::reader::Reader;
 
 fn tar(arguments: &[&str], input: Option<&Path>) -> std::process::Output {
     let input = input.map_or_else(Stdio::null, |path| {

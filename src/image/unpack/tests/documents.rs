@@ -4,9 +4,9 @@
 use orc_base::Result;
 use orc_spec::digest::Digest;
 
-use crate::oci::config::MAX_CONFIG_BYTES;
-use crate::testing::tape;
 use crate::unpack::tests::readers::{Machine, load_docker_as, pull_as};
+use orc_hostile::tape::tape;
+use orc_registry::oci::config::MAX_CONFIG_BYTES;
 
 /// What must become of a config.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,7 +16,7 @@ enum Wanted {
 }
 
 fn configs(diff_id: &Digest) -> Vec<(String, Wanted)> {
-    let architecture = crate::oci::platform::Platform::host().architecture;
+    let architecture = orc_registry::oci::platform::Platform::host().architecture;
     let rootfs = format!(r#""rootfs":{{"type":"layers","diff_ids":["{diff_id}"]}}"#);
     let with =
         |more: &str| format!(r#"{{"os":"linux","architecture":"{architecture}",{rootfs}{more}}}"#);

@@ -11,9 +11,9 @@ use std::process::Command;
 
 use orc_hostile::random::Random;
 
-use crate::testing::{Tape, checksum, tape};
-use crate::unpack::entry::EntryKind;
-use crate::unpack::tar::Reader;
+use orc_archive::entry::EntryKind;
+use orc_archive::reader::Reader;
+use orc_hostile::tape::{Tape, checksum, tape};
 
 /// What all readers must agree in.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -286,7 +286,7 @@ fn originals() -> Vec<Vec<u8>> {
         .file("after", &inner);
     let old = special(special(v7(gnu(tape()), "old-file"), b'3'), b'6');
     let old = v7(old, "old-directory/").file("after", &inner);
-    let global = crate::testing::tape()
+    let global = orc_hostile::tape::tape()
         .extension(b'g', b"20 comment=anything\n")
         .file("one", &inner)
         .pax(&[("uid", b"1000"), ("SCHILY.xattr.user.x", b"y")])

@@ -17,21 +17,21 @@ use orc_linux::root::Root;
 use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
-use crate::archive::files::{self, Files};
 use crate::archive::import::ImportOptions;
 use crate::image::Image;
 use crate::images::Images;
-use crate::oci::manifest::{OCI_CONFIG, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
-use crate::progress::Silent;
-use crate::registry::config::RegistryConfig;
 use crate::store::layers::Layers;
-use crate::store::removal;
-use crate::testing::tape;
 use crate::transfer::pull::PullOptions;
 use crate::unpack::build_input;
-use crate::unpack::compression::Compression;
-use crate::unpack::limits::Limits;
-use crate::unpack::stream::Watch;
+use orc_archive::compression::Compression;
+use orc_archive::limits::Limits;
+use orc_archive::linux::files::{self, Files};
+use orc_archive::linux::removal;
+use orc_archive::stream::Watch;
+use orc_host::progress::Silent;
+use orc_hostile::tape::tape;
+use orc_registry::client::config::RegistryConfig;
+use orc_registry::oci::manifest::{OCI_CONFIG, OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
 
 /// One way in for archives.
 pub(super) struct Reader {
@@ -244,7 +244,7 @@ fn config(streams: &[Vec<u8>]) -> Vec<u8> {
     let diff_ids: Vec<_> = streams.iter().map(|stream| diff_id(stream)).collect();
     let config = json!({
         "os": "linux",
-        "architecture": crate::oci::platform::Platform::host().architecture,
+        "architecture": orc_registry::oci::platform::Platform::host().architecture,
         "rootfs": {"type": "layers", "diff_ids": diff_ids},
     });
     config.to_string().into_bytes()

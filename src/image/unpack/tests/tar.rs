@@ -2,10 +2,10 @@
 
 use orc_base::Result;
 
-use crate::testing::{checksum, tape};
-use crate::unpack::entry::{Device, Entry, EntryKind};
-use crate::unpack::sparse::{Map, Piece};
-use crate::unpack::tar::Reader;
+use orc_archive::entry::{Device, Entry, EntryKind};
+use orc_archive::reader::Reader;
+use orc_archive::sparse::{Map, Piece};
+use orc_hostile::tape::{checksum, tape};
 
 fn names(bytes: &[u8]) -> Result<Vec<String>> {
     let mut reader = Reader::new(bytes);

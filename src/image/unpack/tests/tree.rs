@@ -5,10 +5,10 @@ use std::path::Path;
 
 use orc_base::Result;
 
-use crate::testing::{Tape, tape};
-use crate::unpack::limits::{Limits, MAX_XATTR_BYTES};
-use crate::unpack::tar::Reader;
-use crate::unpack::tree::{Tree, Written};
+use orc_archive::limits::{Limits, MAX_XATTR_BYTES};
+use orc_archive::linux::unpack::{Tree, Written};
+use orc_archive::reader::Reader;
+use orc_hostile::tape::{Tape, tape};
 
 fn unpack(into: &Path, tape: Tape) -> Result<Written> {
     unpack_within(into, tape, Limits::default())

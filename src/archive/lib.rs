@@ -1,0 +1,31 @@
+//! Tar archives: the format, and packing and unpacking files.
+//!
+//! [`stream`] decompresses, [`reader`] cuts the bytes into entries and [`writer`] does the reverse. Archives are
+//! untrusted, and all bounds are in [`limits`]. [`pipe`] connects this blocking code to async callers.
+//!
+//! Clients start at [`local`] and [`project`]. With the feature `linux`, which the daemon enables, those use the
+//! module of that name. Otherwise they use `portable`, which keeps fewer attributes.
+
+pub mod compression;
+pub mod entry;
+pub mod frames;
+pub mod header;
+pub mod limits;
+#[cfg(feature = "linux")]
+pub mod linux;
+pub mod local;
+pub mod name;
+pub mod options;
+pub mod pax;
+pub mod pipe;
+#[cfg(any(test, not(feature = "linux")))]
+mod portable;
+pub mod project;
+pub mod reader;
+pub mod sparse;
+pub mod stream;
+#[cfg(test)]
+#[cfg(feature = "linux")]
+mod tests;
+pub mod window;
+pub mod writer;

@@ -1,0 +1,162 @@
+//! Owner, mode, times and extended attributes of what was unpacked.
+//!
+//! By descriptor where there is one, and otherwise by calls that do not follow links.
+
+use std::ffi::OsStr;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+
+use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid, XattrFlags};
+use rustix::io::Errno;
+
+use orc_base::{Context, Error, Result, Time};
+use orc_linux::userns;
+
+use crate::entry::Entry;
+use crate::limits::MAX_XATTR_BYTES;
+use crate::linux::born::Needs;
+
+/// The POSIX ACL of a file.
+pub const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
+/// The ACL that new files in a directory inherit.
+pub const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
+
+/// Owner first: changing it drops set-id bits and file capabilities. Times last.
+pub(crate) fn finish(file: impl AsFd, entry: &Entry, needs: Needs) -> Result<()> {
+    let file = file.as_fd();
+    own(file, entry, needs)?;
+    set_xattrs(file, &entry.xattrs)?;
+    rustix::fs::futimens(file, &times(entry.mtime)).context(|| "set timestamps")
+}
+
+/// Owner and mode of an open file, where it does not have them.
+pub(crate) fn own(file: BorrowedFd<'_>, entry: &Entry, needs: Needs) -> Result<()> {
+    if needs.owner {
+        rustix::fs::fchown(file, uid(entry), gid(entry)).context(|| "set ownership")?;
+    }
+    if needs.mode {
+        rustix::fs::fchmod(file, mode(entry)).context(|| "set permissions")?;
+    }
+    Ok(())
+}
+
+/// Sets the owner and then the mode: chown(2) clears the set-id bits.
+pub fn set_owner_and_mode(file: impl AsFd, (uid, gid): (u32, u32), mode: u32) -> Result<()> {
+    rustix::fs::fchown(&file, userns::owner(uid), userns::group(gid))?;
+    Ok(rustix::fs::fchmod(&file, Mode::from_raw_mode(mode))?)
+}
+
+/// Owner and time of what cannot be opened without side effects.
+pub(crate) fn describe(parent: &OwnedFd, name: &OsStr, entry: &Entry, needs: Needs) -> Result<()> {
+    let flags = AtFlags::SYMLINK_NOFOLLOW;
+    if needs.owner {
+        rustix::fs::chownat(parent, name, uid(entry), gid(entry), flags)
+            .context(|| "set ownership")?;
+    }
+    rustix::fs::utimensat(parent, name, &times(entry.mtime), flags).context(|| "set timestamps")
+}
+
+/// The mode of a node of `kind`, which is not opened. chmod(2) would follow a link that someone puts
+/// there meanwhile, so what is there is held first.
+pub(crate) fn set_node_mode(
+    parent: &OwnedFd,
+    name: &OsStr,
+    kind: FileType,
+    entry: &Entry,
+) -> Result<()> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let held = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+    if FileType::from_raw_mode(rustix::fs::fstat(&held)?.st_mode) != kind {
+        return Err(Error::conflict("file was replaced while being written"));
+    }
+    // Leads to what is held and nowhere else (proc_pid_fd(5)).
+    let path = format!("/proc/self/fd/{}", held.as_raw_fd());
+    rustix::fs::chmod(path, mode(entry)).context(|| "set permissions")
+}
+
+fn uid(entry: &Entry) -> Option<Uid> {
+    userns::owner(entry.uid)
+}
+
+fn gid(entry: &Entry) -> Option<Gid> {
+    userns::group(entry.gid)
+}
+
+/// The permission bits.
+pub(crate) fn mode(entry: &Entry) -> Mode {
+    Mode::from_raw_mode(entry.mode)
+}
+
+/// Both times of a file.
+pub fn times(mtime: Time) -> Timestamps {
+    let time = Timespec {
+        tv_sec: mtime.secs(),
+        tv_nsec: mtime.nanos().rem_euclid(1_000_000_000),
+    };
+    Timestamps {
+        last_access: time,
+        last_modification: time,
+    }
+}
+
+/// Keeps file capabilities and what users attach; all else would steer this machine (`trusted.*`,
+/// `security.*`) or overlayfs.
+pub fn is_kept(name: &[u8]) -> bool {
+    let user = name.starts_with(b"user.") && !name.starts_with(b"user.overlay.");
+    user || name == b"security.capability"
+}
+
+/// Whether an attribute means the same on another host. Security labels and signatures do not.
+pub(crate) fn is_portable(name: &[u8]) -> bool {
+    !name.starts_with(b"security.") || name == b"security.capability" || name == b"security.NTACL"
+}
+
+/// Makes the portable attributes of a file exactly `xattrs`. It has `present`, such as an inherited ACL.
+pub(crate) fn restore_xattrs(
+    file: BorrowedFd<'_>,
+    present: &[Vec<u8>],
+    xattrs: &[(Vec<u8>, Vec<u8>)],
+) -> Result<()> {
+    let failed = |name: &[u8]| format!("restore extended attribute `{}`", name.escape_ascii());
+    for name in present.iter().filter(|name| is_portable(name)) {
+        if xattrs.iter().all(|(kept, _)| kept != name) {
+            rustix::fs::fremovexattr(file, OsStr::from_bytes(name)).context(|| failed(name))?;
+        }
+    }
+    for (name, value) in xattrs.iter().filter(|(name, _)| is_portable(name)) {
+        rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty())
+            .context(|| failed(name))?;
+    }
+    Ok(())
+}
+
+/// Sets the extended attributes that are kept, and the access ACL. ACLs are unpacked but never packed:
+/// those of a build context or of the data root name users of the host.
+pub fn set_xattrs(file: BorrowedFd<'_>, xattrs: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
+    xattrs
+        .iter()
+        .filter(|(name, _)| is_kept(name) || name == ACCESS_ACL)
+        .try_for_each(|(name, value)| set_xattr(file, name, value))
+}
+
+/// Sets one extended attribute.
+pub fn set_xattr(file: BorrowedFd<'_>, name: &[u8], value: &[u8]) -> Result<()> {
+    let shown = name.escape_ascii();
+    if value.len() > MAX_XATTR_BYTES {
+        return Err(Error::exhausted(format!(
+            "extended attribute `{shown}` exceeds {MAX_XATTR_BYTES} bytes"
+        )));
+    }
+    let set = rustix::fs::fsetxattr(file, OsStr::from_bytes(name), value, XattrFlags::empty());
+    match set {
+        // The file system of this machine has no user attributes or ACLs: Docker goes on as well.
+        Err(Errno::OPNOTSUPP) if name != b"security.capability" => {}
+        // An ordinary user's `orc cp` cannot set file capabilities.
+        Err(Errno::PERM | Errno::ACCESS) if !rustix::process::geteuid().is_root() => {}
+        other => {
+            other
+                .context(|| format!("set extended attribute `{shown}` ({} bytes)", value.len()))?;
+        }
+    }
+    Ok(())
+}

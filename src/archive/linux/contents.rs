@@ -1,0 +1,35 @@
+//! The bytes of an entry into its file.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use orc_base::Result;
+
+pub use crate::reader::Data;
+
+/// The shortest run of zeros that becomes a hole.
+static ZEROS: [u8; 4096] = [0; 4096];
+
+/// Writes them one after the other. Pieces of zeros become holes, and are added to `holes`: builders
+/// store sparse files such as `/var/log/lastlog` in full.
+pub(crate) fn write(file: &File, data: &mut Data<'_>, holes: &AtomicU64) -> Result<()> {
+    let (mut size, mut is_hole) = (0, false);
+    data(&mut |bytes| {
+        is_hole = bytes.len() >= ZEROS.len()
+            && bytes
+                .chunks(ZEROS.len())
+                .all(|part| ZEROS.starts_with(part));
+        if is_hole {
+            holes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        } else {
+            file.write_all_at(bytes, size)?;
+        }
+        size += bytes.len() as u64;
+        Ok(())
+    })?;
+    if is_hole {
+        file.set_len(size)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,47 @@
+//! The files of the client's machine as archives, for `cp`, builds and `watch`.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use futures_util::TryStreamExt;
+use orc_base::{Context, Result};
+use orc_host::progress::Silent;
+use orc_host::stream::{Bytes, Stream};
+use tokio_util::io::StreamReader;
+
+#[cfg(feature = "linux")]
+pub(crate) use crate::linux::local as implementation;
+pub use crate::options::{Extract, Named};
+use crate::pipe;
+#[cfg(not(feature = "linux"))]
+pub(crate) use crate::portable as implementation;
+
+pub(crate) fn packed(
+    pack: impl FnOnce(&mut dyn Write) -> Result<()> + Send + 'static,
+) -> Stream<Bytes> {
+    pipe::tar_stream(|out| pipe::drain(out, |mut out| pack(&mut out)))
+}
+
+/// An archive of `things` without what is below them, owned by root. What is gone by now is left out.
+pub fn pack_each(things: Vec<Named>) -> Stream<Bytes> {
+    packed(move |out| implementation::pack_each(&things, out))
+}
+
+/// An archive of the entry `name` of `directory` and all below it, under the name `called`. Follows no link.
+pub fn pack_tree(directory: PathBuf, name: PathBuf, called: PathBuf) -> Stream<Bytes> {
+    packed(move |out| implementation::pack_tree(&directory, &name, &called, out))
+}
+
+/// Unpacks an untrusted archive, compressed or not, and writes nothing outside `directory`. A directory never
+/// replaces a file, nor a file a directory.
+pub async fn unpack(tar: Stream<Bytes>, directory: &Path, options: Extract) -> Result<()> {
+    let (tar, directory) = (
+        StreamReader::new(tar.map_err(std::io::Error::other)),
+        directory.to_owned(),
+    );
+    pipe::feed(tar, &Silent, move |tar, _| {
+        implementation::unpack(&directory, options, tar)
+    })
+    .await
+    .context(|| "unpack the archive")
+}

@@ -1,0 +1,60 @@
+//! Packs a file or directory of a Compose project, and identifies it by its content.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use orc_base::{Error, Result, Time};
+use orc_host::project_files::PathKind;
+use orc_host::stream::{Bytes, Stream};
+use orc_spec::digest::Hasher;
+
+use crate::local::{implementation, packed};
+pub use crate::options::Source;
+
+/// A tree with more directories is not empty.
+const MAX_EMPTY_DIRECTORIES: usize = 256;
+const FINGERPRINT_DIGITS: usize = 32;
+
+impl Source {
+    /// A digest of names, contents, modes, owners and links, but not of times. Blocks.
+    pub fn fingerprint(&self) -> Result<String> {
+        let mut hasher = Hasher::sha256();
+        implementation::pack_project(self, Path::new("."), Some(Time::from_secs(0)), &mut hasher)?;
+        Ok(hasher.finish().hex()[..FINGERPRINT_DIGITS].to_owned())
+    }
+
+    /// A tar archive in which the directory is called `root`.
+    pub fn archive(&self, root: &'static str) -> Stream<Bytes> {
+        let source = self.clone();
+        packed(move |out| implementation::pack_project(&source, Path::new(root), None, out))
+    }
+}
+
+/// What is at a path. Blocks.
+pub fn kind(path: &Path) -> Result<PathKind> {
+    match path.metadata() {
+        Ok(found) if found.is_file() => Ok(PathKind::File),
+        Ok(found) if !found.is_dir() => Ok(PathKind::Special),
+        Ok(_) if is_empty(path).unwrap_or(false) => Ok(PathKind::Empty),
+        Ok(_) => Ok(PathKind::Directory),
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(PathKind::Missing)
+        }
+        Err(error) => Err(Error::from(error).within(format!("stat {}", path.display()))),
+    }
+}
+
+fn is_empty(path: &Path) -> std::io::Result<bool> {
+    let (mut pending, mut count) = (vec![path.to_owned()], 0);
+    while let Some(directory) = pending.pop() {
+        for entry in directory.read_dir()? {
+            let entry = entry?;
+            count += 1;
+            if !entry.file_type()?.is_dir() || count > MAX_EMPTY_DIRECTORIES {
+                return Ok(false);
+            }
+            pending.push(entry.path());
+        }
+    }
+    Ok(true)
+}

@@ -1,0 +1,481 @@
+//! Cuts a stream into the entries of a tar archive.
+//!
+//! Reads POSIX ustar and PAX, GNU and the old format. It is our own reader because the `tar` crate
+//! reads extension headers of any size into memory, cuts PAX records at newlines (a file capability
+//! may contain one) and passes over malformed ones. Here every extension is bounded. Knows nothing of
+//! files: names and targets are bytes.
+//!
+//! Tar readers disagree about some archives: two names for one entry, a directory with a size, bytes after
+//! the end marker. [`Reader::lenient`] reads those as Go's `archive/tar` does, which defines what a layer
+//! means to other engines and to scanners. [`Reader::new`] rejects them.
+
+use std::fs::File;
+use std::io::BufRead;
+use std::io::{Seek, SeekFrom, Write};
+
+use orc_base::{Error, Result};
+
+use crate::entry::{Entry, EntryKind};
+use crate::header::{BLOCK, Header, number, until_nul};
+use crate::limits::MAX_EXTENSION_BYTES;
+use crate::name::shown;
+use crate::pax::{self, Pax};
+use crate::sparse::{self, Map, Piece};
+use crate::stream;
+
+const REPEATED: &str = "duplicate extension header";
+
+/// The bytes of an entry, given piece by piece to a sink.
+pub type Data<'a> = dyn FnMut(&mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> + 'a;
+
+/// Reads entries one after the other.
+#[derive(Debug)]
+pub struct Reader<R> {
+    stream: R,
+    /// Data of the current entry that was not read yet.
+    data: u64,
+    /// Zero bytes between the data and the next header.
+    padding: u64,
+    position: u64,
+    /// Whether the two zero blocks at the end were seen.
+    end_marker: bool,
+    lenient: bool,
+}
+
+/// The extension headers before an entry.
+#[derive(Default)]
+struct Extensions {
+    pax: Option<Pax>,
+    name: Option<Vec<u8>>,
+    link: Option<Vec<u8>>,
+}
+
+impl Extensions {
+    fn is_empty(&self) -> bool {
+        self.pax.is_none() && self.name.is_none() && self.link.is_none()
+    }
+}
+
+impl<R: BufRead> Reader<R> {
+    /// Reads from an uncompressed stream.
+    pub fn new(stream: R) -> Self {
+        Self {
+            stream,
+            data: 0,
+            padding: 0,
+            position: 0,
+            end_marker: false,
+            lenient: false,
+        }
+    }
+
+    /// Reads a layer. Truncation can go unnoticed, so the caller must verify the digest of the stream.
+    pub fn lenient(stream: R) -> Self {
+        Self {
+            lenient: true,
+            ..Self::new(stream)
+        }
+    }
+
+    /// Rejects an irregularity that Go accepts, unless this reader is lenient.
+    fn tolerate(&self, irregular: bool, what: &str) -> Result<()> {
+        if irregular && !self.lenient {
+            return Err(Error::invalid(what));
+        }
+        Ok(())
+    }
+
+    /// The next entry, or none at the end of the archive; then the rest of the stream was read too.
+    /// Data that was not read is passed over.
+    pub fn next_entry(&mut self) -> Result<Option<Entry>> {
+        self.skip()?;
+        let mut extensions = Extensions::default();
+        loop {
+            let position = self.position;
+            let Some(header) = self.header()? else {
+                self.tolerate(
+                    !extensions.is_empty(),
+                    "the archive ends between an extension header and its entry",
+                )?;
+                return Ok(None);
+            };
+            let mut header = Header::new(header);
+            let entry = header
+                .check(self.lenient)
+                .and_then(|()| self.after_header(&header, &mut extensions));
+            let entry = entry.map_err(|error| {
+                let raw = extensions.pax.as_ref().and_then(|pax| pax.path.clone());
+                let name = raw.or(extensions.name.clone()).unwrap_or(header.name());
+                error.within(format!(
+                    "archive entry {} at offset {position}",
+                    shown(&name)
+                ))
+            })?;
+            if entry.is_some() {
+                return Ok(entry);
+            }
+        }
+    }
+
+    /// Gives the data of the current entry, piece by piece and in order.
+    pub fn data(&mut self, sink: &mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        while self.data > 0 {
+            let bytes = self.stream.fill_buf().map_err(stream::error)?;
+            let count = bytes.len().min(clamp(self.data));
+            if count == 0 {
+                return Err(truncated());
+            }
+            let taken = sink(&bytes[..count]);
+            self.stream.consume(count);
+            self.position += count as u64;
+            self.data -= count as u64;
+            taken?;
+        }
+        Ok(())
+    }
+
+    /// Passes every entry with its data to `put`. An archive without an end marker is an error.
+    pub fn each_entry(
+        mut self,
+        mut put: impl FnMut(&Entry, &mut Data<'_>) -> Result<()>,
+    ) -> Result<()> {
+        while let Some(entry) = self.next_entry()? {
+            put(&entry, &mut |sink| self.data(sink))?;
+        }
+        if !self.has_end_marker() {
+            return Err(Error::invalid(
+                "missing end-of-archive marker: the input is truncated or not a tar archive",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether the archive had its end marker; without one it may have been cut between two entries.
+    pub fn has_end_marker(&self) -> bool {
+        self.end_marker
+    }
+
+    fn after_header(
+        &mut self,
+        header: &Header,
+        extensions: &mut Extensions,
+    ) -> Result<Option<Entry>> {
+        match header.kind() {
+            b'g' => {
+                let bytes = self.extension(header)?;
+                self.tolerate(
+                    !extensions.is_empty(),
+                    "global header follows an extension header",
+                )?;
+                *extensions = Extensions::default();
+                if let Some(key) = pax::global_override(&bytes)? {
+                    let key = shown(key);
+                    self.tolerate(
+                        true,
+                        &format!("a global PAX header sets {key} for all entries"),
+                    )?;
+                }
+                Ok(None)
+            }
+            b'x' => {
+                let bytes = self.extension(header)?;
+                self.tolerate(extensions.pax.is_some(), REPEATED)?;
+                extensions.pax = Some(pax::parse(&bytes)?);
+                Ok(None)
+            }
+            b'L' => {
+                let name = self.long_text(header)?;
+                self.tolerate(extensions.name.is_some(), REPEATED)?;
+                extensions.name = Some(name);
+                Ok(None)
+            }
+            b'K' => {
+                let link = self.long_text(header)?;
+                self.tolerate(extensions.link.is_some(), REPEATED)?;
+                extensions.link = Some(link);
+                Ok(None)
+            }
+            _ => self.entry(header, std::mem::take(extensions)).map(Some),
+        }
+    }
+
+    fn entry(&mut self, header: &Header, extensions: Extensions) -> Result<Entry> {
+        let pax = extensions.pax.unwrap_or_default();
+        self.tolerate(
+            extensions.name.is_some() && pax.path.is_some(),
+            "both a GNU long name and a PAX path are set",
+        )?;
+        self.tolerate(
+            extensions.link.is_some() && pax.link.is_some(),
+            "both a GNU long link name and a PAX linkpath are set",
+        )?;
+        let mut size = match pax.size {
+            Some(size) => size,
+            // Some writers repeat the size of the target; no reader expects data then.
+            None if header.kind() == b'1' => header.number(124..136, "size").map(|_| 0)?,
+            None => header.number(124..136, "size")?,
+        };
+        let map_in_records = pax.sparse != pax::Sparse::default();
+        let name = pax.sparse.name.clone();
+        let counts = |text: &Vec<u8>| !(self.lenient && text.is_empty());
+        let name = name.or(extensions.name.filter(counts)).or(pax.path);
+        let name = name.unwrap_or_else(|| header.name());
+        let link = extensions.link.filter(counts).or(pax.link);
+        let link = link.unwrap_or_else(|| header.link());
+        if size != 0 && header.has_no_data(&name) {
+            self.tolerate(
+                true,
+                &format!("not a regular file, but has {size} bytes of data"),
+            )?;
+            size = 0;
+        }
+        self.expect(size)?;
+        let kind = match header.kind() {
+            b'S' if map_in_records => {
+                return Err(sparse::wrong("both GNU and PAX formats are used"));
+            }
+            b'S' => EntryKind::Sparse(self.old_sparse(header, size)?),
+            b'0' | 0 if map_in_records => EntryKind::Sparse(self.pax_sparse(&pax.sparse, size)?),
+            _ if map_in_records => return Err(sparse::wrong("the entry is not a regular file")),
+            kind => header.entry_kind(kind, &name, link, size)?,
+        };
+        let is_file = matches!(kind, EntryKind::File(_));
+        self.tolerate(
+            is_file && name.ends_with(b"/"),
+            "regular file name ends with a slash",
+        )?;
+        if name.is_empty() {
+            return Err(Error::invalid("empty name"));
+        }
+        Ok(Entry {
+            name,
+            kind,
+            mode: header.mode()?,
+            uid: pax.uid.map_or_else(|| header.owner(108..116, "uid"), Ok)?,
+            gid: pax.gid.map_or_else(|| header.owner(116..124, "gid"), Ok)?,
+            mtime: pax.mtime.map_or_else(|| header.mtime(), Ok)?,
+            xattrs: pax.xattrs,
+        })
+    }
+
+    /// Announces data; refuses a size that no stream can have.
+    fn expect(&mut self, size: u64) -> Result<()> {
+        if size > i64::MAX as u64 - BLOCK as u64 {
+            return Err(Error::invalid(format!("size {size} is out of range")));
+        }
+        self.data = size;
+        self.padding = size.next_multiple_of(BLOCK as u64) - size;
+        Ok(())
+    }
+
+    /// The whole data of an extension header.
+    fn extension(&mut self, header: &Header) -> Result<Vec<u8>> {
+        let bytes = self.extension_data(header)?;
+        self.skip()?;
+        Ok(bytes)
+    }
+
+    /// A long name or link target (GNU). Without a NUL it ends with its size to some readers, and to
+    /// others with the first NUL in the padding: they must not differ.
+    fn long_text(&mut self, header: &Header) -> Result<Vec<u8>> {
+        let bytes = self.extension_data(header)?;
+        let mut follows = None;
+        self.data += std::mem::take(&mut self.padding);
+        self.data(&mut |piece| {
+            follows = follows.or(piece.first().copied());
+            Ok(())
+        })?;
+        let continues = !bytes.contains(&0) && follows.is_some_and(|byte| byte != 0);
+        self.tolerate(continues, "unterminated long name")?;
+        Ok(until_nul(&bytes).to_vec())
+    }
+
+    fn extension_data(&mut self, header: &Header) -> Result<Vec<u8>> {
+        let size = header.number(124..136, "size")?;
+        if size > MAX_EXTENSION_BYTES {
+            return Err(Error::exhausted(format!(
+                "extension header is too large: {size} bytes (limit {MAX_EXTENSION_BYTES})"
+            )));
+        }
+        self.expect(size)?;
+        let mut bytes = Vec::with_capacity(clamp(size));
+        self.data(&mut |piece| {
+            bytes.extend_from_slice(piece);
+            Ok(())
+        })?;
+        Ok(bytes)
+    }
+
+    /// The map in a GNU header and the blocks that continue it; the data begins behind them.
+    fn old_sparse(&mut self, header: &Header, size: u64) -> Result<Map> {
+        if !header.is_gnu() {
+            return Err(sparse::wrong("the header is not in GNU format"));
+        }
+        let real_size = header.number(483..495, "real size")?;
+        let mut pieces = Vec::new();
+        let mut more = old_pieces(header.sparse_table(), header.continues(), &mut pieces)?;
+        while more {
+            let mut block = [0; BLOCK];
+            self.fill(&mut block)?;
+            more = old_pieces(&block[..504], block[504] != 0, &mut pieces)?;
+        }
+        Map::new(real_size, pieces, size)
+    }
+
+    fn pax_sparse(&mut self, sparse: &pax::Sparse, size: u64) -> Result<Map> {
+        let real_size = sparse.real_size;
+        let real_size = real_size.ok_or_else(|| sparse::wrong("missing file size"))?;
+        match (sparse.major.unwrap_or(0), sparse.minor.unwrap_or(0)) {
+            (1, 0) => {
+                let pieces = self.sparse_lines()?;
+                Map::new(real_size, pieces, self.data)
+            }
+            (0, _) => {
+                let map = sparse.map.as_deref();
+                let map = map.ok_or_else(|| sparse::wrong("missing extents"))?;
+                Map::new(real_size, sparse::pairs(map)?, size)
+            }
+            (major, minor) => Err(Error::unsupported(format!(
+                "unsupported sparse file format {major}.{minor}"
+            ))),
+        }
+    }
+
+    /// The map of format 1.0, whole blocks in front of the data.
+    fn sparse_lines(&mut self) -> Result<Vec<Piece>> {
+        let mut lines = sparse::Lines::default();
+        loop {
+            let mut block = [0; BLOCK];
+            let left = self.data.checked_sub(BLOCK as u64);
+            let left = left.ok_or_else(|| sparse::wrong("unexpected end of data"))?;
+            self.fill(&mut block)?;
+            self.data = left;
+            if let Some(pieces) = lines.feed(&block)? {
+                return Ok(pieces);
+            }
+        }
+    }
+
+    /// Passes over what is left of the current entry.
+    fn skip(&mut self) -> Result<()> {
+        self.data(&mut |_| Ok(()))?;
+        let padding = std::mem::take(&mut self.padding);
+        let skipped = self.discard(padding)?;
+        // umoci and stacker used to end a layer with the last byte of its last file.
+        if skipped < padding && !self.lenient {
+            return Err(truncated());
+        }
+        Ok(())
+    }
+
+    /// Skips `limit` bytes, or fewer at the end of the stream; returns how many.
+    fn discard(&mut self, limit: u64) -> Result<u64> {
+        let mut left = limit;
+        while left > 0 {
+            let available = self.stream.fill_buf().map_err(stream::error)?.len();
+            if available == 0 {
+                break;
+            }
+            let count = available.min(clamp(left));
+            self.stream.consume(count);
+            left -= count as u64;
+        }
+        self.position += limit - left;
+        Ok(limit - left)
+    }
+
+    /// The next header, or none at the end.
+    fn header(&mut self) -> Result<Option<[u8; BLOCK]>> {
+        if self.stream.fill_buf().map_err(stream::error)?.is_empty() {
+            return Ok(None);
+        }
+        let mut block = [0; BLOCK];
+        self.fill(&mut block)?;
+        if block != [0; BLOCK] {
+            return Ok(Some(block));
+        }
+        self.read_trailer()?;
+        Ok(None)
+    }
+
+    /// Reads what follows the first zero block. Only a lenient reader accepts anything but zeros, and
+    /// only after the second block.
+    fn read_trailer(&mut self) -> Result<()> {
+        let begin = self.position;
+        loop {
+            let bytes = self.stream.fill_buf().map_err(stream::error)?;
+            let count = bytes.len();
+            if count == 0 {
+                self.end_marker = self.position - begin >= BLOCK as u64;
+                return Ok(());
+            }
+            let marker_left = BLOCK.saturating_sub(clamp(self.position - begin));
+            let checked = if self.lenient { marker_left } else { count };
+            if bytes.iter().take(checked).any(|byte| *byte != 0) {
+                return Err(Error::invalid(
+                    "trailing garbage or a second archive after the end-of-archive marker",
+                ));
+            }
+            self.stream.consume(count);
+            self.position += count as u64;
+        }
+    }
+
+    fn fill(&mut self, block: &mut [u8; BLOCK]) -> Result<()> {
+        let mut filled = 0;
+        while filled < BLOCK {
+            let bytes = self.stream.fill_buf().map_err(stream::error)?;
+            let count = bytes.len().min(BLOCK - filled);
+            if count == 0 {
+                return Err(truncated());
+            }
+            block[filled..filled + count].copy_from_slice(&bytes[..count]);
+            self.stream.consume(count);
+            filled += count;
+        }
+        self.position += BLOCK as u64;
+        Ok(())
+    }
+}
+
+fn clamp(size: u64) -> usize {
+    usize::try_from(size).unwrap_or(usize::MAX)
+}
+
+fn truncated() -> Error {
+    Error::invalid("the archive is truncated in the middle of an entry")
+}
+
+/// Adds the used pairs of 24 bytes each; whether another block of them follows.
+fn old_pieces(table: &[u8], more: bool, pieces: &mut Vec<Piece>) -> Result<bool> {
+    for pair in table.chunks_exact(24).filter(|pair| pair[0] != 0) {
+        pieces.push(Piece {
+            offset: number(&pair[..12]).ok_or_else(|| sparse::wrong("malformed number"))?,
+            length: number(&pair[12..]).ok_or_else(|| sparse::wrong("malformed number"))?,
+        });
+    }
+    sparse::check_count(pieces.len())?;
+    Ok(more)
+}
+
+/// Puts the bytes where the map says; the rest stays holes.
+pub(crate) fn write_sparse(mut file: &File, map: &Map, data: &mut Data<'_>) -> Result<()> {
+    file.set_len(map.size)?;
+    let mut pieces = map.pieces.iter().filter(|piece| piece.length > 0);
+    let mut left = 0;
+    data(&mut |mut bytes| {
+        while !bytes.is_empty() {
+            if left == 0 {
+                let piece = pieces.next();
+                let piece = piece.ok_or_else(|| Error::internal("data exceeds the sparse map"))?;
+                file.seek(SeekFrom::Start(piece.offset))?;
+                left = piece.length;
+            }
+            let count = bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+            file.write_all(&bytes[..count])?;
+            bytes = &bytes[count..];
+            left -= count as u64;
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,476 @@
+//! Writes the headers and the data of a tar archive (POSIX ustar, pax(1)).
+//!
+//! An entry that fits into the old header gets no more than that; what does not (a long name, a large
+//! number, a time before 1970, extended attributes, holes) goes into one PAX header before it, with
+//! its records in a fixed order. Nothing here looks at files or clocks: the same entries give the same
+//! bytes. Knows no way to leave out an end: [`TarWriter::finish`] writes it.
+
+use std::io::Write;
+
+use tar::EntryType;
+
+use orc_base::{Context, Result};
+
+use crate::entry::EntryKind;
+use crate::header::BLOCK;
+use crate::sparse::{Map, Piece};
+
+/// The largest numbers that seven and eleven octal digits hold.
+const MAX_SMALL: u64 = 0o7_777_777;
+const MAX_LARGE: u64 = 0o77_777_777_777;
+/// The most bytes of a name and of what may stand before its last slash.
+const NAME: usize = 100;
+const PREFIX: usize = 155;
+
+/// One entry without its data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Header {
+    /// As it is written: without a leading slash, and with a slash at the end for a directory.
+    pub(crate) name: Vec<u8>,
+    pub(crate) kind: EntryKind,
+    /// Permission bits with set-id and sticky bits.
+    pub(crate) mode: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    /// Seconds since 1970.
+    pub(crate) mtime: i64,
+    /// Nanoseconds after `mtime`. Only backups have them.
+    pub(crate) nanos: u32,
+    pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Header {
+    /// An entry that is not on any disk.
+    pub(crate) fn synthetic(name: Vec<u8>, kind: EntryKind, mode: u32) -> Self {
+        Self {
+            name,
+            kind,
+            mode,
+            uid: 0,
+            gid: 0,
+            mtime: 0,
+            nanos: 0,
+            xattrs: Vec::new(),
+        }
+    }
+}
+
+/// An archive on its way to `out`.
+pub(crate) struct TarWriter<'o> {
+    out: &'o mut dyn Write,
+    bytes: u64,
+    /// Bytes of data that are still to come.
+    expected: u64,
+    padding: usize,
+}
+
+impl<'o> TarWriter<'o> {
+    pub(crate) fn new(out: &'o mut dyn Write) -> Self {
+        Self {
+            out,
+            bytes: 0,
+            expected: 0,
+            padding: 0,
+        }
+    }
+
+    /// Begins an entry. Its data must follow, all of it.
+    pub(crate) fn header(&mut self, header: &Header) -> Result<()> {
+        assert_eq!(self.expected, 0, "the previous entry is incomplete");
+        let table = sparse_table(&header.kind);
+        let size = match &header.kind {
+            EntryKind::File(size) => *size,
+            EntryKind::Sparse(map) => table.len() as u64 + data_bytes(map),
+            _ => 0,
+        };
+        let records = records(header, size);
+        if !records.is_empty() {
+            let size = records.len() as u64;
+            let extension = new_header(EntryType::XHeader, b"PaxHeaders.0/entry", size);
+            self.raw(&with_checksum(extension))?;
+            self.raw(&records)?;
+            self.pad(records.len() as u64)?;
+        }
+        self.raw(&with_checksum(ustar(header, size).context(written)?))?;
+        self.raw(&table)?;
+        self.expected = size - table.len() as u64;
+        self.padding = padding(size);
+        match self.expected {
+            0 => self.end_of_data(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds to the data of the entry.
+    pub(crate) fn data(&mut self, bytes: &[u8]) -> Result<()> {
+        assert!(
+            bytes.len() as u64 <= self.expected,
+            "data exceeds the size in the header"
+        );
+        self.raw(bytes)?;
+        self.expected -= bytes.len() as u64;
+        match self.expected {
+            0 => self.end_of_data(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes the end marker; how many bytes the archive has.
+    pub(crate) fn finish(mut self) -> Result<u64> {
+        self.raw(&[0; 2 * BLOCK])?;
+        self.out.flush().context(written)?;
+        Ok(self.bytes)
+    }
+
+    fn end_of_data(&mut self) -> Result<()> {
+        let padding = std::mem::take(&mut self.padding);
+        self.raw(&[0; BLOCK][..padding])
+    }
+
+    fn pad(&mut self, size: u64) -> Result<()> {
+        self.raw(&[0; BLOCK][..padding(size)])
+    }
+
+    fn raw(&mut self, bytes: &[u8]) -> Result<()> {
+        self.out.write_all(bytes).context(written)?;
+        self.bytes += bytes.len() as u64;
+        Ok(())
+    }
+}
+
+fn written() -> &'static str {
+    "write the archive"
+}
+
+fn padding(size: u64) -> usize {
+    // Less than a block.
+    (size.next_multiple_of(BLOCK as u64) - size) as usize
+}
+
+fn data_bytes(map: &Map) -> u64 {
+    map.pieces.iter().map(|piece| piece.length).sum()
+}
+
+/// The map of a sparse file in the form 1.0: numbers on lines of their own, filled up to a block
+/// (GNU tar manual, "Storing Sparse Files").
+fn sparse_table(kind: &EntryKind) -> Vec<u8> {
+    let EntryKind::Sparse(map) = kind else {
+        return Vec::new();
+    };
+    // GNU tar takes the file's size from the last piece, so a final hole needs an empty one.
+    let end = map
+        .pieces
+        .last()
+        .map_or(0, |last| last.offset + last.length);
+    let last = (end < map.size).then_some(Piece {
+        offset: map.size,
+        length: 0,
+    });
+    let mut text = format!("{}\n", map.pieces.len() + usize::from(last.is_some()));
+    for Piece { offset, length } in map.pieces.iter().chain(&last) {
+        text.push_str(&format!("{offset}\n{length}\n"));
+    }
+    let mut table = text.into_bytes();
+    table.resize(table.len().next_multiple_of(BLOCK), 0);
+    table
+}
+
+/// What the old header cannot hold, as PAX records.
+fn records(header: &Header, size: u64) -> Vec<u8> {
+    let mut records = Vec::new();
+    let mut add = |key: &[u8], value: &[u8]| record(&mut records, key, value);
+    if let EntryKind::Sparse(map) = &header.kind {
+        add(b"GNU.sparse.major", b"1");
+        add(b"GNU.sparse.minor", b"0");
+        add(b"GNU.sparse.name", &header.name);
+        add(b"GNU.sparse.realsize", map.size.to_string().as_bytes());
+    } else if split(&header.name).is_none() {
+        add(b"path", &header.name);
+    }
+    if let EntryKind::Symlink(target) | EntryKind::HardLink(target) = &header.kind
+        && target.len() > NAME
+    {
+        add(b"linkpath", target);
+    }
+    if size > MAX_LARGE {
+        add(b"size", size.to_string().as_bytes());
+    }
+    for (key, id) in [(b"uid", header.uid), (b"gid", header.gid)] {
+        if u64::from(id) > MAX_SMALL {
+            add(key, id.to_string().as_bytes());
+        }
+    }
+    if header.nanos > 0 {
+        let time = match header.mtime {
+            0.. => format!("{}.{:09}", header.mtime, header.nanos),
+            _ => format!("-{}.{:09}", -header.mtime - 1, 1_000_000_000 - header.nanos),
+        };
+        add(b"mtime", time.as_bytes());
+    } else if !(0..=MAX_LARGE as i64).contains(&header.mtime) {
+        add(b"mtime", header.mtime.to_string().as_bytes());
+    }
+    for (name, value) in &header.xattrs {
+        add(&[b"SCHILY.xattr.", &name[..]].concat(), value);
+    }
+    records
+}
+
+/// One record: its own length in decimal, the key and the value.
+///
+/// `tar::Builder::append_pax_extensions` only takes UTF-8 keys, which xattr names need not be.
+fn record(records: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+    let rest = key.len() + value.len() + " =\n".len();
+    let mut length = rest;
+    while length != rest + length.to_string().len() {
+        length = rest + length.to_string().len();
+    }
+    records.extend_from_slice(format!("{length} ").as_bytes());
+    records.extend_from_slice(key);
+    records.push(b'=');
+    records.extend_from_slice(value);
+    records.push(b'\n');
+}
+
+/// The name cut where a slash lets both parts fit.
+fn split(name: &[u8]) -> Option<(&[u8], &[u8])> {
+    if name.len() <= NAME {
+        return Some((b"", name));
+    }
+    let cut = |at: usize| (&name[..at], &name[at + 1..]);
+    let fits = |at: &usize| name[*at] == b'/' && *at <= PREFIX && name.len() - at - 1 <= NAME;
+    // Not at the slash of a directory's end: nothing would be left.
+    (1..name.len() - 1).rev().find(fits).map(cut)
+}
+
+/// The ustar header of an entry. Names that do not fit are truncated and numbers are zero: the
+/// preceding PAX records have them.
+fn ustar(header: &Header, size: u64) -> std::io::Result<tar::Header> {
+    let entry_type = match header.kind {
+        EntryKind::File(_) | EntryKind::Sparse(_) => EntryType::Regular,
+        EntryKind::HardLink(_) => EntryType::Link,
+        EntryKind::Symlink(_) => EntryType::Symlink,
+        EntryKind::Char(_) => EntryType::Char,
+        EntryKind::Block(_) => EntryType::Block,
+        EntryKind::Directory => EntryType::Directory,
+        EntryKind::Fifo => EntryType::Fifo,
+    };
+    let name: &[u8] = match header.kind {
+        EntryKind::Sparse(_) => b"GNUSparseFile.0/entry",
+        _ => &header.name,
+    };
+    let or_zero = |value: u64, max: u64| if value <= max { value } else { 0 };
+    let mut ustar = new_header(entry_type, name, or_zero(size, MAX_LARGE));
+    ustar.set_mode(header.mode);
+    ustar.set_uid(or_zero(header.uid.into(), MAX_SMALL));
+    ustar.set_gid(or_zero(header.gid.into(), MAX_SMALL));
+    ustar.set_mtime(or_zero(header.mtime.try_into().unwrap_or(0), MAX_LARGE));
+    match &header.kind {
+        EntryKind::HardLink(target) | EntryKind::Symlink(target) => {
+            copy_truncated(&mut ustar.as_old_mut().linkname, target);
+        }
+        EntryKind::Char(device) | EntryKind::Block(device) => {
+            ustar.set_device_major(device.major)?;
+            ustar.set_device_minor(device.minor)?;
+        }
+        _ => {}
+    }
+    Ok(ustar)
+}
+
+/// A header owned by root, with mode 0644 and mtime 0.
+fn new_header(entry_type: EntryType, name: &[u8], size: u64) -> tar::Header {
+    let mut header = tar::Header::new_ustar();
+    header.set_entry_type(entry_type);
+    header.set_size(size);
+    header.set_mode(0o644);
+    header.set_uid(0);
+    header.set_gid(0);
+    if let Some(fields) = header.as_ustar_mut() {
+        // `set_path` would normalize the name, for example by removing `./`.
+        let (prefix, name) = split(name).unwrap_or((b"", name));
+        copy_truncated(&mut fields.prefix, prefix);
+        copy_truncated(&mut fields.name, name);
+        fields.set_device_major(0);
+        fields.set_device_minor(0);
+    }
+    header
+}
+
+fn copy_truncated(field: &mut [u8], bytes: &[u8]) {
+    let count = bytes.len().min(field.len());
+    field[..count].copy_from_slice(&bytes[..count]);
+}
+
+/// The checksum is six digits, NUL and a space, as GNU tar and Go write it. The `tar` crate's seven
+/// digits would change every layer digest.
+fn with_checksum(mut header: tar::Header) -> [u8; BLOCK] {
+    header.set_cksum();
+    let checksum = &mut header.as_old_mut().cksum;
+    checksum.rotate_left(1);
+    checksum[7] = b' ';
+    *header.as_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entry::{Device, Entry};
+    use crate::reader::Reader;
+    use orc_spec::digest::Digest;
+
+    fn header(name: &str, kind: EntryKind) -> Header {
+        Header {
+            nanos: 0,
+            name: name.into(),
+            kind,
+            mode: 0o644,
+            uid: 0,
+            gid: 0,
+            mtime: 1,
+            xattrs: Vec::new(),
+        }
+    }
+
+    fn written(header: &Header, data: &[u8]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut tape = TarWriter::new(&mut bytes);
+        tape.header(header).unwrap();
+        tape.data(data).unwrap();
+        assert_eq!(tape.finish().unwrap() as usize, bytes.len());
+        bytes
+    }
+
+    fn read(bytes: &[u8]) -> (Entry, Vec<u8>) {
+        let mut reader = Reader::new(bytes);
+        let entry = reader.next_entry().unwrap().unwrap();
+        let mut data = Vec::new();
+        reader
+            .data(&mut |piece| {
+                data.extend_from_slice(piece);
+                Ok(())
+            })
+            .unwrap();
+        assert_eq!(reader.next_entry().unwrap(), None);
+        assert!(reader.has_end_marker());
+        (entry, data)
+    }
+
+    #[test]
+    fn what_fits_needs_no_extension() {
+        let bytes = written(&header("a", EntryKind::File(3)), b"abc");
+        assert_eq!(bytes.len(), 4 * BLOCK);
+        let (entry, data) = read(&bytes);
+        assert_eq!((&entry.name[..], &data[..]), (&b"a"[..], &b"abc"[..]));
+        let two = format!("{}/{}", "p".repeat(150), "n".repeat(100));
+        assert_eq!(
+            written(&header(&two, EntryKind::Fifo), b"").len(),
+            3 * BLOCK
+        );
+    }
+
+    #[test]
+    fn whatever_is_written_is_read_back() {
+        let device = Device { major: 1, minor: 3 };
+        let long = "x".repeat(250);
+        let deep = format!("{}/", "d".repeat(101));
+        for (name, kind) in [
+            ("d/", EntryKind::Directory),
+            (&deep, EntryKind::Directory),
+            (&long, EntryKind::Fifo),
+            (&long, EntryKind::Symlink(long.clone().into())),
+            ("\u{e4}", EntryKind::HardLink(b"\xff".into())),
+            ("c", EntryKind::Char(device)),
+            ("b", EntryKind::Block(device)),
+        ] {
+            for mtime in [0, 1, -5, 8_589_934_591, 8_589_934_592] {
+                for id in [0, 2_097_151, 2_097_152, u32::MAX - 1] {
+                    let one = Header {
+                        uid: id,
+                        gid: id,
+                        mtime,
+                        mode: 0o7777,
+                        xattrs: vec![(b"user.a".into(), b"\n1 b=c\n\0".into())],
+                        ..header(name, kind.clone())
+                    };
+                    let (entry, _) = read(&written(&one, b""));
+                    assert_eq!(entry.name, one.name);
+                    assert_eq!(entry.kind, kind);
+                    assert_eq!((entry.uid, entry.gid, entry.mode), (id, id, 0o7777));
+                    assert_eq!(entry.mtime.secs(), mtime);
+                    assert_eq!(entry.xattrs, one.xattrs);
+                }
+            }
+        }
+    }
+
+    /// Layer digests depend on these bytes.
+    #[test]
+    fn output_is_stable() {
+        let device = Device { major: 1, minor: 3 };
+        let piece = Piece {
+            offset: 4096,
+            length: 3,
+        };
+        let kinds = [
+            (EntryKind::File(3), &b"abc"[..]),
+            (
+                EntryKind::Sparse(Map::new(1 << 40, vec![piece], 3).unwrap()),
+                b"abc",
+            ),
+            (EntryKind::Directory, b""),
+            (EntryKind::Symlink(b"./a//b".into()), b""),
+            (EntryKind::HardLink(vec![0xff; 101]), b""),
+            (EntryKind::Char(device), b""),
+            (EntryKind::Block(device), b""),
+            (EntryKind::Fifo, b""),
+        ];
+        let prefixed = format!("{}/{}", "p".repeat(150), "n".repeat(100));
+        let mut bytes = Vec::new();
+        for (kind, data) in kinds {
+            for name in ["./a", &prefixed, &"x".repeat(250)] {
+                let mut entry = header(name, kind.clone());
+                bytes.extend(written(&entry, data));
+                (entry.uid, entry.gid, entry.mode) = (2_097_152, 2_097_151, 0o7777);
+                (entry.mtime, entry.nanos) = (-5, 7);
+                entry.xattrs = vec![(b"user.\xff".into(), b"\n\0".into())];
+                bytes.extend(written(&entry, data));
+            }
+        }
+        let huge = Header {
+            mtime: 1 << 33,
+            ..header("huge", EntryKind::File(1 << 33))
+        };
+        TarWriter::new(&mut bytes).header(&huge).unwrap();
+        assert_eq!(
+            Digest::of(&bytes).hex(),
+            "6e5041e569e7440afd53c3f2196d36d1858c1a5cd9ade33840d0199a17bbb67f"
+        );
+    }
+
+    #[test]
+    fn holes_are_kept() {
+        let pieces = vec![
+            Piece {
+                offset: 4096,
+                length: 3,
+            },
+            Piece {
+                offset: 1 << 30,
+                length: 2,
+            },
+            Piece {
+                offset: 1 << 40,
+                length: 0,
+            },
+        ];
+        let map = Map::new(1 << 40, pieces, 5).unwrap();
+        let bytes = written(&header("s", EntryKind::Sparse(map.clone())), b"abcde");
+        assert!(bytes.len() < 8192);
+        let (entry, data) = read(&bytes);
+        assert_eq!(
+            (entry.kind, &data[..]),
+            (EntryKind::Sparse(map), &b"abcde"[..])
+        );
+        assert_eq!(entry.name, b"s");
+    }
+}

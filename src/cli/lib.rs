@@ -1,0 +1,39 @@
+//! The command line, for Linux, macOS and Windows: one file for each family of commands.
+//!
+//! Start at [`command::main`]. A command parses its flags, makes one library call and prints. It reaches the daemon
+//! through a [`session::Session`]. All that needs a daemon in the same binary is behind [`endpoint::LocalDaemon`].
+
+mod apply;
+mod batch;
+mod build;
+mod client_flags;
+pub mod command;
+mod completion;
+mod compose;
+pub mod connect;
+mod container;
+mod context;
+pub mod endpoint;
+pub mod external;
+pub mod format_flags;
+mod groups;
+mod help;
+mod image;
+mod inspect;
+mod kube;
+mod network_trace;
+mod networks;
+mod project;
+mod routes;
+mod service;
+pub mod session;
+mod stacks;
+mod swarm;
+mod system;
+mod target;
+#[cfg(test)]
+mod tests;
+mod unsupported;
+mod usage;
+mod volume_data;
+mod volumes;

@@ -1,0 +1,103 @@
+//! Connects to the local daemon, and starts it if it is not running.
+
+use std::path::Path;
+use std::sync::Once;
+
+use orc_base::dirs::Dirs;
+use orc_base::{Error, Kind, Result};
+use orc_docker::Client;
+use orc_ui::out;
+
+use crate::daemon::cli::settings::Settings;
+use crate::daemon::rootless::paths;
+use crate::daemon::{autostart, socket};
+
+/// A command may connect several times.
+static NOTED: Once = Once::new();
+
+pub(super) fn prepare(place: &Settings) -> Result<()> {
+    // A wrong level is an error even if the daemon runs already.
+    place.log_level()?;
+    orc_base::failpoint::init(|| Some(place.dirs().ok()?.run().to_owned()));
+    if let Some(note) = other_daemon(place) {
+        NOTED.call_once(|| out::note(note));
+    }
+    Ok(())
+}
+
+/// Joining the group `orc` changes a user's default daemon, so their containers seem to vanish at the next login.
+fn other_daemon(place: &Settings) -> Option<&'static str> {
+    let is_default = !rustix::process::geteuid().is_root()
+        && !place.rootless
+        && std::env::var_os("ORC_ROOTLESS").is_none()
+        && place.host.is_none()
+        && place.run_root.is_none()
+        && matches!(place.remote(), Ok(None));
+    if !is_default {
+        return None;
+    }
+    if place.is_rootless() {
+        return socket::is_listed_in_group().then_some(
+            "orc: using your rootless daemon until you log in again; then the group `orc` selects the system's daemon, which has other containers",
+        );
+    }
+    // That daemon usually ends with the login, so it cannot be asked.
+    let mut containers = paths::data_root()
+        .ok()?
+        .join("containers")
+        .read_dir()
+        .ok()?;
+    // The directory of a removed container is hidden until it is deleted.
+    let is_container =
+        |entry: std::fs::DirEntry| !entry.file_name().to_string_lossy().starts_with('.');
+    containers.any(|entry| entry.is_ok_and(is_container)).then_some(
+        "orc: using the system's daemon; your rootless one has containers too: see `orc --rootless ps -a` (ORC_ROOTLESS=0 hides this note)",
+    )
+}
+
+pub(super) async fn running(place: &Settings) -> Result<Option<Client>> {
+    let socket = place.socket()?;
+    autostart::try_connect(&socket)
+        .await
+        .map_err(|error| match error.kind() {
+            Kind::Denied => denied(&socket),
+            _ => error.within(format!("connect to {}", socket.display())),
+        })
+}
+
+/// The restart gives the socket to a group that was created after the daemon started.
+fn denied(socket: &Path) -> Error {
+    Error::denied(format!(
+        "permission denied on {}: use sudo, or join the group `orc` with `sudo groupadd -rf orc && sudo usermod -aG orc $USER && sudo orc daemon restart` and log in again",
+        socket.display()
+    ))
+}
+
+pub(super) async fn start(place: &Settings) -> Result<Client> {
+    let socket = &place.socket()?;
+    let is_user = !rustix::process::geteuid().is_root();
+    if is_user {
+        if std::env::var_os("KUBECONFIG").is_some() {
+            out::note(
+                "orc: KUBECONFIG does not replace a daemon: to deploy a Compose project with it, set ORC_KUBECONFIG",
+            );
+        }
+        place.prepare_rootless()?;
+    }
+    let dirs = place.config()?.engine.dirs;
+    if *socket != dirs.socket() && Client::connect(&dirs.socket()).await.is_ok() {
+        return Err(Error::unavailable(format!(
+            "no daemon is listening on {}, and the daemon for {} listens on {}: omit `--host`, or use a different `--data-root` and `--run-root`",
+            socket.display(),
+            dirs.data().display(),
+            dirs.socket().display()
+        )));
+    }
+    let client = autostart::start(&dirs, socket, &place.arguments()?).await?;
+    if is_user && !place.rootless && !NOTED.is_completed() && Dirs::default().socket().exists() {
+        out::note(
+            "orc: started your own rootless daemon; the system's daemon needs sudo or the group `orc`",
+        );
+    }
+    Ok(client)
+}

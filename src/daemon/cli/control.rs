@@ -1,0 +1,192 @@
+//! `orc daemon`: run it in the foreground, stop it, ask whether it is there.
+//!
+//! Stopping the daemon stops no container.
+
+use clap::{Args, Subcommand};
+use orc_base::Result;
+use orc_client::exit::{Failure, OK, Outcome};
+use orc_node::lock;
+use orc_ui::out;
+
+use crate::daemon::cli::settings::Settings;
+use crate::daemon::{self, Mode, install};
+use orc_cli::connect;
+use orc_cli::endpoint::DaemonEndpoint;
+
+/// Run, stop, restart or query the daemon
+#[derive(Debug, Args)]
+pub(crate) struct Daemon {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    place: DaemonEndpoint,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run the daemon in the foreground (the default)
+    Run(Box<Run>),
+    /// Stop the daemon; containers keep running
+    Stop,
+    /// Restart the daemon; containers keep running
+    Restart,
+    /// Show whether the daemon is running; exit with 1 if it is not
+    Status,
+    /// Run the proxy that serves routes; the daemon starts it
+    #[command(hide = true)]
+    Proxy {
+        /// Path of its control socket
+        control: std::path::PathBuf,
+        /// Network namespace of the containers' bridges [default: the current one]
+        #[arg(long)]
+        network: Option<std::path::PathBuf>,
+        /// File for the access log
+        #[arg(long)]
+        access_log: Option<std::path::PathBuf>,
+        #[command(flatten)]
+        listen: daemon::ingress::Listen,
+    },
+}
+
+#[derive(Debug, Args, Default)]
+struct Run {
+    /// Check the configuration and exit
+    #[arg(long)]
+    validate: bool,
+    /// Stop the running daemon and all containers for a host shutdown, then exit
+    #[arg(long, conflicts_with = "validate")]
+    shutdown: bool,
+    /// Run under a supervisor, detached from the calling session
+    #[arg(long, hide = true)]
+    detached: bool,
+    #[command(flatten)]
+    place: DaemonEndpoint,
+}
+
+impl Run {
+    fn run(&self, place: &Settings) -> Outcome {
+        // A stored context must not keep the service from starting.
+        if place.client.context.is_some() {
+            place.require_local("daemon")?;
+        }
+        if self.validate {
+            validate(place)?;
+            out::line("configuration OK");
+            return Ok(OK);
+        }
+        if !rustix::process::geteuid().is_root() {
+            place.prepare_rootless()?;
+        }
+        let (config, mode) = if self.shutdown {
+            (place.config_without_registries(), Mode::Shutdown)
+        } else if self.detached {
+            (place.config(), Mode::Supervise(place.arguments()?))
+        } else {
+            (place.config(), Mode::Serve)
+        };
+        let code = if config.is_err() && daemon::is_service() {
+            daemon::BAD_CONFIG
+        } else {
+            1
+        };
+        config
+            .and_then(|config| daemon::run(config, &mode))
+            .map_err(|error| {
+                daemon::socket::refuse_waiting_clients(&error);
+                Failure {
+                    code,
+                    error: Some(error),
+                }
+            })
+    }
+}
+
+impl Daemon {
+    /// Runs the daemon in this process, before any thread is started; `None` for the other commands.
+    pub(crate) fn foreground(&self, place: &DaemonEndpoint) -> Option<Outcome> {
+        let run = match &self.command {
+            None => &Run::default(),
+            Some(Command::Run(run)) => run.as_ref(),
+            Some(Command::Proxy {
+                control,
+                network,
+                access_log,
+                listen,
+            }) => {
+                return Some(
+                    listen
+                        .serve(control.clone(), network.as_deref(), access_log.clone())
+                        .map(|()| OK)
+                        .map_err(Failure::from),
+                );
+            }
+            Some(_) => return None,
+        };
+        let mut place = run.place.clone().or(self.place.clone()).or(place.clone());
+        // Access to the system's daemon does not make it this user's to run.
+        place.rootless |= !rustix::process::geteuid().is_root() && !run.validate;
+        Some(run.run(&Settings(place)))
+    }
+
+    /// Everything but running it here.
+    pub(crate) async fn run(self, place: DaemonEndpoint) -> Outcome {
+        let place = Settings(self.place.or(place));
+        place.require_local("daemon")?;
+        match self.command {
+            Some(Command::Stop) => {
+                if lock::stop_daemon(&place.dirs()?)? {
+                    out::line("stopped");
+                } else {
+                    out::note("orc: the daemon is not running");
+                }
+            }
+            Some(Command::Restart) => {
+                // A bad configuration must not stop the running daemon.
+                validate(&place)?;
+                lock::stop_daemon(&place.dirs()?)?;
+                connect::connect(&place).await?;
+                out::line("restarted");
+            }
+            Some(Command::Status) => return status(&place).await,
+            None | Some(Command::Run(_) | Command::Proxy { .. }) => {
+                unreachable!("`foreground` has run it")
+            }
+        }
+        Ok(OK)
+    }
+}
+
+fn validate(place: &Settings) -> Result<()> {
+    out::warnings(&place.config()?.warnings);
+    Ok(())
+}
+
+async fn status(place: &Settings) -> Outcome {
+    let socket = place.socket()?;
+    // A user who cannot read the configuration file cannot read the log either.
+    let dirs = place
+        .config()
+        .map(|config| config.engine.dirs)
+        .or(place.dirs())?;
+    let pid = lock::holder(&dirs.lock())?;
+    let is_service = install::is_installed(&socket);
+    let log = if is_service {
+        format!(
+            "`journalctl {}-u orc`",
+            if place.is_rootless() { "--user " } else { "" }
+        )
+    } else {
+        dirs.daemon_log().display().to_string()
+    };
+    // Connecting would start a stopped service.
+    let responds = (pid.is_some() || !is_service) && connect::running(place).await?.is_some();
+    let process = pid.map(|pid| format!(", pid {pid}")).unwrap_or_default();
+    out::line(&if responds {
+        format!("running{process}, socket {}, log {log}", socket.display())
+    } else if pid.is_some() {
+        format!("not responding{process}, log {log}")
+    } else {
+        "not running".to_owned()
+    });
+    Ok(u8::from(!responds))
+}

@@ -1,0 +1,36 @@
+//! The checks of `orc doctor` that look at this host without the daemon.
+
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+
+use orc_base::{Error, Result, Time, os};
+use orc_host::doctor::{Check, Status};
+use orc_host::swarm::PORT;
+use orc_net::cluster::overlay;
+
+use crate::daemon::cli::settings::Settings;
+
+pub(super) fn host(settings: &Settings, now: Time) -> Result<Vec<Check>> {
+    if os::is_root() && matches!(settings.remote(), Ok(None)) {
+        return Ok(orc_engine::check_machine(settings.dirs()?.data(), now));
+    }
+    Ok(Vec::new())
+}
+
+pub(super) fn cluster_ports() -> [Check; 2] {
+    let any = Ipv4Addr::UNSPECIFIED;
+    let tcp = TcpListener::bind((any, PORT)).map(drop);
+    let udp = UdpSocket::bind((any, overlay::PORT)).map(drop);
+    [("tcp", PORT, tcp), ("udp", overlay::PORT, udp)].map(|(protocol, port, bound)| {
+        let result = bound.map(|()| String::new()).map_err(|error| {
+            Error::conflict(format!(
+                "{}: `sudo ss -lpn sport = :{port}` shows the process",
+                Error::from(error)
+            ))
+        });
+        Check::new(
+            format!("cluster port {port}/{protocol}"),
+            Status::Warning,
+            result,
+        )
+    })
+}

@@ -1,0 +1,103 @@
+//! `ls`: a row for each machine.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use orc_client::exit::{OK, Outcome};
+use orc_lab::node::Nodes;
+use orc_lab::record::{Node, Record, Shelf};
+use orc_lab::target;
+use orc_ui::format::{Column, Row};
+use orc_ui::out;
+
+use orc_cli::format_flags::FormatFlags;
+
+const COLUMNS: &[Column] = &[
+    ("LAB", "Lab"),
+    ("NODE", "Node"),
+    ("ROLE", "Role"),
+    ("STATUS", "Status"),
+    ("ADDRESS", "Address"),
+    ("PORTS", "Ports"),
+];
+
+/// List the nodes of all labs
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    format: FormatFlags,
+    /// Only show lab names
+    #[arg(short, long)]
+    quiet: bool,
+    /// Limit to this lab
+    #[arg(value_name = "LAB")]
+    lab: Option<String>,
+}
+
+impl List {
+    /// Prints the machines in order.
+    pub(crate) async fn run(self, shelf: &Shelf) -> Outcome {
+        let format = self.format.read()?;
+        let labs = shelf.all()?;
+        let labs: Vec<&Record> = match &self.lab {
+            Some(name) => vec![target::lab(&labs, Some(name.trim_end_matches('/')))?],
+            None => labs.iter().collect(),
+        };
+        if self.quiet {
+            labs.iter().for_each(|lab| out::line(lab.name.as_str()));
+            return Ok(OK);
+        }
+        let mut rows = Vec::new();
+        for lab in labs {
+            let nodes = Nodes::open(lab, &shelf.places(&lab.name))?;
+            for node in &lab.nodes {
+                rows.push(row(lab, node, nodes.look(node).await?.name()));
+            }
+        }
+        format.print(COLUMNS, &rows)?;
+        Ok(OK)
+    }
+}
+
+fn row(lab: &Record, node: &Node, power: &str) -> Row {
+    let address = node.address().map(|address| address.to_string());
+    Row::default()
+        .with("Lab", lab.name.as_str())
+        .with("Node", node.name.as_str())
+        .with("Role", node.role.name())
+        .with("Status", status(lab, node, power))
+        .with("Address", address.unwrap_or_default())
+        .with("Ports", ports(node))
+}
+
+/// `running, cut off from n3, n4`
+fn status(lab: &Record, node: &Node, power: &str) -> String {
+    let cut: BTreeSet<&str> = lab
+        .cuts
+        .iter()
+        .filter_map(|(from, to)| match node.name {
+            _ if *from == node.name => Some(to.as_str()),
+            _ if *to == node.name => Some(from.as_str()),
+            _ => None,
+        })
+        .collect();
+    match cut.is_empty() {
+        true => power.to_owned(),
+        false => {
+            let cut: Vec<&str> = cut.into_iter().collect();
+            format!("{power}, partitioned from {}", cut.join(", "))
+        }
+    }
+}
+
+/// As `orc ps` shows them.
+fn ports(node: &Node) -> String {
+    let ports = node.place.iter().flat_map(|place| &place.ports);
+    let shown: Vec<String> = ports
+        .map(|port| {
+            let (ip, outside) = (port.host_ip, port.host_port);
+            format!("{ip}:{outside}->{}/{}", port.container_port, port.protocol)
+        })
+        .collect();
+    shown.join(", ")
+}

@@ -1,0 +1,26 @@
+//! The helper processes that the daemon and labs start from this binary.
+//!
+//! They are recognized before anything else is set up: they, and the shims that the launcher forks, have to stay small.
+
+use std::ffi::OsString;
+
+use orc_net::cluster::wireguard;
+
+use crate::daemon::rootless::keeper;
+
+#[global_allocator]
+static ALLOCATOR: orc_node::allocator::Allocator = orc_node::allocator::Allocator;
+
+/// Returns only if the first argument names no helper.
+pub(crate) fn run_if_named(words: &[OsString]) {
+    // Also for the launcher, whose log shippers resolve host names.
+    #[cfg(target_env = "gnu")]
+    crate::daemon::nss::use_builtin_services();
+    std::process::exit(match words.get(1).and_then(|word| word.to_str()) {
+        Some("launcher") => orc_runtime::run_launcher(),
+        Some(orc_lab::boot::WORD) => orc_lab::boot::run(),
+        Some(wireguard::process::WORD) => wireguard::process::run(),
+        Some(keeper::WORD) => keeper::run(words.get(2).map(Into::into)),
+        _ => return,
+    })
+}

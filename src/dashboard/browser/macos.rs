@@ -1,0 +1,19 @@
+//! All users can read a command line, so the URL goes through a pipe and then in an Apple event.
+
+use std::io::Write;
+use std::net::SocketAddr;
+
+use tokio::process::Command;
+
+pub(super) fn command(url: impl FnOnce() -> String) -> Option<Command> {
+    let (reader, mut writer) = std::io::pipe().ok()?;
+    writeln!(writer, "open location \"{}\"", url()).ok()?;
+    let mut command = Command::new("/usr/bin/osascript");
+    command.stdin(reader);
+    Some(command)
+}
+
+/// Only the browser knows the URL.
+pub(crate) fn may_launch(_: SocketAddr, _: SocketAddr) -> bool {
+    true
+}

@@ -1,0 +1,19 @@
+//! Only administrators can read the command lines of other users.
+
+use std::net::SocketAddr;
+use std::process::Stdio;
+
+use tokio::process::Command;
+
+pub(super) fn command(url: impl FnOnce() -> String) -> Option<Command> {
+    let mut command = Command::new("rundll32");
+    command
+        .args(["url.dll,FileProtocolHandler", &url()])
+        .stdin(Stdio::null());
+    Some(command)
+}
+
+/// Only the browser knows the URL.
+pub(crate) fn may_launch(_: SocketAddr, _: SocketAddr) -> bool {
+    true
+}

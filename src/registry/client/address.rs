@@ -1,0 +1,72 @@
+//! Classifies the host of a URL as loopback, link-local or routable.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use reqwest::Url;
+
+/// Whether names in a foreign URL may lead to this address.
+pub(crate) fn is_outside(address: IpAddr) -> bool {
+    place(address) == AddressScope::Network
+}
+
+/// Scheme, host and port, for people; never the path or query, which may hold a signature.
+pub(crate) fn origin(url: &Url) -> String {
+    let host: String = url.host_str().unwrap_or("").chars().take(255).collect();
+    match url.port() {
+        Some(port) => format!("{}://{host}:{port}", url.scheme()),
+        None => format!("{}://{host}", url.scheme()),
+    }
+}
+
+/// Whether the URL is on this machine by name or by number.
+pub fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    let by_name = host == "localhost" || host.ends_with(".localhost");
+    by_name || literal(url).is_some_and(|address| unmapped(address).is_loopback())
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AddressScope {
+    Machine,
+    Link,
+    Network,
+}
+
+pub(crate) fn place_of(url: &Url) -> AddressScope {
+    match literal(url) {
+        _ if is_loopback(url) => AddressScope::Machine,
+        Some(address) => place(address),
+        None => AddressScope::Network,
+    }
+}
+
+fn place(address: IpAddr) -> AddressScope {
+    match unmapped(address) {
+        IpAddr::V4(v4) if v4.is_loopback() || v4.octets()[0] == 0 => AddressScope::Machine,
+        IpAddr::V4(v4) if v4.is_link_local() || v4.is_multicast() || v4.is_broadcast() => {
+            AddressScope::Link
+        }
+        IpAddr::V6(v6) if v6.is_loopback() || v6.is_unspecified() => AddressScope::Machine,
+        IpAddr::V6(v6) if v6.is_unicast_link_local() || v6.is_multicast() => AddressScope::Link,
+        _ => AddressScope::Network,
+    }
+}
+
+/// The address in the URL when it is a number.
+pub(crate) fn literal(url: &Url) -> Option<IpAddr> {
+    let host = url.host_str()?;
+    match host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+    {
+        Some(v6) => v6.parse::<Ipv6Addr>().ok().map(IpAddr::V6),
+        None => host.parse::<Ipv4Addr>().ok().map(IpAddr::V4),
+    }
+}
+
+fn unmapped(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(v6) => v6.to_ipv4_mapped().map_or(address, IpAddr::V4),
+        v4 => v4,
+    }
+}

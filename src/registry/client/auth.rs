@@ -1,0 +1,221 @@
+//! Answers a registry's authentication challenges.
+//!
+//! Credentials go only to the registry and to its trusted token service. A host that the registry
+//! redirects to may issue its own Bearer challenge, which is answered anonymously.
+
+use std::collections::HashMap;
+
+use reqwest::Url;
+use reqwest::header::{HeaderValue, WWW_AUTHENTICATE};
+
+use orc_base::{Context, Error, Result};
+use orc_host::image::Credentials;
+
+use crate::client::address::origin;
+use crate::client::challenge::{self, Challenge};
+use crate::client::config::RegistryConfig;
+use crate::client::hops::{self, Home, Whose};
+use crate::client::http::{Answer, Http};
+use crate::client::retry::Failure;
+use crate::client::token::{self, Wanted};
+use crate::credentials::helper;
+use crate::credentials::helper_path::Program;
+use crate::credentials::{basic_auth, config_file, secrets};
+
+/// What access is requested to.
+pub(crate) struct Target<'a> {
+    pub(crate) registry: &'a str,
+    pub(crate) repository: &'a str,
+    pub(crate) home: &'a Home,
+    pub(crate) scopes: &'a [String],
+    /// An explicit `login`, which accepts a new token service.
+    pub(crate) is_login: bool,
+}
+
+/// The authentication state of one registry or mirror during one operation.
+#[derive(Debug, Default)]
+pub(crate) struct Auth {
+    /// `Authorization` headers by origin.
+    pub(crate) headers: HashMap<String, HeaderValue>,
+    /// Counts changes of `headers`, so that concurrent requests share one new token.
+    pub(crate) generation: u64,
+    /// The origin that received the credentials.
+    pub(crate) realm: Option<String>,
+    /// The origin that asked for them and is not trusted.
+    withheld_from: Option<String>,
+    credentials: Option<Credentials>,
+    looked_up: bool,
+}
+
+impl Auth {
+    /// Without `credentials`, the daemon's own are looked up at the first challenge.
+    pub(crate) fn new(credentials: Option<Credentials>) -> Self {
+        Self {
+            looked_up: credentials.is_some(),
+            credentials: credentials.filter(|credentials| !credentials.is_empty()),
+            ..Self::default()
+        }
+    }
+
+    /// Whether there are credentials, and the texts to redact from errors.
+    pub(crate) fn secrets(&self) -> (bool, Vec<String>) {
+        let known = self.credentials.as_ref();
+        let mut secrets = known.map(secrets).unwrap_or_default();
+        let sent = self.headers.values();
+        secrets
+            .extend(sent.filter_map(|value| Some(value.to_str().ok()?.split(' ').nth(1)?.into())));
+        (known.is_some(), secrets)
+    }
+
+    /// The real reason for a refusal, if credentials were withheld.
+    pub(crate) fn withheld(&self, registry: &str) -> Option<Failure> {
+        let realm = self.withheld_from.as_ref()?;
+        Some(Failure::last(Error::denied(format!(
+            "the token service of registry {registry} has changed to {realm}, so the credentials were not sent: if you trust that host, run `orc login {registry}` or add it to `tokenHosts` in registries.json"
+        ))))
+    }
+
+    /// Answers the challenge in a 401 response. False if repeating the request would not help.
+    pub(crate) async fn answer(
+        &mut self,
+        http: &Http,
+        target: &Target<'_>,
+        answer: &Answer,
+    ) -> Result<bool, Failure> {
+        let headers = answer.response.headers().get_all(WWW_AUTHENTICATE);
+        let challenge = challenge::read(headers.iter().filter_map(|value| value.to_str().ok()));
+        let header = match (challenge, answer.whose) {
+            (Some(challenge), Whose::Home) => self.authenticate(http, target, challenge).await?,
+            // An anonymous token would make any password look right to `login`.
+            (
+                Some(Challenge::Bearer {
+                    realm,
+                    service,
+                    scope,
+                    ..
+                }),
+                Whose::Foreign,
+            ) if !target.is_login => {
+                let scopes = scope.map_or_else(|| target.scopes.to_vec(), |scope| vec![scope]);
+                Some(token::fetch(http, &target.anonymous(http, &realm, service, scopes)?).await?)
+            }
+            _ => None,
+        };
+        let origin = origin(answer.response.url());
+        let Some(header) = header.filter(|new| self.headers.get(&origin) != Some(new)) else {
+            return Ok(false);
+        };
+        self.headers.insert(origin, header);
+        self.generation += 1;
+        Ok(true)
+    }
+
+    async fn authenticate(
+        &mut self,
+        http: &Http,
+        target: &Target<'_>,
+        challenge: Challenge,
+    ) -> Result<Option<HeaderValue>, Failure> {
+        if !self.looked_up {
+            self.credentials = look_up(&http.config, target.registry).await?;
+            self.looked_up = true;
+        }
+        let header = match (challenge, self.credentials.clone()) {
+            (_, Some(credentials)) if !credentials.registry_token.is_empty() => {
+                token::secret_value(&format!("Bearer {}", credentials.registry_token))?
+            }
+            (Challenge::Basic, None) => return Ok(None),
+            (Challenge::Basic, Some(credentials)) => {
+                // Recorded so that a later switch to a token service counts as a change.
+                self.admit(http, target, &target.home.url);
+                token::secret_value(&basic_auth(&credentials))?
+            }
+            (
+                Challenge::Bearer {
+                    realm,
+                    service,
+                    scope,
+                    ..
+                },
+                credentials,
+            ) => {
+                let mut wanted =
+                    target.anonymous(http, &realm, service, target.scopes_with(scope))?;
+                wanted.credentials = credentials
+                    .as_ref()
+                    .filter(|_| self.admit(http, target, &wanted.realm));
+                match token::fetch(http, &wanted).await {
+                    Err(failure) if failure.error.kind() == orc_base::Kind::Denied => {
+                        return Err(self.withheld(target.registry).unwrap_or(failure));
+                    }
+                    token => token?,
+                }
+            }
+        };
+        Ok(Some(header))
+    }
+
+    /// Decides whether `realm` may receive the credentials, and notes the decision.
+    fn admit(&mut self, http: &Http, target: &Target<'_>, realm: &Url) -> bool {
+        let origin = origin(realm);
+        let trusted = target.is_login
+            || http.realms.trust(target.registry, &origin)
+            || hops::may_issue(target.registry, target.home, realm, &http.config);
+        (self.realm, self.withheld_from) = if trusted {
+            (Some(origin), None)
+        } else {
+            (None, Some(origin))
+        };
+        trusted
+    }
+}
+
+impl Target<'_> {
+    /// A token request without credentials. The realm is checked like a redirect.
+    fn anonymous(
+        &self,
+        http: &Http,
+        realm: &str,
+        service: Option<String>,
+        scopes: Vec<String>,
+    ) -> Result<Wanted<'_>> {
+        let realm = Url::parse(realm).map_err(|_| {
+            Error::invalid(format!(
+                "registry {} returned an invalid token service URL (realm)",
+                self.registry
+            ))
+        })?;
+        hops::judge(self.home, &realm, &http.config)?;
+        Ok(Wanted {
+            registry: self.registry,
+            repository: self.repository,
+            home: self.home,
+            realm,
+            service,
+            scopes,
+            credentials: None,
+        })
+    }
+
+    /// Our scopes, and the one of the challenge if it is for the same repository.
+    fn scopes_with(&self, asked: Option<String>) -> Vec<String> {
+        let own = format!("repository:{}:", self.repository);
+        let more = asked.filter(|scope| {
+            scope.starts_with(&own) && !scope.contains(' ') && !self.scopes.contains(scope)
+        });
+        self.scopes.iter().cloned().chain(more).collect()
+    }
+}
+
+/// The daemon's own credentials for a registry.
+async fn look_up(config: &RegistryConfig, registry: &str) -> Result<Option<Credentials>> {
+    let helper = config
+        .host(registry)
+        .and_then(|host| host.helper.as_deref());
+    match (helper, &config.credentials_file) {
+        (Some(helper), _) => helper::get(&Program::At(helper.to_owned()), registry).await,
+        (None, Some(file)) => config_file::find(file, registry).await,
+        (None, None) => Ok(None),
+    }
+    .context(|| format!("log in to registry {registry}"))
+}

@@ -1,0 +1,111 @@
+//! Finds a credential helper that is safe to run (CVE-2025-15558).
+//!
+//! A helper is never taken from the working directory, a relative `PATH` entry, or a place that
+//! users other than root and the current one can write.
+
+use std::fs::Metadata;
+use std::path::{Path, PathBuf};
+
+use orc_base::{Context, Error, Result, os};
+
+/// Searched after `PATH`.
+const SYSTEM_DIRECTORIES: [&str; 3] = ["/usr/bin", "/usr/local/bin", "/usr/libexec/docker"];
+const STICKY: u32 = 0o1000;
+
+/// A credential helper.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Program {
+    /// `docker-credential-<name>` in one of these directories.
+    Named(String, Vec<PathBuf>),
+    /// At this absolute path, from `registries.json`.
+    At(PathBuf),
+}
+
+impl Program {
+    /// As Docker's `config.json` names it.
+    pub(crate) fn named(name: &str) -> Self {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let working = std::env::current_dir().ok();
+        let directories = std::env::split_paths(&path)
+            .filter(|entry| os::canonicalize(entry).ok() != working)
+            .chain(SYSTEM_DIRECTORIES.map(PathBuf::from))
+            // On Windows those are relative to the current drive, where every user can create them.
+            .filter(|entry| entry.is_absolute());
+        Self::Named(name.to_owned(), directories.collect())
+    }
+
+    /// The path to execute.
+    pub(crate) fn locate(&self) -> Result<PathBuf> {
+        match self {
+            Self::Named(name, directories) => search(name, directories),
+            Self::At(path) if path.is_absolute() => check(path, true).map(|()| path.clone()),
+            Self::At(path) => Err(Error::denied(format!(
+                "refusing to run credential helper {}: the path must be absolute",
+                path.display()
+            ))),
+        }
+    }
+}
+
+fn search(name: &str, directories: &[PathBuf]) -> Result<PathBuf> {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
+    if !name.bytes().all(plain) || name.len() > 64 {
+        return Err(Error::invalid(
+            "invalid credential helper name: use only letters, digits, `-`, `_` and `.`",
+        ));
+    }
+    let file = format!("docker-credential-{name}{}", std::env::consts::EXE_SUFFIX);
+    let mut refusal = None;
+    for directory in directories
+        .iter()
+        .filter_map(|entry| os::canonicalize(entry).ok())
+    {
+        // A final symlink stays unresolved: snap dispatches on the name it is called by.
+        let path = directory.join(&file);
+        if !path
+            .metadata()
+            .is_ok_and(|file| file.is_file() && os::mode(&file) & 0o111 != 0)
+        {
+            continue;
+        }
+        let system = SYSTEM_DIRECTORIES
+            .iter()
+            .any(|system| directory == Path::new(system));
+        match check(&directory, system).and_then(|()| check(&path, system)) {
+            Ok(()) => return Ok(path),
+            Err(error) => refusal = refusal.or(Some(error.within(&file))),
+        }
+    }
+    Err(refusal.unwrap_or_else(|| {
+        Error::unsupported(format!(
+            "credential helper `{file}` not found in PATH: install it, or remove it from `credsStore` or `credHelpers`"
+        ))
+    }))
+}
+
+/// Refuses a path that another user can change or replace. At a place that the administrator chose
+/// (`system`), directories may be group-writable, as Debian's `/usr/local` is for `staff`.
+fn check(path: &Path, system: bool) -> Result<()> {
+    let what = || format!("locate credential helper {}", path.display());
+    for (depth, part) in path.canonicalize().context(what)?.ancestors().enumerate() {
+        let metadata = part.metadata().context(what)?;
+        let owned = [0, os::user().0].contains(&os::owner(&metadata).0);
+        let trusted_group = (system && metadata.is_dir()) || has_trusted_group(&metadata);
+        let others = if trusted_group { 0o002 } else { 0o022 };
+        // In a sticky parent, such as /nix/store, only the owner can replace an entry.
+        let sticky_parent = depth > 0 && os::mode(&metadata) & STICKY != 0;
+        if !owned || (os::mode(&metadata) & others != 0 && !sticky_parent) {
+            return Err(Error::denied(format!(
+                "refusing to run the credential helper: other users can write to {}: fix its owner and mode, or move the helper",
+                part.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// With a group per user and umask 002, as on Ubuntu and Fedora, `~/bin` is group-writable.
+fn has_trusted_group(metadata: &Metadata) -> bool {
+    let group = os::owner(metadata).1;
+    os::user() == (group, group) || os::ADMIN_GROUP == Some(group)
+}

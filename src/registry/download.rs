@@ -1,0 +1,34 @@
+//! A file of the web that is small enough for memory: what others apply.
+
+use std::sync::Arc;
+
+use orc_base::{Context, Error, Result};
+use orc_host::proxy::Proxies;
+
+use crate::client::config::RegistryConfig;
+use crate::client::http::Http;
+use crate::client::realms::Realms;
+use crate::fetch;
+
+/// The bytes behind an `http` or `https` address. `Exhausted` when there are more than `limit`.
+pub async fn download(url: &str, limit: u64) -> Result<Vec<u8>> {
+    let config = RegistryConfig {
+        proxies: Proxies::from_env(),
+        ..RegistryConfig::default()
+    };
+    let http = Arc::new(Http::new(config, Realms::default()));
+    let download = async {
+        let mut response = fetch::open(&http, fetch::parse(url)?).await?;
+        let mut bytes = Vec::new();
+        while let Some(piece) = fetch::next(&mut response).await? {
+            bytes.extend_from_slice(&piece);
+            if bytes.len() as u64 > limit {
+                return Err(Error::exhausted(format!("download exceeds {limit} bytes")));
+            }
+        }
+        Ok(bytes)
+    };
+    download
+        .await
+        .context(|| format!("download {}", fetch::shown(url)))
+}
