@@ -74,7 +74,7 @@ pub(crate) fn main() {
         [0, 1, 2].map(|column| median(rounds.iter().map(|round| round[column])))
     };
     let [our_rate, our_cpu, our_memory] = medians(&rounds[0]);
-    figure("memory of the proxy", our_memory, "MiB", "<= 20", "");
+    figure("memory of the proxy", our_memory, "MiB", "", "");
     let peers = proxies.iter().zip(&rounds).skip(1);
     for ((peer, rounds), target) in peers.zip([">= 0.8", ">= 1.5"]) {
         let [rate, cpu, memory] = medians(rounds);

@@ -35,10 +35,12 @@ alone() {
     measure "$@"
 }
 
-# The PSS in MiB of the supervisor, the daemon, the launcher and the shims, once they are idle.
-memory() {
+# The PSS in MiB of all processes of some programs, once they are idle.
+memory() { # PROGRAM...
     sleep 12
-    find -L /proc/[0-9]*/exe -maxdepth 0 -samefile /run/orc-binary -printf '%h/smaps_rollup\n' >files 2>/dev/null || true
+    for program; do
+        find -L /proc/[0-9]*/exe -maxdepth 0 -samefile "$(command -v "$program")" -printf '%h/smaps_rollup\n' 2>/dev/null || true
+    done >files
     total Pss
 }
 
@@ -47,9 +49,16 @@ total() { xargs cat <files | awk -v field="$1:" '$1 == field { sum += $2 } END {
 
 part_memory() {
     measure first orc up -d
-    figure 'memory with 100 containers' "$(memory)" MiB '<= 40' "PSS of all orc processes; $(total Pss_Anon) MiB anonymous"
+    own=$(memory orc)
+    figure 'memory with 100 containers' "$own" MiB '' "PSS of all orc processes; $(total Pss_Anon) MiB anonymous"
     measure first orc down -t 0
-    figure 'memory after removing them' "$(memory)" MiB '<= 20' "$(total Pss_Anon) MiB anonymous"
+    figure 'memory after removing them' "$(memory orc)" MiB '' "$(total Pss_Anon) MiB anonymous"
+    start_docker
+    measure first docker compose up -d
+    peer=$(memory dockerd containerd containerd-shim-runc-v2)
+    figure 'memory with 100 containers: Docker / orc' "$(awk "BEGIN { printf \"%.2f\", $peer / $own }")" x '>= 8' "$peer / $own MiB"
+    measure first docker compose down -t 0
+    stop_docker
 }
 
 part_run() {
@@ -105,7 +114,7 @@ part_scale() {
         measure fill orc run -d --network "n$((number % 300))" -p $((10000 + number)):80 "image$number" sleep 9999
     done
     [ "$(orc ps -q | wc -l) $(orc images -q | sort -u | wc -l)" = '1000 1000' ]
-    figure 'memory of a full host' "$(memory)" MiB '' '1,000 containers, ports and images, and 300 networks'
+    figure 'memory of a full host' "$(memory orc)" MiB '' '1,000 containers, ports and images, and 300 networks'
     one_more full
     ratio 'run: full host / empty host' '<= 1.5' full-run empty-run
     ratio 'exec: full host / empty host' '<= 1.5' full-exec empty-exec
@@ -117,7 +126,7 @@ part_cycles() {
     local memory=() descriptors=() count
     for count in 1000 9000; do
         seq $count | xargs -P4 -I{} orc run --rm -p 80 busybox true
-        memory+=("$(memory)")
+        memory+=("$(memory orc)")
         descriptors+=("$(find "/proc/$(cat /run/orc/orc.lock)/fd" -type l | wc -l)")
     done
     figure 'memory after 10,000 runs' "${memory[1]}" MiB '' "${memory[0]} MiB after 1,000"

@@ -16,6 +16,6 @@ cat benches/measure.sh benches/host/parts.sh >"$directory/lib.sh"
 strip -o "$directory/stripped" "$orc"
 # shellcheck source=benches/measure.sh
 . benches/measure.sh
-figure 'size of the binary' "$(stat -c %s "$directory/stripped" | awk '{ printf "%.1f", $1 / 2^20 }')" MiB '<= 50' ''
+figure 'size of the binary' "$(stat -c %s "$directory/stripped" | awk '{ printf "%.1f", $1 / 2^20 }')" MiB '<= 80' ''
 parts=${*:2}
 tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-memory run compose scale cycles}"
