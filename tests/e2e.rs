@@ -10,6 +10,7 @@ mod bombs;
 mod bridge;
 mod build;
 mod certificates;
+mod clients;
 mod cluster;
 mod completion;
 mod compose;

@@ -158,9 +158,10 @@ impl Lab {
         self.host(std::iter::once("docker").chain(line.split_whitespace()))
     }
 
-    /// Runs a shell script in `directory` on this host.
+    /// Runs a shell script in `directory` on this host. Its `orc` is from the directory `ORC_CLIENT`, if that is set.
     pub(crate) fn sh(&self, directory: &Path, script: &str) -> Ran {
-        let mut ran = run(self.command(["sh", "-c", script]).current_dir(directory));
+        let whole = format!("PATH=${{ORC_CLIENT:+$ORC_CLIENT:}}$PATH; {script}");
+        let mut ran = run(self.command(["sh", "-c", &whole]).current_dir(directory));
         ran.line = script.to_owned();
         ran
     }

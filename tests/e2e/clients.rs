@@ -1,0 +1,36 @@
+//! The builds without a daemon, against this build's daemon. `make clients` builds them and runs these.
+
+use std::path::Path;
+
+use crate::support::lab::Lab;
+use crate::support::session::replay;
+
+/// `client` is a shell command.
+fn play(system: &str, client: &str) {
+    let lab = Lab::with_busybox("client");
+    // The project is on a file system that the daemon does not see.
+    let mut shell = lab.command(["unshare", "--mount", "bash"]);
+    shell.env("CLIENT", client).env("SYSTEM", system);
+    let texts = [system, "remote"].map(|name| {
+        let path = Path::new(crate::REPOSITORY).join(format!("tests/e2e/clients/{name}.txt"));
+        std::fs::read_to_string(path).expect("a transcript")
+    });
+    replay(
+        shell.env("SOURCE", crate::REPOSITORY),
+        lab.path().join("work"),
+        &texts,
+    );
+}
+
+#[test]
+#[ignore = "needs the build of `make clients`"]
+fn the_linux_client_runs_a_remote_project() {
+    let directory = std::env::var("ORC_CLIENT").expect("the directory of the client");
+    play("linux", &format!("{directory}/orc"));
+}
+
+#[test]
+#[ignore = "needs the build of `make clients`, and Wine"]
+fn the_windows_client_runs_a_remote_project() {
+    play("windows", &std::env::var("ORC_WINDOWS").expect("orc.exe"));
+}
