@@ -105,6 +105,32 @@ pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
     Error::all(errors)
 }
 
+/// The platform of an image that a ready node has built or loaded, or of the one with this ID.
+pub async fn platform(
+    objects: &dyn Objects,
+    connect: &Connect,
+    image: &str,
+) -> Result<Option<String>> {
+    let cache = informer::read(objects, &[&NODE]).await?;
+    let wanted = normalize(image);
+    let has_it = |node: &Node| {
+        let images = node.status.iter().flat_map(|status| &status.images);
+        let mut all = images.flatten().filter_map(|one| one.names.as_ref());
+        all.any(|names| {
+            names.iter().any(|name| normalize(name) == wanted)
+                && (is_cluster_image(image) || !names.iter().any(|name| name.contains('@')))
+        })
+    };
+    let mut nodes = cache.nodes.all();
+    let holder = nodes.find(|node| is_node_ready(node) && has_it(node));
+    let Some(daemon) = holder.map(|node| connect(node.name())) else {
+        return Ok(None);
+    };
+    let found = within(REQUEST_TIMEOUT, daemon.inspect_image(image)).await?;
+    let platform = orc_host::platform::name(&found.os, &found.architecture);
+    Ok(Some(platform))
+}
+
 /// The needed images, those of the nodes, and about how many objects were read.
 async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, Stores, usize)> {
     // Nodes first: an image that is seen here was fetched for a service that is seen below.

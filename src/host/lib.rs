@@ -28,6 +28,7 @@ pub mod isolation;
 pub mod label;
 pub mod network;
 pub mod origin;
+pub mod platform;
 pub mod policy;
 pub mod progress;
 pub mod project_files;

@@ -142,6 +142,12 @@ pub trait Membership: Send + Sync {
         no_store()
     }
 
+    /// The platform of an image that was built or loaded on a node; `None` if no ready node has such an image.
+    async fn image_platform(&self, name: &str) -> Result<Option<String>> {
+        let _ = name;
+        no_store()
+    }
+
     /// Gives this node another address, and returns it. Only the addresses of `spec` count.
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
         let _ = spec;
@@ -356,6 +362,11 @@ impl ServiceSpec {
         }
     }
 
+    /// Whether the platforms of any of its images are known.
+    pub fn has_platforms(&self) -> bool {
+        self.containers().any(|task| !task.platforms.is_empty())
+    }
+
     /// The mounts of all containers of its tasks.
     pub fn mounts(&self) -> impl Iterator<Item = &Mount> {
         self.containers().flat_map(|task| &task.container.mounts)
@@ -386,6 +397,9 @@ pub struct TaskSpec {
     pub reservation: Resources,
     /// Constraints, `node.labels.zone == a`.
     pub constraints: Vec<String>,
+    /// The platforms of the image, such as `linux/arm64`; empty if unknown. Only nodes that run one get the task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub platforms: Vec<String>,
     /// Spread evenly over the values of these, `node.labels.zone`.
     pub spread: Vec<String>,
     /// At most so many on one node; no limit when zero.

@@ -515,6 +515,11 @@ impl Membership for Member {
         orc_cluster::images::sync(&*outreach.manager.objects, &outreach.daemons()).await
     }
 
+    async fn image_platform(&self, name: &str) -> Result<Option<String>> {
+        let outreach = self.outreach().await?;
+        orc_cluster::images::platform(&*outreach.manager.objects, &outreach.daemons(), name).await
+    }
+
     async fn host_of(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {
         let (objects, calls, own) = match &*self.part.lock().await {
             Part::AtWork(Running {

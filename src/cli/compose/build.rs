@@ -97,6 +97,7 @@ impl Build {
             over: self.overrides()?,
         });
         let work = flags.image_work(session, &project).await?;
+        let work = orc_project::target::select::for_build(work).await;
         let plan = work.reach(&goal, "build").await?;
         if !self.push || flags.dry_run {
             return Ok(OK);

@@ -6,7 +6,7 @@ use orc_client::exit::{OK, Outcome};
 use orc_client::input;
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
-use orc_project::stack::converge;
+use orc_project::stack::{converge, platforms};
 use orc_spec::flags::env::Environment;
 use orc_ui::out;
 
@@ -75,6 +75,9 @@ impl Create {
         let mut spec = self.spec(&input::environment()?)?;
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
+        if !self.flags.no_resolve_image {
+            spec.task.platforms = platforms::of_image(session, image, &[]).await?;
+        }
         let membership = session.membership().await?;
         let services = membership.services().await?;
         self.volumes
@@ -195,6 +198,15 @@ impl Update {
             let (auth, image) = (self.flags.registry_auth, &spec.task.container.image);
             if auth.is_explicit() || *image != old_image {
                 spec.task.credentials = auth.credentials(&*session.host().await?, image).await;
+            }
+            // After `--force`, the new tasks may get another image under the same tag.
+            let renews = self.image.is_some() || self.force && spec.has_platforms();
+            if *image != old_image || renews && self.flags.no_resolve_image {
+                spec.task.platforms.clear();
+            }
+            if renews && !self.flags.no_resolve_image {
+                spec.task.platforms =
+                    platforms::of_image(session, image, &spec.task.platforms).await?;
             }
             self.volumes
                 .prepare(&*membership, std::slice::from_ref(&spec))

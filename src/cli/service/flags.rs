@@ -107,9 +107,9 @@ pub(crate) struct ServiceFlags {
 
     #[command(flatten)]
     pub(crate) registry_auth: crate::image::registry_auth::RegistryAuth,
-    // Nodes ask the registry themselves.
-    #[arg(long, hide = true)]
-    no_resolve_image: bool,
+    /// Do not limit the tasks to the platforms of the image
+    #[arg(long, help_heading = "Container")]
+    pub(crate) no_resolve_image: bool,
     // `spec.rs` refuses anything but the one that there is.
     #[arg(long, hide = true)]
     pub(crate) isolation: Option<String>,

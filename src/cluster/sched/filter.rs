@@ -8,6 +8,8 @@ use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::{NodeSelectorTerm, Taint, Toleration};
 use orc_kube::selector::{Labels, holds};
+use orc_swarm::keys::SERVICE;
+use orc_swarm::lower::platforms::{self, ARCH};
 
 use crate::sched::assignments::{Assignments, Hot, NodeInfo, Topology};
 use crate::sched::demand::{Demand, HostPort, Peers, Spread};
@@ -273,7 +275,7 @@ impl<'b> Query<'b> {
                 .only_node
                 .as_ref()
                 .is_none_or(|only| *only == seat.name)
-            && sink.refuse(|| Refusal::Affinity)
+            && sink.refuse(|| affinity_refusal(self.demand, seat))
     }
 
     fn refused_by_ports(&self, seat: &NodeInfo, sink: &mut impl Sink) -> bool {
@@ -384,6 +386,19 @@ impl Even<'_> {
 }
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
+
+/// Why a node fails the node affinity. That of a Swarm task includes the platforms of its image.
+fn affinity_refusal(demand: &Demand, seat: &NodeInfo) -> Refusal {
+    let term = demand.node_terms.iter().flatten().next();
+    let labels = term.and_then(|term| term.match_expressions.as_deref());
+    let (_, needed) = platforms::split(labels.unwrap_or_default());
+    let is_foreign = |own| !needed.is_empty() && !needed.contains(own);
+    if demand.labels.contains_key(SERVICE) && seat.labels.get(ARCH).is_some_and(is_foreign) {
+        Refusal::Platform(needed.join(" or "))
+    } else {
+        Refusal::Affinity
+    }
+}
 
 /// The taints of a set that keep the pod away.
 fn refusing<'t>(demand: &Demand, set: &'t [Taint]) -> impl Iterator<Item = &'t Taint> {

@@ -26,6 +26,8 @@ pub enum Refusal {
     Label(String),
     /// The pod's required node affinity.
     Affinity,
+    /// The task's image runs only on nodes of these architectures, as `amd64 or arm64`.
+    Platform(String),
     /// The pod may run only on the node of this name.
     OtherNode(String),
     /// Too little of something.
@@ -81,6 +83,11 @@ impl Refusal {
                 "{} the node affinity",
                 verb("does not match", "do not match")
             ),
+            // Swarm's words.
+            Self::Platform(need) => {
+                let nodes = verb("node", "nodes");
+                return format!("unsupported platform on {count} {nodes} (need {need})");
+            }
             Self::OtherNode(name) => format!("{} not {name}", verb("is", "are")),
             Self::Lacks { resource, need, .. } => {
                 format!(
@@ -140,6 +147,7 @@ impl Refusal {
             Self::Taint(taint) => format!("a toleration for {taint}"),
             Self::Label(label) | Self::NoTopology(label) => format!("label {label} on {node}"),
             Self::Affinity => format!("a node affinity that matches {node}"),
+            Self::Platform(_) => format!("an image for the platform of {node}"),
             Self::OtherNode(name) => format!("capacity on {name}, the only eligible node"),
             Self::Lacks {
                 resource,
@@ -197,6 +205,7 @@ impl std::fmt::Display for Refusal {
                 amount(resource, *has)
             ),
             Self::Full { pods } => write!(f, "is at the pod limit ({pods} pods)"),
+            Self::Platform(need) => write!(f, "has an unsupported platform (need {need})"),
             Self::NoPeer(topology) => {
                 write!(
                     f,

@@ -11,6 +11,7 @@ mod find;
 mod locate;
 mod logs;
 pub(crate) mod merge;
+mod platforms;
 pub(crate) mod projects;
 pub(crate) mod read;
 mod registry;

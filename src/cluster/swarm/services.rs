@@ -18,7 +18,7 @@ use crate::swarm::find::find;
 use crate::swarm::revise::{create, delete};
 use crate::swarm::turn::{Turn, mark, paced};
 use crate::swarm::view::Group;
-use crate::swarm::{admission, read, registry, room};
+use crate::swarm::{admission, platforms, read, registry, room};
 use orc_swarm::id;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
@@ -104,7 +104,8 @@ pub(crate) async fn update(
     let needs = Needs::of(objects, spec, &mut me).await?;
     // More than before also when a job begins anew, whose object has seen no changes.
     let changes = changes(&group.workload);
-    let to = Applied::new(changes, now, spec, &needs.lowered.objects);
+    let mut to = Applied::new(changes, now, spec, &needs.lowered.objects);
+    platforms::keep_template(&from, &mut to);
     let mut turn = Turn {
         from: &from,
         to: &to,

@@ -173,6 +173,13 @@ pub fn difference(seen: &ServiceSpec, wanted: &ServiceSpec) -> Option<&'static s
     let mut seen = seen.clone();
     seen.task.verbatim.clone_from(&wanted.task.verbatim);
     seen.task.credentials.clone_from(&wanted.task.credentials);
+    // Nor are platforms that one side does not know, as after an upgrade.
+    if !seen.has_platforms() || !wanted.has_platforms() {
+        seen.task.platforms.clone_from(&wanted.task.platforms);
+        for (seen, wanted) in seen.task.beside.iter_mut().zip(&wanted.task.beside) {
+            seen.task.platforms.clone_from(&wanted.task.platforms);
+        }
+    }
     let same = ServiceSpec {
         task: wanted.task.clone(),
         ..seen.clone()

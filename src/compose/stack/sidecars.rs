@@ -12,7 +12,7 @@ use crate::stack::model::Stack;
 use crate::stack::position::refusal;
 
 /// The service that has the tasks in which one runs: itself, unless it shares the network of another.
-pub(super) fn main<'p>(project: &'p Project, service: &'p Service) -> &'p Service {
+pub fn main<'p>(project: &'p Project, service: &'p Service) -> &'p Service {
     let mut main = service;
     // Whoever shares in a circle was refused when the files were read.
     for _ in 0..project.services.len() {

@@ -197,6 +197,11 @@ impl Membership for Client {
             .map_err(crate::client::storage::outdated)
     }
 
+    async fn image_platform(&self, name: &str) -> Result<Option<String>> {
+        let ask = Ask::get(Address::new("/orc/v1/cluster/images/platform").with("name", name));
+        ask.read(&self.connections).await.map_err(outdated)
+    }
+
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
         let ask = Ask::post(Address::new("/orc/v1/cluster/address")).json(spec)?;
         ask.read(&self.connections).await.map_err(outdated)

@@ -37,6 +37,10 @@ pub(crate) fn apply(
         container.seccomp_profile.clone_from(&new.seccomp_profile);
         container.seccomp_unconfined = new.seccomp_unconfined;
     }
+    if old.platform != new.platform || served.task.platforms != received.task.platforms {
+        container.platform.clone_from(&new.platform);
+        spec.task.platforms.clone_from(&received.task.platforms);
+    }
     // The docker client normalizes the image reference in every update, which must not replace the tasks.
     if short_name(&old.image) == short_name(&new.image) {
         container.image.clone_from(&old.image);

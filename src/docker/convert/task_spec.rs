@@ -17,7 +17,7 @@ use orc_host::swarm::{Hooks, SourceFile, TaskSpec};
 use crate::convert::mapping::{Field, decode, encode, mapping, unsigned};
 use crate::convert::service::not_a;
 use crate::convert::unsupported::{self, Section};
-use crate::convert::{create, info, mount, time};
+use crate::convert::{create, mount, time};
 use crate::wire::cluster::Platform;
 use crate::wire::service as wire;
 
@@ -96,6 +96,7 @@ pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
         configs,
         reservation,
         constraints,
+        platforms,
         spread,
         max_per_node,
         force_update,
@@ -165,7 +166,10 @@ pub(crate) fn body(spec: &TaskSpec) -> Result<wire::TaskSpec> {
             constraints: constraints.clone(),
             preferences: spread.iter().map(|over| preference(over)).collect(),
             max_replicas: *max_per_node,
-            platforms: Vec::from_iter(container.platform.as_deref().map(platform_to_wire)),
+            platforms: match &container.platform {
+                Some(only) => vec![platform_to_wire(only)],
+                None => Vec::from_iter(platforms.iter().map(|one| platform_to_wire(one))),
+            },
             ..Default::default()
         }),
         networks: attachments(&container.network_mode, &container.networks),
@@ -236,11 +240,12 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
     let none = wire::Placement::default();
     let placement = placement.as_ref().unwrap_or(&none);
     unsupported::check(Section::Other("Placement"), &placement.other, warnings)?;
-    // An image for several platforms runs on any of them: that is no constraint.
-    if let [platform] = &placement.platforms[..] {
-        let arch = info::go_arch(&platform.architecture);
-        let os = Some(platform.os.as_str()).filter(|os| !os.is_empty());
-        container.platform = Some(format!("{}/{arch}", os.unwrap_or("linux")));
+    let name = |one: &Platform| orc_host::platform::name(&one.os, &one.architecture);
+    let mut platforms = Vec::new();
+    match &placement.platforms[..] {
+        // Earlier releases stored it there. Docker's client leaves the architecture `arm` empty.
+        [only] if !only.architecture.is_empty() => container.platform = Some(name(only)),
+        all => platforms.extend(all.iter().map(name)),
     }
     let (limits, reservation) = amounts(resources.as_ref(), warnings)?;
     container.resources = limits;
@@ -251,6 +256,7 @@ pub(crate) fn spec(body: &wire::TaskSpec, warnings: &mut Vec<String>) -> Result<
         configs: wish.configs.iter().map(config).collect::<Result<_>>()?,
         reservation,
         constraints: placement.constraints.clone(),
+        platforms,
         spread: placement
             .preferences
             .iter()

@@ -52,6 +52,12 @@ pub(crate) async fn sync_images(call: Call) -> Result<Reply> {
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
+/// `GET /orc/v1/cluster/images/platform`
+pub(crate) async fn image_platform(call: Call) -> Result<Reply> {
+    let name = call.query.needed("name")?;
+    reply::ok(&call.membership.image_platform(name).await?)
+}
+
 /// `POST /orc/v1/cluster/images/adopt`
 pub(crate) async fn adopt_image(call: Call) -> Result<Reply> {
     call.membership

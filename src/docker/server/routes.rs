@@ -145,6 +145,7 @@ pub(crate) static ROUTES: &[Route] = &table! {
     POST "/orc/v1/project-files/volumes/{}" project_files::attach;
     DELETE "/orc/v1/project-files/volumes/{}" project_files::release;
     POST "/orc/v1/cluster/images/adopt" project_files::adopt_image;
+    GET "/orc/v1/cluster/images/platform" project_files::image_platform;
     POST "/orc/v1/cluster/images/sync" project_files::sync_images;
     POST "/orc/v1/volumes/{}/retain" volume_data::retain;
     POST "/orc/v1/replicas" volume_data::create_replica;

@@ -79,6 +79,7 @@ fn task(g: &mut Generator, with_sidecars: bool) -> TaskSpec {
         configs: g.list(file),
         reservation: resources(g),
         constraints: g.list(|g| format!("node.labels.{}=={}", g.word(), g.word())),
+        platforms: Vec::new(),
         spread: g.list(|g| format!("node.labels.{}", g.word())),
         max_per_node: g.pick([0, 1]),
         force_update: g.number(),

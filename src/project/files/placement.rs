@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::model::service::Service;
+use orc_host::platform::runs_on;
 use orc_host::project_files::{PathKind, PathState};
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::swarm::{Availability, NodeState};
@@ -74,10 +75,11 @@ pub(super) fn allowed(
             .values()
             .map(|service| (service, ties(project, service, roots))),
     );
-    let mut constraints = Vec::new();
+    let (mut constraints, mut images) = (Vec::new(), Vec::new());
     while let Some(index) = rest.iter().position(|(_, ties)| !ties.is_disjoint(&group)) {
         let (service, ties) = rest.swap_remove(index);
         group.extend(ties);
+        images.extend(server.platforms.get(&service.name));
         let placement = service
             .deploy
             .iter()
@@ -93,6 +95,7 @@ pub(super) fn allowed(
         if node.state == NodeState::Ready
             && node.spec.availability == Availability::Active
             && !met.contains(&false)
+            && images.iter().all(|one| runs_on(one, &node.architecture))
         {
             nodes.push(server.key(&node.name));
         }

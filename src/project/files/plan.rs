@@ -44,7 +44,12 @@ pub async fn prepare(
         grants::replace_empty_secrets(project);
         return Ok(Transfer::default());
     }
-    let server = Server::observe(session, project, options).await?;
+    let mut server = Server::observe(session, project, options).await?;
+    let mut pairs = server.nodes.windows(2);
+    if pairs.any(|pair| pair[0].architecture != pair[1].architecture) {
+        server.platforms =
+            crate::stack::platforms::of_project(session, project, &server.services).await?;
+    }
     let volumes = server.volume_names();
     let is_in_place = server.is_local && !options.cluster;
     if is_in_place && !volumes.iter().any(|name| names::is_of(project, name)) {

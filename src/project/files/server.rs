@@ -1,6 +1,6 @@
 //! What the daemon, or its cluster, has of a project's files. The daemon's own node has the empty name here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -41,6 +41,8 @@ pub(super) struct Server {
     pub(super) nodes: Vec<Node>,
     pub(super) copies: Vec<ClusterVolume>,
     pub(super) services: Vec<Service>,
+    /// The platforms of each service's image. Only a plan for nodes of several architectures has them.
+    pub(super) platforms: BTreeMap<String, Vec<String>>,
     tasks: Vec<Task>,
 }
 
@@ -75,6 +77,7 @@ impl Server {
             nodes: Vec::new(),
             copies: Vec::new(),
             services: Vec::new(),
+            platforms: BTreeMap::new(),
             tasks: Vec::new(),
         };
         if options.cluster

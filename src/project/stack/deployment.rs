@@ -19,7 +19,7 @@ use orc_ui::progress::Progress;
 use crate::connection::Connection;
 use crate::execute::{Work, ticking};
 use crate::stack::images::{self, Resolve};
-use crate::stack::{credentials, routes, volumes};
+use crate::stack::{credentials, platforms, routes, volumes};
 
 /// How a project becomes a stack.
 #[derive(Debug, Clone)]
@@ -133,6 +133,9 @@ pub(super) async fn desired(
         LocalState::Inactive => Vec::new(),
         _ => membership.nodes().await?,
     };
+    if request.semantics == Semantics::Compose || request.resolve != Resolve::Never {
+        platforms::resolve(work.session, &mut stack, running, &nodes).await?;
+    }
     let drops = request.drop_pins || request.allow_empty_volumes;
     pins::keep(
         &mut stack.services,

@@ -9,6 +9,7 @@ pub(crate) mod events;
 pub(crate) mod follow;
 pub mod images;
 pub mod job;
+pub mod platforms;
 pub(crate) mod release;
 pub mod removal;
 mod routes;

@@ -27,7 +27,7 @@ use crate::files;
 use crate::scoped::check::without_builds;
 use crate::stack::deployment::{self, DeployRequest};
 use crate::stack::images::{self, Resolve};
-use crate::stack::{anonymous, check, routes, volumes};
+use crate::stack::{anonymous, check, platforms, routes, volumes};
 
 /// Whether the daemon is in a cluster.
 pub(crate) async fn has_cluster(work: &Work<'_>) -> Result<bool> {
@@ -86,7 +86,8 @@ pub(crate) async fn plan_images(work: &Work<'_>, wanted: &Up, seen: &Observed) -
             }
         }
     }
-    plan::images(project, seen, &wanted, &available)
+    let plan = |project: &Project| plan::images(project, seen, &wanted, &available);
+    platforms::plan_for_nodes(work, seen, plan).await
 }
 
 async fn images_of_nodes(work: &Work<'_>) -> Result<BTreeSet<String>> {

@@ -23,7 +23,7 @@ use crate::execute::{Target, Work};
 use crate::location::Location;
 use crate::lock::ProjectLock;
 use crate::stack::release::{self, deployed};
-use crate::stack::{anonymous, events, follow, job, removal};
+use crate::stack::{anonymous, events, follow, job, platforms, removal};
 use crate::target::attached::{Attached, Attachment};
 use crate::watch::cluster::OnCluster;
 use crate::watch::runner::{Runner, Watch};
@@ -63,7 +63,10 @@ impl Target for ClusterTarget {
         // The steps of providers and images run here, as they do for a project on the host.
         let local = || plan::plan(project, seen, goal);
         let mut plan = match goal {
-            Goal::Pull(_) | Goal::Build(_) => local(),
+            Goal::Pull(_) | Goal::Build(_) => {
+                platforms::plan_for_nodes(work, seen, |project| plan::plan(project, seen, goal))
+                    .await
+            }
             Goal::Refresh(wanted) => release::plan_images(work, wanted, seen).await,
             Goal::Provide(wanted) => release::plan_providers(work, wanted, seen).await,
             Goal::Up(wanted) => release::plan(work, wanted, seen).await,

@@ -46,6 +46,15 @@ pub async fn at<'a>(
     })
 }
 
+/// `work` on the cluster if its project runs there, so that images are built for the nodes.
+pub async fn for_build(mut work: Work<'_>) -> Work<'_> {
+    let copies = location::find(work.session, &work.project.name).await;
+    if !work.session.is_scoped() && matches!(copies, Ok(Copies::Only(Location::Cluster))) {
+        work.target = implementation(Location::Cluster);
+    }
+    work
+}
+
 /// The project at the `requested` location, or else where it runs. A new project runs on the host.
 pub async fn open<'a>(
     session: &'a dyn Connection,

@@ -87,8 +87,10 @@ pub fn task(pod: &PodTemplateSpec, namespace: &str) -> TaskSpec {
             task,
         })
     });
+    let (constraints, platforms) = placement::constraints(spec, !service.is_empty());
     TaskSpec {
-        constraints: placement::constraints(spec),
+        constraints,
+        platforms,
         spread: placement::spread(spec),
         max_per_node: placement::most(spec),
         force_update: annotation(pod, FORCED)

@@ -4,20 +4,29 @@ use k8s_openapi::api::core::v1::{
     NodeSelectorRequirement, NodeSelectorTerm, PodSpec, TopologySpreadConstraint,
 };
 
+use crate::lower::platforms::split;
+
 const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Constraints: selectors of nodes, and required affinity when it has one term.
-pub(super) fn constraints(spec: &PodSpec) -> Vec<String> {
+/// Constraints: selectors of nodes, and required affinity when it has one term. Then the platforms, which
+/// only the pods of a Swarm service have.
+pub(super) fn constraints(spec: &PodSpec, is_service: bool) -> (Vec<String>, Vec<String>) {
     let selector = spec.node_selector.iter().flatten();
     let mut all: Vec<String> = selector
         .map(|(key, value)| format!("{} == {value}", name(key)))
         .collect();
+    let mut architectures: &[String] = &[];
     if let Some([term]) = required_terms(spec) {
-        let requirements = term.match_expressions.iter().chain(&term.match_fields);
-        all.extend(requirements.flatten().filter_map(constraint));
+        let mut labels = term.match_expressions.as_deref().unwrap_or_default();
+        if is_service {
+            (labels, architectures) = split(labels);
+        }
+        let requirements = labels.iter().chain(term.match_fields.iter().flatten());
+        all.extend(requirements.filter_map(constraint));
     }
-    all
+    let platforms = architectures.iter().map(|one| format!("linux/{one}"));
+    (all, platforms.collect())
 }
 
 fn required_terms(spec: &PodSpec) -> Option<&[NodeSelectorTerm]> {

@@ -13,6 +13,7 @@ mod container;
 pub mod export;
 mod mounts;
 pub mod placement;
+pub mod platforms;
 pub mod ports;
 mod routes;
 mod schedule;

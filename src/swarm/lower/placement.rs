@@ -8,14 +8,14 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use orc_base::{Error, Result};
+use orc_host::platform::architecture;
 use orc_host::swarm::TaskSpec;
 use orc_kube::selector::Labels;
 
 use crate::lower::container::{clamped, if_set};
+use crate::lower::platforms::{self, ARCH, OS};
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
-const OS: &str = "kubernetes.io/os";
-const ARCH: &str = "kubernetes.io/arch";
 const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 
 /// The pod's affinity; `None` when it may run anywhere. `nodes` are names by ids.
@@ -30,6 +30,7 @@ pub fn affinity(task: &TaskSpec, nodes: &BTreeMap<String, String>) -> Result<Opt
     for (key, value) in platform(task.container.platform.as_deref()) {
         labels.push(requirement(key, "In", Some(&value)));
     }
+    labels.extend(platforms::requirements(task)?);
     let term = NodeSelectorTerm {
         match_expressions: if_set(labels),
         match_fields: if_set(fields),
@@ -132,15 +133,6 @@ fn check(key: &str, value: &str) -> Result<(), String> {
     match keys.into_iter().chain(values).next() {
         Some(why) => Err(format!("invalid node label: {why}")),
         None => Ok(()),
-    }
-}
-
-/// Go's word for a processor.
-fn architecture(word: &str) -> &str {
-    match word {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        word => word,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::e2e::cluster::stacks::EXAMPLES_ON_BOTH;
 use crate::e2e::examples::example;
 use crate::e2e::project::{TRANSCRIPTS, transcript};
 
-/// These use only the files or the daemon's images, and never select a target.
+/// These use only the files or the daemon's images, and change nothing on a target.
 const WITHOUT_TARGET: [&str; 9] = [
     "bridge", "build", "config", "graph", "lint", "publish", "pull", "push", "version",
 ];

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::agent::images::ledger::Ledger;
-use crate::agent::images::source::{Others, Source, id_of_build, id_of_digest, sources};
+use crate::agent::images::source::{Others, Source, id_of_build, id_of_digest, is_pulled, sources};
 use crate::agent::parts::Parts;
 
 /// Transfers at the same time, at most.
@@ -141,7 +141,7 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
     let (name, accounts) = (asked.name.as_str(), asked.accounts.as_slice());
     let begun = parts.clock.now();
     let found = here(parts, name).await?;
-    let others = others(parts).await;
+    let others = holders(parts, name).await;
     let mut errors = Vec::new();
     for source in sources(name, &asked.policy, found.as_ref(), &others)? {
         match fetch(parts, name, &source, accounts).await {
@@ -167,7 +167,7 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
     }
     // The node that built it may be down, and the leader's copy has only the ID.
     if found.is_none()
-        && let Some(id) = id_of_build(name, &listed(parts, true).await)
+        && let Some(id) = id_of_build(name, &listed(parts, &nodes(parts).await, true))
     {
         let by_id = Asked {
             name: id.clone(),
@@ -189,25 +189,40 @@ async fn bring(parts: &Parts, asked: &Asked) -> Result<Got> {
 
 /// What the other nodes say that they have. Nobody is known to have anything when the cluster cannot be asked.
 pub(super) async fn others(parts: &Parts) -> Others {
-    listed(parts, false).await
+    listed(parts, &nodes(parts).await, false)
 }
 
-/// The images of the other nodes that are `down`, or of those that are not.
-async fn listed(parts: &Parts, down: bool) -> Others {
+/// Those of [`others`] that may be asked for `name`. Each node has only its own platform of a registry image.
+async fn holders(parts: &Parts, name: &str) -> Others {
+    let mut nodes = nodes(parts).await;
+    let all = [false, true].map(|down| listed(parts, &nodes, down));
+    if all.iter().any(|others| is_pulled(name, others)) {
+        let architecture =
+            |node: &orc_kube::Object| node.get(&["status", "nodeInfo", "architecture"]).clone();
+        let own = nodes.iter().find(|node| node.name() == parts.node);
+        let own = own.map(architecture).filter(|own| !own.is_null());
+        nodes.retain(|node| own.as_ref().is_none_or(|own| *own == architecture(node)));
+    }
+    listed(parts, &nodes, false)
+}
+
+async fn nodes(parts: &Parts) -> Vec<orc_kube::Object> {
     let options = ListOptions {
         version: "0".to_owned(),
         ..ListOptions::default()
     };
-    let Ok(list) = parts.objects.list(&Scope::all(&NODE), &options).await else {
-        return Others::new();
-    };
+    let list = parts.objects.list(&Scope::all(&NODE), &options).await;
+    list.map(|list| list.items).unwrap_or_default()
+}
+
+/// The images of the other nodes that are `down`, or of those that are not.
+fn listed(parts: &Parts, nodes: &[orc_kube::Object], down: bool) -> Others {
     // A request to a node that is down would have to time out first.
     let is_down = |node: &orc_kube::Object| {
         let mut conditions = node.list(&["status", "conditions"]).iter();
         conditions.any(|one| one["type"] == "Ready" && one["status"] == "Unknown")
     };
-    let others = list
-        .items
+    let others = nodes
         .iter()
         .filter(|node| node.name() != parts.node && is_down(node) == down);
     let mut others: Others = others

@@ -64,6 +64,18 @@ pub(crate) fn sources(
     }
 }
 
+/// Whether another node has `wanted` from a registry. An ID names one image, whoever has it.
+pub(crate) fn is_pulled(wanted: &str, others: &Others) -> bool {
+    let name = normalize(wanted);
+    let mut images = others.iter().flat_map(|(_, images)| images);
+    wanted.contains('@')
+        || !is_cluster_image(wanted)
+            && images.any(|names| {
+                names.iter().any(|one| normalize(one) == name)
+                    && names.iter().any(|one| one.contains('@'))
+            })
+}
+
 /// The ID of the image that another node pulled by the digest in `wanted`.
 pub(crate) fn id_of_digest<'a>(wanted: &str, others: &'a Others) -> Option<&'a String> {
     let digest = &wanted[wanted.find('@')?..];

@@ -140,7 +140,7 @@ fn labels(shared: &Shared, seen: &Seen, node: &Value) -> Option<Value> {
     let wanted = [
         (
             "kubernetes.io/arch",
-            status::architecture(&seen.info.architecture),
+            orc_host::platform::architecture(&seen.info.architecture),
         ),
         ("kubernetes.io/os", "linux"),
         ("kubernetes.io/hostname", &shared.parts.node),

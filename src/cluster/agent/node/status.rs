@@ -4,6 +4,7 @@
 
 use orc_base::Time;
 use orc_host::image::Image;
+use orc_host::platform::architecture;
 use orc_host::system::Info;
 use orc_kube::{Quantity, seconds};
 use serde_json::{Map, Value, json};
@@ -87,15 +88,6 @@ pub(crate) fn status(seen: &Seen, parts: &Parts, old: &Value, now: Time) -> Valu
 fn image(image: &Image) -> Value {
     let names = image.digests.iter().chain(&image.tags).chain([&image.id]);
     json!({ "names": names.collect::<Vec<_>>(), "sizeBytes": image.size_bytes })
-}
-
-/// Go's word for a processor, which is Kubernetes' too.
-pub(crate) fn architecture(name: &str) -> &str {
-    match name {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 fn conditions(seen: &Seen, old: &Value, now: Time) -> Vec<Value> {

@@ -2,12 +2,12 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
-use orc_host::swarm::SourceKind;
+use orc_host::swarm::{ServiceSpec, SourceKind};
 use orc_kube::Object;
 use orc_swarm::extras::Extras;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, EXTRAS, RELOCATING};
-use orc_swarm::lower::{check::check, lower};
+use orc_swarm::lower::{check::check, lower, placement};
 use orc_swarm::references::{Network, References, SourceObject};
 
 use crate::swarm::applied::Applied;
@@ -73,4 +73,19 @@ fn a_relocating_pod_keeps_its_annotation() {
     assert!(crate::control::pods::is_relocating(&pod));
     let since = &pod.metadata.annotations.unwrap()[RELOCATING];
     assert_eq!(since.parse::<Time>().unwrap().to_string(), *since);
+}
+
+#[test]
+fn stored_platforms_become_node_affinity() {
+    let stored = include_str!("../../../../tests/fixtures/optional-members/platforms.json");
+    let spec: ServiceSpec = serde_json::from_str(stored).unwrap();
+    let affinity = placement::affinity(&spec.task, &Default::default()).unwrap();
+    let required = &serde_json::to_value(affinity).unwrap()["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    assert_eq!(
+        required["nodeSelectorTerms"][0]["matchExpressions"],
+        serde_json::json!([
+            { "key": "kubernetes.io/os", "operator": "In", "values": ["linux"] },
+            { "key": "kubernetes.io/arch", "operator": "In", "values": ["arm64", "s390x"] },
+        ])
+    );
 }

@@ -101,6 +101,7 @@ fn much() -> ServiceSpec {
                 ..Resources::default()
             },
             constraints: words(&["node.role==manager"]),
+            platforms: Vec::new(),
             spread: words(&["node.labels.z"]),
             max_per_node: 2,
             force_update: 0,

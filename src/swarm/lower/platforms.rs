@@ -1,0 +1,57 @@
+//! The platforms of a task's images as node affinity: always the last two requirements of its term.
+
+use k8s_openapi::api::core::v1::NodeSelectorRequirement;
+use orc_base::{Error, Result};
+use orc_host::platform::node_architectures;
+use orc_host::swarm::TaskSpec;
+
+/// The label with a node's operating system.
+pub const OS: &str = "kubernetes.io/os";
+/// The label with a node's architecture.
+pub const ARCH: &str = "kubernetes.io/arch";
+
+/// Selects the nodes that run all images of a task. `Invalid` if there can be no such node.
+pub(super) fn requirements(task: &TaskSpec) -> Result<Vec<NodeSelectorRequirement>> {
+    let all = || std::iter::once(task).chain(task.beside.iter().map(|one| &one.task));
+    let common = all()
+        .filter_map(|one| node_architectures(&one.platforms))
+        .reduce(|mut common, next| {
+            common.retain(|one| next.contains(one));
+            common
+        });
+    let Some(common) = common else {
+        return Ok(Vec::new());
+    };
+    if common.is_empty() {
+        let images = all().filter(|one| !one.platforms.is_empty()).map(|one| {
+            format!(
+                "{} is for {}",
+                one.container.image,
+                one.platforms.join(", ")
+            )
+        });
+        return Err(Error::invalid(format!(
+            "no Linux node can run the images of a task: {}",
+            Vec::from_iter(images).join("; ")
+        )));
+    }
+    let one_of = |key: &str, values: &[&str]| NodeSelectorRequirement {
+        key: key.to_owned(),
+        operator: "In".to_owned(),
+        values: Some(values.iter().copied().map(str::to_owned).collect()),
+    };
+    Ok(vec![one_of(OS, &["linux"]), one_of(ARCH, &common)])
+}
+
+/// Splits the requirements of a task into its constraints and the architectures that run its images.
+pub fn split(all: &[NodeSelectorRequirement]) -> (&[NodeSelectorRequirement], &[String]) {
+    let is = |one: &NodeSelectorRequirement, key: &str| one.key == key && one.operator == "In";
+    match all {
+        [constraints @ .., os, arch]
+            if is(os, OS) && os.values.iter().flatten().eq(["linux"]) && is(arch, ARCH) =>
+        {
+            (constraints, arch.values.as_deref().unwrap_or_default())
+        }
+        _ => (all, &[]),
+    }
+}
