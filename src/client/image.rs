@@ -105,15 +105,30 @@ fn fits(name: &str, image: &Image, wanted: &[Platform]) -> Result<()> {
     }
 }
 
+/// Parses a platform for a daemon of this architecture, which `linux` alone stands for.
+pub(crate) fn parse_platform(text: &str, architecture: &str) -> Result<Platform> {
+    if text == "linux" {
+        Ok(Platform::new(text, architecture, ""))
+    } else {
+        text.parse()
+    }
+}
+
 /// `NotFound` if one of the images has none of the `platforms`. Images that do not exist are skipped.
 pub async fn check_platform(
     host: &dyn Host,
     images: &[String],
     platforms: &[String],
 ) -> Result<()> {
-    let wanted = platforms.iter().map(|text| text.parse());
+    if platforms.is_empty() {
+        return Ok(());
+    }
+    let architecture = host.info().await?.architecture;
+    let wanted = platforms
+        .iter()
+        .map(|text| parse_platform(text, &architecture));
     let wanted: Vec<Platform> = wanted.collect::<Result<_>>()?;
-    for name in images.iter().filter(|_| !wanted.is_empty()) {
+    for name in images {
         match host.inspect_image(name).await {
             Ok(image) => fits(name, &image, &wanted)?,
             Err(error) if error.kind() == Kind::NotFound => {}

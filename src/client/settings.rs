@@ -43,10 +43,14 @@ impl Settings for UserSettings {
         credentials(image).await
     }
 
-    async fn build_credentials(&self, spec: &BuildSpec) -> BTreeMap<String, Credentials> {
+    async fn build_credentials(
+        &self,
+        spec: &BuildSpec,
+        architecture: &str,
+    ) -> BTreeMap<String, Credentials> {
         let (named, from_dockerfile) = (
             base_images::in_options(spec),
-            base_images::in_dockerfile(spec),
+            base_images::in_dockerfile(spec, architecture),
         );
         let images = named.iter().chain(from_dockerfile.iter().flatten());
         let mut registries: BTreeSet<_> = images.filter_map(|image| registry_of(image)).collect();

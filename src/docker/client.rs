@@ -738,7 +738,8 @@ impl orc_host::Images for Client {
     }
 
     async fn build_image(&self, mut request: BuildRequest) -> Result<Stream<BuildEvent>> {
-        request.spec = self.settings.build(request.spec).await;
+        let architecture = orc_host::System::info(self).await?.architecture;
+        request.spec = self.settings.build(request.spec, &architecture).await;
         match self.build_hook {
             Some(hook) => hook(self.clone(), request).await,
             None => self.send_build(request).await,

@@ -31,9 +31,9 @@ pub(crate) fn in_options(spec: &BuildSpec) -> Vec<String> {
     names
 }
 
-/// The images that the builder's planner finds. `None` if the client cannot read the Dockerfile,
-/// as with an archive or a remote context.
-pub(crate) fn in_dockerfile(spec: &BuildSpec) -> Option<Vec<String>> {
+/// The images that the builder's planner finds on a daemon of this architecture. `None` if the client
+/// cannot read the Dockerfile, as with an archive or a remote context.
+pub(crate) fn in_dockerfile(spec: &BuildSpec, architecture: &str) -> Option<Vec<String>> {
     let bytes = match (&spec.dockerfile, &spec.context) {
         (DockerfileSource::Text { text, .. }, _) => text.clone().into_bytes(),
         (DockerfileSource::Path(file), ContextSource::Directory { path, .. }) => {
@@ -43,21 +43,24 @@ pub(crate) fn in_dockerfile(spec: &BuildSpec) -> Option<Vec<String>> {
         }
         _ => return None,
     };
-    let options = PlanOptions {
-        target: spec.target.clone(),
-        all_stages: spec.check && spec.target.is_none(),
-        args: spec.args.clone(),
-        platform: spec.platform.as_ref().and_then(|text| text.parse().ok()),
-        contexts: spec.contexts.keys().cloned().collect(),
-        ..PlanOptions::new(Platform::host())
-    };
     let dockerfile = Dockerfile::parse("Dockerfile", &bytes).ok()?;
-    let sources = make::wanted(&dockerfile, &options, &Default::default()).ok()?;
-    let images = sources.into_keys().filter_map(|source| match source {
-        Source::Image { reference, .. } => Some(reference),
-        Source::Context(_) => None,
-    });
-    Some(images.collect())
+    let mut images = Vec::new();
+    for platform in spec.platform.as_deref().unwrap_or_default().split(',') {
+        let options = PlanOptions {
+            target: spec.target.clone(),
+            all_stages: spec.check && spec.target.is_none(),
+            args: spec.args.clone(),
+            platform: crate::image::parse_platform(platform, architecture).ok(),
+            contexts: spec.contexts.keys().cloned().collect(),
+            ..PlanOptions::new(Platform::new("linux", architecture, ""))
+        };
+        let sources = make::wanted(&dockerfile, &options, &Default::default()).ok()?;
+        images.extend(sources.into_keys().filter_map(|source| match source {
+            Source::Image { reference, .. } => Some(reference),
+            Source::Context(_) => None,
+        }));
+    }
+    Some(images)
 }
 
 #[cfg(test)]
@@ -79,11 +82,27 @@ mod tests {
             cache_to: vec!["type=registry,ref=e.example/cache".into()],
             ..BuildSpec::default()
         };
-        let found = in_dockerfile(&spec).unwrap();
+        let found = in_dockerfile(&spec, "x86_64").unwrap();
         assert_eq!(
             found,
             ["a.example/base", "b.example/tool", "c.example/data"]
         );
         assert_eq!(in_options(&spec), ["d.example/cache", "e.example/cache"]);
+    }
+
+    #[test]
+    fn plans_for_the_daemon_and_for_each_platform() {
+        let mut spec = BuildSpec {
+            dockerfile: DockerfileSource::Text {
+                name: "Dockerfile".into(),
+                text: "FROM ${BUILDARCH}.example/${TARGETARCH}\n".into(),
+                ignore: None,
+            },
+            ..BuildSpec::default()
+        };
+        let found = |spec: &BuildSpec| in_dockerfile(spec, "s390x").unwrap();
+        assert_eq!(found(&spec), ["s390x.example/s390x"]);
+        spec.platform = Some("linux,linux/arm64".into());
+        assert_eq!(found(&spec), ["s390x.example/s390x", "s390x.example/arm64"]);
     }
 }

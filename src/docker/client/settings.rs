@@ -24,8 +24,12 @@ pub trait Settings: Send + Sync {
         None
     }
 
-    /// The stored credentials that a build may need, by registry.
-    async fn build_credentials(&self, _spec: &BuildSpec) -> BTreeMap<String, Credentials> {
+    /// The stored credentials that a build on a daemon of this architecture may need, by registry.
+    async fn build_credentials(
+        &self,
+        _spec: &BuildSpec,
+        _architecture: &str,
+    ) -> BTreeMap<String, Credentials> {
         BTreeMap::new()
     }
 
@@ -89,12 +93,12 @@ impl dyn Settings {
         spec
     }
 
-    pub(super) async fn build(&self, mut spec: BuildSpec) -> BuildSpec {
+    pub(super) async fn build(&self, mut spec: BuildSpec, architecture: &str) -> BuildSpec {
         // The builder treats both spellings of a proxy argument as one.
         let mut variables = self.proxy_variables();
         variables.retain(|(name, _)| !spec.args.keys().any(|arg| arg.eq_ignore_ascii_case(name)));
         spec.args.extend(variables);
-        for (registry, credentials) in self.build_credentials(&spec).await {
+        for (registry, credentials) in self.build_credentials(&spec, architecture).await {
             spec.credentials.entry(registry).or_insert(credentials);
         }
         spec
