@@ -230,6 +230,10 @@ impl Machine for Daemon {
         self.listen.ports()
     }
 
+    fn address(&self) -> IpAddr {
+        self.listen.address.unwrap_or([0, 0, 0, 0].into())
+    }
+
     async fn blocked_ports(&self, ports: &[u16]) -> Result<Vec<u16>> {
         let address = self.listen.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         self.engine.blocked_listeners(address, ports).await

@@ -6,6 +6,7 @@
 mod address;
 mod attach;
 pub(crate) mod connection;
+mod forward;
 mod health;
 mod ingress;
 pub mod inspect;

@@ -21,6 +21,7 @@ use tokio::net::TcpStream;
 
 use crate::client::Client;
 use crate::client::connection::whole;
+use crate::forward::splice;
 
 const DAEMON: &str = "orc:0";
 const MAX_STREAMS: u32 = 1000;
@@ -130,7 +131,7 @@ async fn accept(request: Request<Incoming>, daemon: &Client) -> Result<()> {
     };
     tokio::spawn(async move {
         if let Ok(client) = hyper::upgrade::on(request).await
-            && let Err(error) = relay(TokioIo::new(client), server).await
+            && let Err(error) = splice(TokioIo::new(client), server).await
         {
             tracing::debug!(%error, "tunneled connection failed");
         }

@@ -19,6 +19,7 @@ pub mod execute;
 pub mod files;
 pub mod follow;
 pub mod foreground;
+pub mod forward;
 mod handover;
 mod hook_output;
 mod journal;

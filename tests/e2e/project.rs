@@ -136,6 +136,7 @@ transcripts! {
     schedule: host, cluster;
     canary: host, cluster;
     urls: host, cluster;
+    forward: host, cluster;
     platforms: cluster;
     recovery: host;
     stored_labels: cluster;

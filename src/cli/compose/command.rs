@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use orc_client::exit::{Outcome, or_interrupted};
 
 use crate::compose::{
-    alpha, bridge, build, config, copy, down, exec, graph, history, lifecycle, lint, list, logs,
-    pause, plan, publish, pull, push, rollback, run, status, up, watch,
+    alpha, bridge, build, config, copy, down, exec, forward, graph, history, lifecycle, lint, list,
+    logs, pause, plan, publish, pull, push, rollback, run, status, up, watch,
 };
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -89,6 +89,8 @@ enum Verb {
     Volumes(list::Volumes),
     /// Print the host address of a service's published port
     Port(status::PortOf),
+    /// Forward the project's published ports and routes to localhost
+    Forward(forward::Forward),
     /// Show the processes running in the project's containers
     Top(status::Top),
     /// Show CPU, memory and other resource usage of the project's containers
@@ -181,6 +183,7 @@ impl Compose {
             Verb::Images(verb) => verb.run(session, &project).await,
             Verb::Volumes(verb) => verb.run(session, &project).await,
             Verb::Port(verb) => verb.run(session, &project).await,
+            Verb::Forward(verb) => verb.run(session, &project).await,
             Verb::Top(verb) => verb.run(session, &project).await,
             Verb::Stats(verb) => verb.run(session, &project).await,
             Verb::Events(verb) => verb.run(session, &project).await,

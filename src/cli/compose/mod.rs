@@ -8,6 +8,7 @@ pub(crate) mod config;
 pub(crate) mod copy;
 pub(crate) mod down;
 pub(crate) mod exec;
+pub(crate) mod forward;
 pub(crate) mod generate;
 pub(crate) mod graph;
 pub(crate) mod history;

@@ -100,7 +100,7 @@ pub(crate) fn reply(upgrade: Option<OnUpgrade>, body: Incoming, stdio: Stdio) ->
     reply
 }
 
-fn switching(media_type: &'static str) -> Reply {
+pub(crate) fn switching(media_type: &'static str) -> Reply {
     let mut reply = reply::empty(StatusCode::SWITCHING_PROTOCOLS);
     let headers = reply.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));

@@ -18,6 +18,7 @@ pub(crate) mod disk;
 pub(crate) mod dispatch;
 pub(crate) mod elsewhere;
 pub(crate) mod execs;
+mod forward;
 mod health;
 pub(crate) mod hijack;
 pub(crate) mod images;

@@ -5,9 +5,9 @@
 use crate::server::route::Route;
 use crate::server::sources::{Configs, Secrets};
 use crate::server::{
-    archive, builds, cluster_projects, cluster_volumes, clusters, containers, disk, execs, images,
-    ingress, networks, nodes, output, plugins, registries, services, sources, stats, storage,
-    system, tasks, telemetry, transfers, volume_data, volumes,
+    archive, builds, cluster_projects, cluster_volumes, clusters, containers, disk, execs, forward,
+    images, ingress, networks, nodes, output, plugins, registries, services, sources, stats,
+    storage, system, tasks, telemetry, transfers, volume_data, volumes,
 };
 use crate::server::{buildkit, health, project_files};
 
@@ -59,6 +59,8 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/artifact" registries::pull_artifact;
     POST "/orc/artifact" registries::push_artifact;
     POST "/orc/registry" registries::serve;
+    GET "/orc/v1/compose/{}/forward" forward::list;
+    POST "/orc/v1/compose/{}/forward" forward::connect;
     GET "/orc/v1/compose/{}/handover" storage::handover;
     PUT "/orc/v1/compose/{}/handover" storage::set_handover;
     GET "/orc/v1/compose/{}/history" storage::history;

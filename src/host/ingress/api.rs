@@ -37,6 +37,9 @@ pub trait LocalIngress: Ingress {
         stop: futures_util::future::BoxFuture<'_, Result<()>>,
     ) -> Result<()>;
 
+    /// Where the proxy listens for HTTP and for HTTPS.
+    fn addresses(&self) -> [std::net::SocketAddr; 2];
+
     /// The metrics of the routes, in the Prometheus text format.
     async fn metrics(&self) -> String;
 

@@ -188,6 +188,11 @@ impl LocalIngress for HostIngress {
         self.machine.blocked_ports(&ports[..count]).await
     }
 
+    fn addresses(&self) -> [std::net::SocketAddr; 2] {
+        let ip = self.machine.address();
+        self.machine.ports().map(|port| (ip, port).into())
+    }
+
     async fn metrics(&self) -> String {
         self.control.metrics().await.unwrap_or_default()
     }

@@ -23,6 +23,9 @@ pub trait Machine: Send + Sync {
     /// The proxy's ports for HTTP and HTTPS.
     fn ports(&self) -> [u16; 2];
 
+    /// The address on which the proxy listens; unspecified for all.
+    fn address(&self) -> std::net::IpAddr;
+
     /// Those of the proxy's `ports` that ufw closes to other hosts.
     async fn blocked_ports(&self, ports: &[u16]) -> Result<Vec<u16>>;
 

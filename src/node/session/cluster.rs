@@ -152,6 +152,11 @@ restricted! {
         stop.await
     }
 
+    // A namespace's user cannot forward, and nothing listens on port 0.
+    fn addresses(&self) -> [std::net::SocketAddr; 2] {
+        [([127, 0, 0, 1], 0).into(); 2]
+    }
+
     async fn metrics(&self) -> String {
         String::new()
     }

@@ -1,0 +1,63 @@
+//! Connections to a Compose project's ports through the API, for `orc compose forward`.
+//!
+//! A client names a port of the project, never an address: the daemon connects only to what it publishes itself.
+
+use std::collections::BTreeMap;
+
+use orc_base::Result;
+use orc_host::sandbox::Connection;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncWriteExt, copy, split};
+
+/// The pattern of both routes: `GET` lists the ports, and `POST` connects to one.
+pub(crate) const ROUTE: &str = "/orc/v1/compose/{}/forward";
+
+/// The published ports of each service of a project.
+pub type Ports = BTreeMap<String, Vec<Published>>;
+
+/// A published port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Published {
+    /// The port on the server.
+    pub published: u16,
+    /// The container's port.
+    pub target: u16,
+    /// Whether it is a UDP port, which cannot be forwarded.
+    pub udp: bool,
+}
+
+/// What a forwarded connection leads to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Destination {
+    /// A published port. After a redeploy, one of its two numbers is enough to find it.
+    Port {
+        /// The service's name in the project.
+        service: String,
+        /// The port.
+        port: Published,
+    },
+    /// The HTTP port of the proxy that serves routes.
+    Http,
+    /// Its HTTPS port.
+    Https,
+}
+
+/// Copies both directions until both have ended, and passes each end of file on.
+///
+/// Unlike `copy_bidirectional`, it delivers the response of a server that closes before it has read everything.
+pub async fn splice(client: impl Connection, server: impl Connection) -> Result<()> {
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_server, mut to_server) = split(server);
+    let send = async {
+        let _ = copy(&mut from_client, &mut to_server).await;
+        let _ = to_server.shutdown().await;
+        Ok(())
+    };
+    let receive = async {
+        copy(&mut from_server, &mut to_client).await?;
+        to_client.shutdown().await
+    };
+    tokio::try_join!(send, receive)?;
+    Ok(())
+}

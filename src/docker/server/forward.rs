@@ -1,0 +1,184 @@
+//! The daemon's side of [`crate::forward`]. Each connection looks its port up again, so it follows a redeploy.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use orc_base::{Context, Error, Result};
+use orc_host::container::ContainerFilter;
+use orc_host::network::Protocol;
+use orc_host::origin::{PROJECT_LABELS, SERVICE_LABELS};
+use orc_host::swarm::{LocalState, STACK, ServicePort, TaskState};
+use tokio::net::TcpStream;
+
+use crate::convert::unsupported::printable;
+use crate::forward::{Destination, Ports, Published, splice};
+use crate::server::call::Call;
+use crate::server::hijack;
+use crate::server::reply::{self, Reply};
+use crate::stream::RAW;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const ONE_OFF: &str = "com.docker.compose.oneoff";
+
+/// By service, each port with the address at which this host reaches it. The loopback of another node has none.
+type Endpoints = BTreeMap<String, Vec<(Published, Option<IpAddr>)>>;
+
+/// `GET /orc/v1/compose/{project}/forward`
+pub(crate) async fn list(call: Call) -> Result<Reply> {
+    let mut ports = Ports::new();
+    for (service, endpoints) in endpoints(&call).await? {
+        let mut own = Vec::from_iter(endpoints.into_iter().map(|(port, _)| port));
+        own.sort();
+        own.dedup();
+        ports.insert(service, own);
+    }
+    reply::ok(&ports)
+}
+
+/// `POST /orc/v1/compose/{project}/forward`. It never answers 404, which stands for an earlier release.
+pub(crate) async fn connect(mut call: Call) -> Result<Reply> {
+    let destination = call.json().await?;
+    let upgrade = call.upgrade.take();
+    let upgrade = upgrade.ok_or_else(|| Error::invalid("the request needs `Upgrade: tcp`"))?;
+    let mut address = address(&call, &destination).await?;
+    match address.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+        _ => {}
+    }
+    let server = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+        .await
+        .unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
+        .map_err(|error| Error::unavailable(error.to_string()))
+        .context(|| format!("connect to {address} on the server"))?;
+    server.set_nodelay(true)?;
+    tokio::spawn(async move {
+        if let Ok(client) = upgrade.await
+            && let Err(error) = splice(TokioIo::new(client), server).await
+        {
+            tracing::debug!(%error, "forwarded connection failed");
+        }
+    });
+    Ok(hijack::switching(RAW))
+}
+
+async fn address(call: &Call, destination: &Destination) -> Result<SocketAddr> {
+    let proxy = |index: usize| {
+        let missing = || Error::unsupported("this server does not support routes");
+        Ok(call.ingress.as_ref().ok_or_else(missing)?.addresses()[index])
+    };
+    let (service, wanted) = match destination {
+        Destination::Http => return proxy(0),
+        Destination::Https => return proxy(1),
+        Destination::Port { service, port } => (service, port),
+    };
+    let own = endpoints(call).await?.remove(service).unwrap_or_default();
+    let matches = |port: &Published| {
+        (
+            port.published == wanted.published,
+            port.target == wanted.target,
+        )
+    };
+    let best = own
+        .into_iter()
+        .filter(|(port, _)| !port.udp && matches(port) != (false, false))
+        .max_by_key(|(port, ip)| {
+            (
+                ip.is_some(),
+                matches(port),
+                ip.is_some_and(|ip| ip.is_ipv4()),
+            )
+        });
+    let (service, target) = (printable(service), wanted.target);
+    match best {
+        Some((port, Some(ip))) => Ok((ip, port.published).into()),
+        Some((_, None)) => Err(Error::unavailable(format!(
+            "service {service} publishes port {target} only on the loopback of another node: remove `mode: host`"
+        ))),
+        None => Err(Error::unavailable(format!(
+            "service {service} is not running, or does not publish TCP port {target}"
+        ))),
+    }
+}
+
+fn published(published: u16, target: u16, protocol: Protocol) -> Published {
+    Published {
+        published,
+        target,
+        udp: protocol != Protocol::Tcp,
+    }
+}
+
+/// As for Compose commands, a project that is in both places is that of the host.
+async fn endpoints(call: &Call) -> Result<Endpoints> {
+    let filter = ContainerFilter::labelled(PROJECT_LABELS[0], &call.name);
+    let mut all = Endpoints::new();
+    for container in call.host.list_containers(&filter).await? {
+        let is_one_off = container
+            .labels
+            .get(ONE_OFF)
+            .is_some_and(|text| text == "True");
+        if let Some(service) = container.labels.get(SERVICE_LABELS[0])
+            && container.spec.sandbox.is_none()
+            && !is_one_off
+        {
+            let ports = container.published.iter().map(|one| {
+                let port = published(one.host_port, one.port.number, one.port.protocol);
+                (port, Some(one.host_ip))
+            });
+            all.entry(service.clone()).or_default().extend(ports);
+        }
+    }
+    if all.is_empty()
+        && let LocalState::Active(own) = call.membership.state().await?
+        && own.is_manager
+    {
+        return on_cluster(call, &own.id).await;
+    }
+    Ok(all)
+}
+
+async fn on_cluster(call: &Call, own_node: &str) -> Result<Endpoints> {
+    let (cluster, prefix) = (call.membership.services().await?, format!("{}_", call.name));
+    let mut services = cluster.list_services().await?;
+    services.retain(|service| service.spec.labels.get(STACK) == Some(&call.name));
+    let (mut tasks, mut nodes) = (Vec::new(), Vec::new());
+    if services
+        .iter()
+        .flat_map(|one| &one.spec.ports)
+        .any(|port| port.on_host)
+    {
+        (tasks, nodes) = tokio::try_join!(cluster.list_tasks(), call.membership.nodes())?;
+    }
+    let loopback = Some(IpAddr::from(Ipv4Addr::LOCALHOST));
+    let at =
+        |port: &ServicePort, ip| Some((published(port.published?, port.target, port.protocol), ip));
+    let mut all = Endpoints::new();
+    for service in &services {
+        let Some(name) = service.spec.name.strip_prefix(&prefix) else {
+            continue;
+        };
+        let own = all.entry(name.to_owned()).or_default();
+        let everywhere = service.ports.iter().filter(|port| !port.on_host);
+        own.extend(everywhere.filter_map(|port| at(port, loopback)));
+        for task in tasks
+            .iter()
+            .filter(|task| task.service == service.id && task.state == TaskState::Running)
+        {
+            let node = nodes.iter().find(|node| node.id == task.node);
+            own.extend(task.ports.iter().filter_map(|port| {
+                if task.node == own_node {
+                    return at(port, loopback);
+                }
+                at(
+                    port,
+                    node.and_then(|node| node.address)
+                        .filter(|_| !port.loopback),
+                )
+            }));
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,259 @@
+//! `compose forward`: listens locally for a project's published ports and routes, and carries each connection
+//! through the daemon's API.
+//!
+//! A listener stays for the life of the command, so an address that was printed outlasts a redeploy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use orc_base::{Context, Error, Kind, Result, server};
+use orc_docker::Client;
+use orc_docker::forward::{Destination, Ports, Published, splice};
+use orc_ui::{escape, out};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::connection::Connection;
+use crate::routes;
+use crate::scoped::check::needs_socket;
+
+/// How often the project is checked for new ports and routes.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A published range can have thousands of ports, and macOS gives a process 256 descriptors by default.
+const MAX_LISTENERS: usize = 128;
+/// For each listener; further clients wait in its backlog.
+const MAX_CONNECTIONS: usize = 512;
+/// Added to a privileged port that cannot be opened: 80 becomes 8080, and 443 becomes 8443.
+const UNPRIVILEGED_OFFSET: u16 = 8000;
+const FIRST_UNPRIVILEGED: u16 = 1024;
+/// Windows takes seconds to report a closed port, but every system accepts a local connection at once.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Forwards the ports and routes of `services`, or of all, until it is dropped.
+pub async fn run(
+    session: &dyn Connection,
+    client: &Client,
+    project: &str,
+    services: &[String],
+    address: IpAddr,
+) -> Result<Infallible> {
+    needs_socket(session, "`forward`")?;
+    let mut forwarder = Forwarder {
+        client,
+        project,
+        services,
+        address,
+        listeners: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        printed: BTreeSet::new(),
+    };
+    forwarder.update().await.map_err(|error| match error.kind() {
+        Kind::Unsupported => Error::unsupported(
+            "the daemon is too old for `compose forward`: upgrade orc on its host, and run `orc daemon restart` there",
+        ),
+        _ => error,
+    })?;
+    if forwarder.listeners.is_empty() {
+        let what = match services {
+            [] => format!("project {project}"),
+            _ => format!("{} of project {project}", services.join(", ")),
+        };
+        return Err(Error::not_found(format!(
+            "nothing to forward for {what}: no running service has a published TCP port or a route; see `orc compose ps`"
+        )));
+    }
+    out::note("Forwarding; press Ctrl-C to stop");
+    let mut is_reachable = true;
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let updated = forwarder.update().await;
+        if is_reachable && let Err(error) = &updated {
+            out::warning(&format!("{error}; retrying"));
+        }
+        is_reachable = updated.is_ok();
+    }
+}
+
+struct Forwarder<'a> {
+    client: &'a Client,
+    project: &'a str,
+    services: &'a [String],
+    address: IpAddr,
+    /// The local port of each destination.
+    listeners: BTreeMap<Destination, u16>,
+    tasks: JoinSet<()>,
+    /// The lines and warnings so far, none of which is repeated.
+    printed: BTreeSet<String>,
+}
+
+impl Forwarder<'_> {
+    /// Opens the listeners that are missing, and prints what is new.
+    async fn update(&mut self) -> Result<()> {
+        let mut ports = self.client.project_ports(self.project).await?;
+        ports.retain(|service, _| self.services.is_empty() || self.services.contains(service));
+        let names = Vec::from_iter(ports.keys().map(String::as_str));
+        let routes = routes::of_project(self.client, self.project, &names).await?;
+        // Privileged ports and routes come last, so that their substitutes take no other port's number.
+        let all = ports
+            .iter()
+            .flat_map(|(service, own)| own.iter().map(move |port| (service, *port)));
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(|(_, port)| port.published < FIRST_UNPRIVILEGED);
+        for (service, port) in all {
+            let Published {
+                published,
+                target,
+                udp,
+            } = port;
+            if udp {
+                self.warn(format!("UDP ports of service {service} are not forwarded"));
+            } else if !self.is_served(service, port, &ports) {
+                let destination = Destination::Port {
+                    service: service.clone(),
+                    port,
+                };
+                if let Some(local) = self.listen(destination, published).await? {
+                    let local = SocketAddr::new(self.address, local);
+                    self.print(format!(
+                        "{service}  tcp://{local} (container port {target})"
+                    ));
+                }
+            }
+        }
+        for (service, routes) in &routes {
+            for (url, _) in &routes.urls {
+                self.route(service, url).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a listener leads to this port, perhaps under the number that it had before a redeploy.
+    fn is_served(&self, service: &str, port: Published, ports: &Ports) -> bool {
+        let is_current = |old: &Published| {
+            ports[service]
+                .iter()
+                .any(|one| !one.udp && one.published == old.published)
+        };
+        self.listeners.keys().any(|destination| {
+            matches!(destination, Destination::Port { service: own, port: old }
+                if own == service
+                    && (old.published == port.published || old.target == port.target && !is_current(old)))
+        })
+    }
+
+    async fn route(&mut self, service: &str, url: &str) -> Result<()> {
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
+        let (destination, default) = match scheme {
+            "https" => (Destination::Https, 443),
+            _ => (Destination::Http, 80),
+        };
+        let Some(local) = self
+            .listen(destination, port.parse().unwrap_or(default))
+            .await?
+        else {
+            return Ok(());
+        };
+        let port = if local == default {
+            String::new()
+        } else {
+            format!(":{local}")
+        };
+        // RFC 6761, section 6.3: only these names resolve to loopback by themselves.
+        let hint = if host == "localhost" || host.ends_with(".localhost") {
+            String::new()
+        } else {
+            format!(" ({host} must resolve to {})", self.address)
+        };
+        self.print(format!("{service}  {scheme}://{host}{port}{path}{hint}"));
+        Ok(())
+    }
+
+    /// The local port of a destination, which is opened if need be. `None` beyond [`MAX_LISTENERS`].
+    async fn listen(&mut self, destination: Destination, wanted: u16) -> Result<Option<u16>> {
+        if let Some(local) = self.listeners.get(&destination) {
+            return Ok(Some(*local));
+        }
+        let is_port = matches!(destination, Destination::Port { .. });
+        if is_port && self.listeners.len() >= MAX_LISTENERS {
+            self.warn(format!(
+                "only {MAX_LISTENERS} ports are forwarded: name the services that you need"
+            ));
+            return Ok(None);
+        }
+        let listener = bind(self.address, wanted).await?;
+        let local = listener.local_addr()?.port();
+        self.listeners.insert(destination.clone(), local);
+        let (client, project) = (self.client.clone(), self.project.to_owned());
+        let handle = move |(stream, _): (TcpStream, SocketAddr)| {
+            let (client, project, destination) =
+                (client.clone(), project.clone(), destination.clone());
+            async move {
+                let server = client.connect_to_project(&project, &destination).await;
+                let server = server.inspect_err(|error| {
+                    out::warning(&format!(
+                        "cannot forward a connection to port {local}: {error}"
+                    ));
+                })?;
+                stream.set_nodelay(true)?;
+                splice(stream, server).await
+            }
+        };
+        self.tasks.spawn(async move {
+            let never = std::future::pending();
+            server::serve("forward", listener, MAX_CONNECTIONS, never, handle).await;
+        });
+        Ok(Some(local))
+    }
+
+    fn print(&mut self, line: String) {
+        if !self.printed.contains(&line) {
+            out::line(&escape::line(&line));
+            self.printed.insert(line);
+        }
+    }
+
+    fn warn(&mut self, text: String) {
+        if !self.printed.contains(&text) {
+            out::warning(&text);
+            self.printed.insert(text);
+        }
+    }
+}
+
+/// Listens on the `wanted` port, or else on another one, with a warning.
+async fn bind(address: IpAddr, wanted: u16) -> Result<TcpListener> {
+    let error = match bind_unused(address, wanted).await {
+        Ok(listener) => return Ok(listener),
+        Err(error) => error,
+    };
+    let substitute = if wanted < FIRST_UNPRIVILEGED {
+        wanted + UNPRIVILEGED_OFFSET
+    } else {
+        0
+    };
+    let listener = match bind_unused(address, substitute).await {
+        Ok(listener) => listener,
+        Err(_) => TcpListener::bind((address, 0))
+            .await
+            .context(|| format!("listen on {address}"))?,
+    };
+    let (reason, local) = (error.kind(), listener.local_addr()?.port());
+    out::warning(&format!(
+        "cannot listen on local port {wanted} ({reason}): using {local} instead"
+    ));
+    Ok(listener)
+}
+
+/// On macOS and Windows, `bind` succeeds beside a program that listens on all addresses, and takes its clients.
+async fn bind_unused(address: IpAddr, port: u16) -> std::io::Result<TcpListener> {
+    let probe = tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect((address, port)));
+    if port != 0 && matches!(probe.await, Ok(Ok(_))) {
+        return Err(std::io::ErrorKind::AddrInUse.into());
+    }
+    TcpListener::bind((address, port)).await
+}
