@@ -25,18 +25,20 @@ pub(super) struct Abi {
     column: usize,
 }
 
+const ARM64: &[Abi] = &[
+    Abi::new("SCMP_ARCH_AARCH64", 0xc000_00b7, 0, 3),
+    Abi::new("SCMP_ARCH_ARM", 0x4000_0028, 0, 4),
+];
+const X86_64: &[Abi] = &[
+    Abi::new("SCMP_ARCH_X86_64", 0xc000_003e, 0, 0),
+    Abi::new("SCMP_ARCH_X32", 0xc000_003e, X32_BIT, 1),
+    Abi::new("SCMP_ARCH_X86", 0x4000_0003, 0, 2),
+];
 /// The native ABI first.
 pub(super) const ABIS: &[Abi] = if cfg!(target_arch = "aarch64") {
-    &[
-        Abi::new("SCMP_ARCH_AARCH64", 0xc000_00b7, 0, 3),
-        Abi::new("SCMP_ARCH_ARM", 0x4000_0028, 0, 4),
-    ]
+    ARM64
 } else {
-    &[
-        Abi::new("SCMP_ARCH_X86_64", 0xc000_003e, 0, 0),
-        Abi::new("SCMP_ARCH_X32", 0xc000_003e, X32_BIT, 1),
-        Abi::new("SCMP_ARCH_X86", 0x4000_0003, 0, 2),
-    ]
+    X86_64
 };
 
 impl Abi {
@@ -82,30 +84,71 @@ pub(super) fn multiplexed(name: &str) -> Option<(&'static str, u64)> {
     })
 }
 
-#[cfg(all(test, target_arch = "x86_64"))]
+#[cfg(test)]
 mod tests {
+    use std::io::Write;
+    use std::process::Command;
+
     use super::*;
+
+    /// The calls that the cross-compilation headers of `system` define, with `base`.
+    fn kernel_calls(system: &str, define: &str) -> BTreeMap<String, u32> {
+        let preprocess = |option: &str, text: &str| {
+            let mut source = tempfile::NamedTempFile::new().unwrap();
+            write!(source, "#include <asm/unistd.h>\n{text}").unwrap();
+            let output = Command::new("cpp")
+                .args(["-undef", "-nostdinc", option, "-D", define])
+                .arg(format!("-I/usr/{system}/include"))
+                .arg(source.path())
+                .output()
+                .expect("cpp is installed");
+            assert!(output.status.success(), "run `make deps-unit`: {output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        let mut names = String::new();
+        for line in preprocess("-dM", "").lines() {
+            let symbol = line.split(' ').nth(1).unwrap();
+            let name = symbol.strip_prefix("__NR_");
+            if let Some(name) = name.or(symbol.strip_prefix("__ARM_NR_"))
+                && !name.contains(char::is_uppercase)
+                && !["syscalls", "arch_specific_syscall"].contains(&name)
+            {
+                names += &format!("{name}={symbol}\n");
+            }
+        }
+        // A number expands to a sum, such as `((0+0x0f0000)+1)`.
+        let term = |term: &str| match term.strip_prefix("0x") {
+            Some(hex) => u32::from_str_radix(hex, 16).unwrap(),
+            None => term.parse().unwrap(),
+        };
+        let expanded = preprocess("-P", &names).replace(['(', ')', ' '], "");
+        let calls = expanded.lines().filter_map(|line| line.split_once('='));
+        calls
+            .map(|(name, sum)| (name.to_owned(), sum.split('+').map(term).sum()))
+            .collect()
+    }
 
     #[test]
     fn numbers_match_the_kernel_headers() {
-        for (abi, suffix) in ABIS.iter().zip(["64", "x32", "32"]) {
-            let path = format!("/usr/include/x86_64-linux-gnu/asm/unistd_{suffix}.h");
-            let header = std::fs::read_to_string(path).expect("linux-libc-dev is installed");
-            let calls = abi.calls();
-            let mut compared = 0;
-            for line in header
-                .lines()
-                .filter_map(|line| line.strip_prefix("#define __NR_"))
-            {
-                let mut words = line.trim_end_matches(')').split(' ');
-                let (name, number) = (words.next().unwrap(), words.next_back().unwrap());
+        let headers = [
+            ("x86_64-linux-gnu", "__x86_64__"),
+            ("x86_64-linux-gnu", "__ILP32__"),
+            ("x86_64-linux-gnu", "__i386__"),
+            ("aarch64-linux-gnu", "__aarch64__"),
+            ("arm-linux-gnueabihf", "__ARM_EABI__"),
+        ];
+        for (abi, (system, define)) in X86_64.iter().chain(ARM64).zip(headers) {
+            let (ours, kernel) = (abi.calls(), kernel_calls(system, define));
+            assert!(kernel.len() > 300, "{} calls of {}", kernel.len(), abi.name);
+            let public = ours.values().filter(|number| **number < FIRST_PRIVATE);
+            let newest = *public.max().unwrap();
+            for (name, number) in kernel {
+                let (ours, number) = (ours.get(name.as_str()), number - abi.base);
                 // The headers may be newer than the table.
-                if let Some(ours) = calls.get(name) {
-                    assert_eq!(ours.to_string(), number, "{name} of {}", abi.name);
-                    compared += 1;
+                if ours.is_some() || !(newest + 1..FIRST_PRIVATE).contains(&number) {
+                    assert_eq!(ours, Some(&number), "{name} of {}", abi.name);
                 }
             }
-            assert!(compared > 340, "{compared} calls of {}", abi.name);
         }
     }
 }
