@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use orc_base::{Error, units};
+use orc_base::{Error, Result, units};
 use orc_client::cluster::local_node;
 use orc_client::exit::{OK, Outcome, or_interrupted};
-use orc_client::provision::{self, Binary, NewNode};
+use orc_client::provision::{self, Binaries, NewNode};
 use orc_host::swarm::find;
 use orc_ui::out;
 
@@ -19,9 +19,19 @@ struct InstallFlags {
     /// The orc binary to install [default: this one]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Install from a release, for each host's architecture
+    #[arg(long, value_name = "DIR|URL", conflicts_with = "binary")]
+    release: Option<String>,
     /// Maximum time for a node to become ready
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = units::parse_duration)]
     timeout: Duration,
+}
+
+impl InstallFlags {
+    fn binaries(&self) -> Result<Binaries> {
+        let own_binary = Some(std::env::current_exe()?);
+        Binaries::open(self.release.clone(), self.binary.clone(), own_binary)
+    }
 }
 
 /// Install orc on a host over SSH and join it
@@ -48,7 +58,7 @@ pub(crate) struct Add {
 
 impl Add {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let binary = Binary::open(self.install.binary.as_deref())?;
+        let mut binaries = self.install.binaries()?;
         let new = NewNode {
             login: self.login,
             is_manager: self.role == Role::Manager,
@@ -57,7 +67,7 @@ impl Add {
             timeout: self.install.timeout,
         };
         or_interrupted(async {
-            out::line(&provision::add(&*session.membership().await?, &new, &binary).await?);
+            out::line(&provision::add(&*session.membership().await?, &new, &mut binaries).await?);
             Ok(OK)
         })
         .await
@@ -85,7 +95,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let binary = Binary::open(self.install.binary.as_deref())?;
+        let mut binaries = self.install.binaries()?;
         let membership = session.membership().await?;
         let mut nodes = membership.nodes().await?;
         let mut selected = Vec::new();
@@ -107,7 +117,7 @@ impl Upgrade {
             dry_run: self.dry_run,
         };
         or_interrupted(async {
-            Ok(provision::upgrade(&*membership, wanted, &binary)
+            Ok(provision::upgrade(&*membership, wanted, &mut binaries)
                 .await
                 .map(|()| OK)?)
         })

@@ -7,7 +7,8 @@ use orc_base::{Clock, Context, Error, Result};
 use orc_host::swarm::{Invitation, Membership, Node};
 use orc_ui::out;
 
-use crate::provision::machine::{Binary, Facts, Machine, labels, wait_until_ready};
+use crate::provision::binary::Binaries;
+use crate::provision::machine::{Facts, Machine, labels, wait_until_ready};
 
 const TOKEN_LIFE: Duration = Duration::from_mins(10);
 const MAX_CLOCK_SKEW_S: u64 = 300;
@@ -27,8 +28,12 @@ pub struct NewNode {
     pub timeout: Duration,
 }
 
-/// Checks the host, installs `binary` and joins it. Returns the node's name.
-pub async fn add(membership: &dyn Membership, new: &NewNode, binary: &Binary) -> Result<String> {
+/// Checks the host, installs orc and joins it. Returns the node's name.
+pub async fn add(
+    membership: &dyn Membership,
+    new: &NewNode,
+    binaries: &mut Binaries,
+) -> Result<String> {
     let machine = Machine(Some(new.login.parse()?));
     let nodes = membership.nodes().await?;
     let managers = nodes
@@ -61,9 +66,10 @@ pub async fn add(membership: &dyn Membership, new: &NewNode, binary: &Binary) ->
             )
         } else {
             let name = check(&facts, new, &nodes)?;
-            if !facts.has(binary) {
+            let binary = binaries.get(facts.architecture()).await?;
+            if !facts.has(&binary) {
                 out::note(&format!("Installing orc on {name}"));
-                machine.install(binary).await?;
+                machine.install(&binary).await?;
             }
             machine.restart(true).await?;
             if facts.get("systemd").is_empty() {

@@ -32,7 +32,7 @@ install() { # DIGEST
     cat >"$new"
     [ "$(digest "$new")" = "$1" ] || fail 'the upload is incomplete'
     chmod 755 "$new"
-    version=$("$new" --version) || fail "the binary does not run on $(uname -sm): pass a static one for this host with --binary"
+    version=$("$new" --version) || fail "the binary does not run on $(uname -sm): pass a release with --release, or a static binary with --binary"
     case $version in orc\ *) ;; *) fail 'the binary is not orc' ;; esac
     # Release 0.1.0 has no configuration file.
     case $("$new" daemon run --help) in *--validate*) "$new" daemon run --validate >/dev/null ;; esac

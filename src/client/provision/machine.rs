@@ -1,20 +1,17 @@
 //! A host on which `host.sh` runs as root.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Write;
-use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::{Membership, Node, NodeState};
-use orc_spec::digest::Hasher;
 use orc_ui::escape;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::provision::binary::Binary;
 use crate::remote::address::SshAddress;
 use crate::remote::ssh;
 
@@ -47,32 +44,6 @@ pub(super) fn labels(login: &SshAddress) -> impl Iterator<Item = (String, String
         .filter_map(move |(key, value)| Some((key.to_owned(), value.filter(is_valid)?)))
 }
 
-/// The program to install. It stays open, because upgrading this host replaces the file.
-#[derive(Debug)]
-pub struct Binary {
-    file: File,
-    digest: String,
-}
-
-impl Binary {
-    /// The file at `path`, or this program.
-    pub fn open(path: Option<&Path>) -> Result<Self> {
-        let path = path.map_or_else(std::env::current_exe, |path| Ok(PathBuf::from(path)))?;
-        let read = || -> Result<Self> {
-            let (mut file, mut hasher) = (File::open(&path)?, Hasher::sha256());
-            if !file.metadata()?.is_file() {
-                return Err(Error::invalid("not a regular file"));
-            }
-            std::io::copy(&mut file, &mut hasher)?;
-            Ok(Self {
-                file,
-                digest: hasher.finish().hex().to_owned(),
-            })
-        };
-        read().context(|| format!("read {}", path.display()))
-    }
-}
-
 /// What `probe` of the script prints.
 pub(super) struct Facts(BTreeMap<String, String>);
 
@@ -82,7 +53,12 @@ impl Facts {
     }
 
     pub(super) fn has(&self, binary: &Binary) -> bool {
-        self.get("digest") == binary.digest
+        self.get("digest") == binary.digest.hex()
+    }
+
+    /// What `uname -m` prints.
+    pub(super) fn architecture(&self) -> &str {
+        self.get("system").rsplit(' ').next().unwrap_or_default()
     }
 
     /// IDs are derived from names, so other clusters have the same ones.
@@ -96,7 +72,7 @@ pub(super) struct Machine(pub(super) Option<SshAddress>);
 
 impl Machine {
     pub(super) async fn probe(&self) -> Result<Facts> {
-        let output = self.run(&["probe"], Stdio::null()).await;
+        let output = self.run(&["probe"], b"").await;
         let output =
             output.context(|| "check the host, as root or through sudo without a password")?;
         let pairs = output.lines().filter_map(|line| line.split_once('='));
@@ -108,9 +84,7 @@ impl Machine {
     }
 
     pub(super) async fn install(&self, binary: &Binary) -> Result<()> {
-        let mut file = binary.file.try_clone()?;
-        std::io::Seek::rewind(&mut file)?;
-        self.run(&["install", &binary.digest], file.into())
+        self.run(&["install", binary.digest.hex()], &binary.bytes)
             .await
             .map(drop)
             .context(|| "install orc")
@@ -119,22 +93,20 @@ impl Machine {
     /// With `enable`, the daemon also becomes a service.
     pub(super) async fn restart(&self, enable: bool) -> Result<()> {
         let mode = if enable { "enable" } else { "keep" };
-        self.run(&["restart", mode], Stdio::null())
+        self.run(&["restart", mode], b"")
             .await
             .map(drop)
             .context(|| "restart the daemon")
     }
 
-    /// Runs the host's orc. A short `secret` is its standard input, which keeps it out of process lists.
+    /// Runs the host's orc. `secret` is its standard input, which keeps it out of process lists.
     pub(super) async fn orc(&self, arguments: &[&str], secret: &str) -> Result<String> {
-        let (reader, mut writer) = std::io::pipe()?;
-        writeln!(writer, "{secret}")?;
-        drop(writer);
-        self.run(&[&["run"], arguments].concat(), reader.into())
+        let input = format!("{secret}\n");
+        self.run(&[&["run"], arguments].concat(), input.as_bytes())
             .await
     }
 
-    async fn run(&self, arguments: &[&str], input: Stdio) -> Result<String> {
+    async fn run(&self, arguments: &[&str], input: &[u8]) -> Result<String> {
         let words = ["sh", "-c", AS_ROOT, "sh", "sh", "-c", SCRIPT, "sh"]
             .iter()
             .chain(arguments);
@@ -145,17 +117,26 @@ impl Machine {
             .map_or_else(|| Command::new("sh"), ssh::command);
         command.args(self.0.is_none().then_some("-c")).arg(line);
         command
-            .stdin(input)
+            .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true);
         let mut child = ssh::spawn(&mut command)?;
         let (output, errors) = (read(child.stdout.take()), read(child.stderr.take()));
+        let stdin = child.stdin.take();
+        let write = async {
+            if let Some(mut stdin) = stdin {
+                // A command that stops reading reports why through its status.
+                let _ = stdin.write_all(input).await;
+                let _ = stdin.flush().await;
+            }
+            Ok(())
+        };
         let done = timeout(STEP_TIMEOUT, async {
-            tokio::try_join!(output, errors, child.wait())
+            tokio::try_join!(write, output, errors, child.wait())
         })
         .await;
-        let (output, errors, status) = done.map_err(|_| {
+        let ((), output, errors, status) = done.map_err(|_| {
             Error::timeout(format!("no response within {}s", STEP_TIMEOUT.as_secs()))
         })??;
         if status.success() {

@@ -3,9 +3,10 @@
 //! Neither keeps state: each step looks at the host first, so an interrupted command can be repeated.
 
 mod add;
+mod binary;
 mod machine;
 mod upgrade;
 
 pub use add::{NewNode, add};
-pub use machine::Binary;
+pub use binary::Binaries;
 pub use upgrade::{Upgrade, upgrade};

@@ -6,7 +6,8 @@ use orc_base::{Context, Error, Result};
 use orc_host::swarm::{Membership, Node, NodeState};
 use orc_ui::out;
 
-use crate::provision::machine::{Binary, Facts, Machine, SSH_LABELS, wait_until_ready};
+use crate::provision::binary::Binaries;
+use crate::provision::machine::{Facts, Machine, SSH_LABELS, wait_until_ready};
 use crate::remote::address::SshAddress;
 
 /// Which nodes to upgrade, and how to reach them.
@@ -28,7 +29,7 @@ pub struct Upgrade {
 pub async fn upgrade(
     membership: &dyn Membership,
     mut wanted: Upgrade,
-    binary: &Binary,
+    binaries: &mut Binaries,
 ) -> Result<()> {
     // A node that an earlier attempt left down comes before the others of its role.
     wanted.nodes.sort_by_key(|node| {
@@ -42,17 +43,20 @@ pub async fn upgrade(
     });
     let mut pending = Vec::new();
     for node in &wanted.nodes {
-        let (machine, facts) = reach(node, &wanted)
+        let unchanged = || format!("nothing was changed: node {}", node.name);
+        let (machine, facts) = reach(node, &wanted).await.context(unchanged)?;
+        let binary = binaries
+            .get(facts.architecture())
             .await
-            .context(|| format!("nothing was changed: node {}", node.name))?;
-        if facts.has(binary)
+            .context(unchanged)?;
+        if facts.has(&binary)
             && facts.get("version") == node.engine_version
             && facts.get("state") == "active"
             && node.state == NodeState::Ready
         {
             out::line(&format!("{}: up to date", node.name));
         } else {
-            pending.push((node, machine, facts));
+            pending.push((node, machine, facts, binary));
         }
     }
     let unlock_key = if membership.cluster().await?.autolock {
@@ -60,7 +64,7 @@ pub async fn upgrade(
     } else {
         None
     };
-    for (node, machine, facts) in pending {
+    for (node, machine, facts, binary) in pending {
         if wanted.dry_run {
             out::line(&format!(
                 "{}: would upgrade from {}",
@@ -75,8 +79,8 @@ pub async fn upgrade(
                     "with fewer than three managers, the cluster's API pauses while this one restarts",
                 );
             }
-            if !facts.has(binary) {
-                machine.install(binary).await?;
+            if !facts.has(&binary) {
+                machine.install(&binary).await?;
                 // An upload can take minutes.
                 check_quorum(&membership.nodes().await?, node)?;
             }

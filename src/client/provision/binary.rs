@@ -1,0 +1,237 @@
+//! Chooses the binary for a host: a given file, this program, or the one that a release has for its architecture.
+//!
+//! Nothing of a release is unpacked before it matches the release's `SHA256SUMS`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use flate2::read::GzDecoder;
+use orc_base::{Context, Error, Result};
+use orc_image::download::download;
+use orc_spec::digest::Digest;
+
+const CHECKSUMS: &str = "SHA256SUMS";
+const MAX_CHECKSUMS: u64 = 1 << 20;
+/// For a binary and for its tarball. A debug build must fit.
+const MAX_BINARY: u64 = 2 << 30;
+const USE_RELEASE: &str = "pass the directory or URL of a release with `--release`";
+
+/// A program to install. It is in memory, because upgrading this host replaces the file.
+#[derive(Debug, Clone)]
+pub(super) struct Binary {
+    pub(super) bytes: Bytes,
+    pub(super) digest: Digest,
+}
+
+impl Binary {
+    fn new(bytes: Vec<u8>) -> Self {
+        Self {
+            digest: Digest::of(&bytes),
+            bytes: bytes.into(),
+        }
+    }
+
+    /// The ELF header's `e_machine`, as `uname -m` prints it. Only the host can judge any other file.
+    fn architecture(&self) -> Option<&'static str> {
+        match self.bytes.strip_prefix(b"\x7fELF")?.get(14..16)? {
+            [62, 0] => Some("x86_64"),
+            [183, 0] => Some("aarch64"),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug)]
+enum Source {
+    File(PathBuf, Binary),
+    /// A directory or a URL, and the binaries taken from it so far, by architecture.
+    Release(String, BTreeMap<String, Binary>),
+    Missing,
+}
+
+/// Where `node add` and `swarm upgrade` get orc from.
+#[derive(Debug)]
+pub struct Binaries(Source);
+
+impl Binaries {
+    /// Uses the first of these that is given. `own_binary` is this program, if it contains the Linux daemon.
+    pub fn open(
+        release: Option<String>,
+        binary: Option<PathBuf>,
+        own_binary: Option<PathBuf>,
+    ) -> Result<Self> {
+        Ok(Self(match (release, binary.or(own_binary)) {
+            (Some(release), _) => Source::Release(release, BTreeMap::new()),
+            (None, Some(path)) => {
+                let binary = Binary::new(read_file(&path, MAX_BINARY)?);
+                Source::File(path, binary)
+            }
+            (None, None) => Source::Missing,
+        }))
+    }
+
+    /// The binary for a Linux host on which `uname -m` prints `architecture`.
+    pub(super) async fn get(&mut self, architecture: &str) -> Result<Binary> {
+        match &mut self.0 {
+            Source::File(path, binary) => match binary.architecture() {
+                Some(built_for) if built_for != architecture => Err(Error::invalid(format!(
+                    "the host is {architecture}, but {} is for {built_for}: {USE_RELEASE}",
+                    path.display()
+                ))),
+                _ => Ok(binary.clone()),
+            },
+            Source::Release(release, binaries) => {
+                if !binaries.contains_key(architecture) {
+                    let binary = from_release(release, architecture).await?;
+                    binaries.insert(architecture.to_owned(), binary);
+                }
+                Ok(binaries[architecture].clone())
+            }
+            Source::Missing => Err(Error::invalid(format!(
+                "this orc is only a client, and cannot run a node: {USE_RELEASE}"
+            ))),
+        }
+    }
+}
+
+async fn from_release(release: &str, architecture: &str) -> Result<Binary> {
+    let checksums = fetch(release, CHECKSUMS, MAX_CHECKSUMS).await?;
+    let checksums = String::from_utf8_lossy(&checksums);
+    let suffix = format!("-linux-{architecture}.tar.gz");
+    let is_tarball = |name: &str| {
+        name.starts_with("orc-") && name.ends_with(&suffix) && !name.contains(['/', '\\'])
+    };
+    let lines = checksums.lines().filter_map(|line| line.split_once("  "));
+    let tarballs = Vec::from_iter(lines.filter(|(_, name)| is_tarball(name)));
+    let [(checksum, name)] = tarballs[..] else {
+        return Err(Error::invalid(format!(
+            "{CHECKSUMS} of `--release` must list one orc-VERSION{suffix}, but lists {}",
+            tarballs.len()
+        )));
+    };
+    let tarball = fetch(release, name, MAX_BINARY).await?;
+    if Digest::of(&tarball).hex() != checksum {
+        return Err(Error::invalid(format!(
+            "{name} does not match its checksum in {CHECKSUMS}"
+        )));
+    }
+    unpack(&tarball).context(|| format!("unpack {name}"))
+}
+
+fn unpack(tarball: &[u8]) -> Result<Binary> {
+    for entry in tar::Archive::new(GzDecoder::new(tarball)).entries()? {
+        let entry = entry?;
+        if entry.path_bytes().ends_with(b"/bin/orc") {
+            return read(entry, MAX_BINARY).map(Binary::new);
+        }
+    }
+    Err(Error::invalid("it has no bin/orc"))
+}
+
+async fn fetch(release: &str, name: &str, limit: u64) -> Result<Vec<u8>> {
+    if release.contains("://") {
+        download(&format!("{}/{name}", release.trim_end_matches('/')), limit).await
+    } else {
+        read_file(&Path::new(release).join(name), limit)
+    }
+}
+
+fn read_file(path: &Path, limit: u64) -> Result<Vec<u8>> {
+    let bytes = || {
+        if !path.metadata()?.is_file() {
+            return Err(Error::invalid("not a regular file"));
+        }
+        read(File::open(path)?, limit)
+    };
+    bytes().context(|| format!("read {}", path.display()))
+}
+
+fn read(reader: impl Read, limit: u64) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if reader.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        return Err(Error::exhausted(format!("it exceeds {limit} bytes")));
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+
+    const ARM64: &str = "orc-1.2.3-linux-aarch64.tar.gz";
+
+    /// Each binary contains the name of its tarball.
+    fn release(tarballs: &[&str]) -> (tempfile::TempDir, Binaries) {
+        let directory = tempfile::tempdir().unwrap();
+        let mut checksums = String::new();
+        for name in tarballs {
+            let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
+            for (path, text) in [("top/share/completions/orc", "#"), ("top/bin/orc", name)] {
+                let mut header = tar::Header::new_gnu();
+                header.set_size(text.len() as u64);
+                archive
+                    .append_data(&mut header, path, text.as_bytes())
+                    .unwrap();
+            }
+            let bytes = archive.into_inner().unwrap().finish().unwrap();
+            checksums += &format!("{}  {name}\n", Digest::of(&bytes).hex());
+            std::fs::write(directory.path().join(name), bytes).unwrap();
+        }
+        std::fs::write(directory.path().join(CHECKSUMS), checksums).unwrap();
+        let path = directory.path().display().to_string();
+        (directory, Binaries::open(Some(path), None, None).unwrap())
+    }
+
+    async fn assert_refused(binaries: &mut Binaries, architecture: &str, message: &str) {
+        let error = binaries.get(architecture).await.unwrap_err().to_string();
+        assert!(error.contains(message), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_release_has_a_binary_for_each_architecture() {
+        let x86 = "orc-1.2.3-linux-x86_64.tar.gz";
+        let (_directory, mut binaries) = release(&["orc-1.2.3-macos-aarch64.tar.gz", ARM64, x86]);
+        for (architecture, name) in [("aarch64", ARM64), ("x86_64", x86), ("aarch64", ARM64)] {
+            assert_eq!(binaries.get(architecture).await.unwrap().bytes, name);
+        }
+        assert_refused(&mut binaries, "riscv64", "riscv64.tar.gz, but lists 0").await;
+    }
+
+    #[tokio::test]
+    async fn a_corrupt_incomplete_or_ambiguous_release_is_refused() {
+        let (directory, mut binaries) = release(&[ARM64]);
+        let tarball = directory.path().join(ARM64);
+        std::fs::write(&tarball, "corrupt").unwrap();
+        assert_refused(&mut binaries, "aarch64", "does not match its checksum").await;
+        std::fs::remove_file(&tarball).unwrap();
+        assert_refused(&mut binaries, "aarch64", ARM64).await;
+
+        let (_directory, mut binaries) = release(&[ARM64, "orc-1.2.4-linux-aarch64.tar.gz"]);
+        assert_refused(&mut binaries, "aarch64", "but lists 2").await;
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn this_program_serves_only_its_own_architecture() {
+        let mut binaries = Binaries::open(None, None, std::env::current_exe().ok()).unwrap();
+        for architecture in ["x86_64", "aarch64"] {
+            if architecture == std::env::consts::ARCH {
+                binaries.get(architecture).await.unwrap();
+            } else {
+                assert_refused(&mut binaries, architecture, "`--release`").await;
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_without_the_daemon_asks_for_a_release() {
+        let mut binaries = Binaries::open(None, None, None).unwrap();
+        assert_refused(&mut binaries, "x86_64", "`--release`").await;
+    }
+}
