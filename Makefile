@@ -27,6 +27,10 @@ TEST_PACKAGES += knot-dnsutils pebble procps
 TEST_PACKAGES += python3-grpcio
 # Rootless daemons, and other OCI runtimes.
 TEST_PACKAGES += crun passt runc uidmap
+# tests/install.sh builds and installs packages. shasum is part of perl.
+TEST_PACKAGES += $(DIST_PACKAGES) perl unzip
+# The seccomp tables are compared with these kernel headers.
+UNIT_PACKAGES = linux-libc-dev-amd64-cross linux-libc-dev-arm64-cross linux-libc-dev-armhf-cross
 WEB = src/dashboard/web
 
 export DEBIAN_FRONTEND = noninteractive
@@ -35,7 +39,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm bench deny deps-demo deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
+.PHONY: all dist cross release dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -44,20 +48,58 @@ all: ## Builds orc in release mode: target/release/orc
 # The binary that `dist` packages, `vm` tests and `bench` measures. ORC=target/debug/orc skips the release build.
 ORC = target/dist/orc
 
-dist: $(ORC) ## Builds a static binary, a tarball and a .deb in target/dist
-	packaging/dist.sh $(ORC) target/dist
+HOST_TARGET := $(shell rustc --print host-tuple)
+TARGET = $(HOST_TARGET)
+PROFILE = release
+ARM64 = aarch64-unknown-linux-gnu
+RELEASE_TARGETS = x86_64-unknown-linux-gnu $(ARM64) aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-gnu
+PACKAGES_x86_64-unknown-linux-gnu = gcc-x86-64-linux-gnu libc6-dev-amd64-cross
+PACKAGES_$(ARM64) = gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+PACKAGES_x86_64-pc-windows-gnu = gcc-mingw-w64-x86-64-win32
+DIST_PACKAGES = rpm zip
 
-# Only the final link is static, so the dependencies are those of an ordinary release build.
-.PHONY: target/dist/orc
-target/dist/orc:
+# The argument of these is a target. The second binary runs on this host, and has the same commands.
+dist_directory = target/dist$(addprefix /,$(filter-out $(HOST_TARGET),$(1)))
+dist_binary = $(if $(filter $(HOST_TARGET),$(1)),$(ORC),target/dist/$(1)/orc$(if $(findstring windows,$(1)),.exe))
+host_binary = $(if $(findstring linux,$(1)),$(ORC),target/dist/client/orc)
+package = packaging/dist.sh $(call dist_binary,$(1)) $(2) $(1) $(call host_binary,$(1))
+
+dist: $(call dist_binary,$(TARGET)) $(call host_binary,$(TARGET)) ## Builds the binary and packages of TARGET: target/dist for this host, otherwise target/dist/TARGET
+	$(call install,$(DIST_PACKAGES))
+	$(call package,$(TARGET),$(call dist_directory,$(TARGET)))
+
+cross: $(foreach target,$(filter-out $(HOST_TARGET),$(RELEASE_TARGETS)) client,$(call dist_binary,$(target))) ## Builds for all other targets, and the client-only build for this host
+	$(call install,wine wine64)
+
+release: $(ORC) cross ## Builds the packages of all targets, with install.sh and SHA256SUMS: target/dist/release
+	$(call install,$(DIST_PACKAGES))
+	rm -rf target/dist/release
+	$(foreach target,$(RELEASE_TARGETS),$(call package,$(target),target/dist/release) >/dev/null &&) cat target/dist/release/SHA256SUMS
+
+.PHONY: FORCE
+target/dist/orc: FORCE
 	$(call install,$(BUILD_PACKAGES))
-	$(CARGO) rustc --release --locked --package orc --bin orc -- -C target-feature=+crt-static
-	install -D --preserve-timestamps $(or $(CARGO_TARGET_DIR),target)/release/orc $@
+	binary=$$(packaging/build.sh $(HOST_TARGET) $(PROFILE)) && install -D --preserve-timestamps $$binary $@
+
+# The stem is TARGET/FILE.
+target/dist/%: FORCE
+	$(call install,$(BUILD_PACKAGES) $(PACKAGES_$(*D)))
+	binary=$$(packaging/build.sh $(*D) $(PROFILE)) && install -D --preserve-timestamps $$binary $@
+
+target/dist/aarch64-apple-darwin/orc target/dist/x86_64-apple-darwin/orc: target/zig/bin/cargo-zigbuild
+
+target/zig/bin/cargo-zigbuild:
+	$(call install,python3-venv)
+	python3 -m venv target/zig
+	target/zig/bin/pip install --quiet --disable-pip-version-check cargo-zigbuild==0.24.1 ziglang==0.15.2
 
 deps-demo:
 	$(call install,$(DEMO_PACKAGES))
 
-deps-test: $(WEB)/node_modules
+deps-unit:
+	$(call install,$(UNIT_PACKAGES))
+
+deps-test: deps-unit $(WEB)/node_modules
 	$(call install,$(TEST_PACKAGES))
 	@command -v prometheus >/dev/null || $(MAKE) --no-print-directory prometheus
 	@command -v docker >/dev/null || $(MAKE) --no-print-directory docker-client
@@ -128,7 +170,7 @@ format:
 check: format web-check ## Format and lints
 	$(CARGO) clippy --workspace --all-targets --all-features --locked -- -D warnings
 
-unit: ## Unit tests of all crates
+unit: deps-unit ## Unit tests of all crates
 	$(LINTED) $(CARGO) test --workspace --all-features --locked --lib --bins
 
 e2e: deps-test app-images ## End-to-end tests; FILTER=NAME selects some
@@ -216,7 +258,7 @@ fuzz: ## Fuzzes the parsers that docs/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd isolation drivers wireguard package provision app power
+VM_STAGES ?= runtime engine systemd isolation drivers wireguard package rpm lima provision app power
 VM_SUITES ?= bookworm trixie
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils zstd
 
@@ -226,6 +268,14 @@ vm: deps-test images dist ## Tests the packages on Debian 12 and 13 in QEMU, wit
 		tests/vm/disk.sh $$suite target/vm/$$suite/base && \
 		$(LINTED) ORC=$(ORC) VM_SUITE=$$suite tests/vm/run.sh $(VM_STAGES) || exit; \
 	done
+
+vm-arm64: VM_STAGES = runtime lima rpm mixed
+vm-arm64: deps-demo ## Tests the arm64 packages on Debian 12 in QEMU, also as a node of an x86-64 manager
+	$(call install,$(VM_PACKAGES) iproute2 python3)
+	images/build.sh busybox
+	$(MAKE) --no-print-directory dist TARGET=$(ARM64)
+	tests/vm/disk.sh bookworm target/vm/bookworm-arm64/base arm64
+	ORC=$(ORC) DIST=$(call dist_directory,$(ARM64)) VM_ARCH=arm64 tests/vm/run.sh $(VM_STAGES)
 
 # In runlevel 1, no package starts its service.
 deps-bench: deps-test

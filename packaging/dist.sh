@@ -1,56 +1,105 @@
 #!/bin/bash
-# Packages an orc binary with its man pages and shell completions, as a tarball and as a Debian package.
+# Packages an orc binary with its man pages and shell completions: as a tarball, .deb and .rpm for Linux, a tarball for
+# macOS, or a zip file for Windows. Afterwards DIRECTORY/SHA256SUMS lists all release files in DIRECTORY.
 #
-#   packaging/dist.sh BINARY DIRECTORY
+#   packaging/dist.sh BINARY DIRECTORY [TARGET [HOST_BINARY]]
+#
+# TARGET is the Rust target triple of BINARY. HOST_BINARY runs on this host, and writes the man pages and completions.
 set -euo pipefail
-if [ $# != 2 ]; then
-    echo "usage: $0 BINARY DIRECTORY" >&2
+if [ $# -lt 2 ] || [ $# -gt 4 ]; then
+    echo "usage: $0 BINARY DIRECTORY [TARGET [HOST_BINARY]]" >&2
     exit 2
 fi
 binary=$(realpath -e "$1")
 out=$(realpath -m "$2")
+target=${3:-$(uname -m)-unknown-linux-gnu}
+host_binary=$(realpath -e "${4:-$1}")
 cd "$(dirname "$0")/.."
 umask 022
 
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-architecture=$(dpkg --print-architecture)
-tarball=orc-$version-linux-$(uname -m)
-# In a Debian version, a pre-release sorts before its release only with a tilde.
-deb_version=${version/-/'~'}
+# For dpkg and rpm, a pre-release sorts before its release only with a tilde.
+package_version=${version/-/'~'}
+architecture=${target%%-*}
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
 
-root=$(mktemp -d)
-trap 'rm -rf "$root"' EXIT
-chmod 755 "$root"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+root=$work/root
 share=$root/usr/share
-mkdir -p "$out" "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-rm -f "$out"/orc-*-linux-*.tar.gz "$out"/orc_*.deb
 
-install -D --strip "$binary" "$root/usr/bin/orc"
+# Archives have no units, because those name the binary's path: `orc system install` writes them.
+# They list only files, so that unpacking leaves the owners and modes of /usr/local's directories alone.
+tarball() { # SYSTEM
+    local name=orc-$version-$1-$architecture
+    rm -f "$out"/orc-*-"$1-$architecture.tar.gz"
+    (cd "$root" && find usr -type f | sort |
+        tar --create --gzip --file "$out/$name.tar.gz" --transform "s/^usr/$name/" \
+            --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" --files-from -)
+}
+
+zip_file() {
+    local name=orc-$version-windows-$architecture
+    rm -f "$out"/orc-*-"windows-$architecture.zip"
+    mv "$root/usr" "$root/$name"
+    find "$root" -exec touch --date "@$SOURCE_DATE_EPOCH" {} +
+    (cd "$root" && find "$name" -type f | sort | TZ=UTC zip -q -X -@ "$out/$name.zip")
+}
+
+rpm_package() {
+    rm -f "$out"/orc-*."$architecture.rpm"
+    rpmbuild -bb --quiet --target "$architecture-linux" --define "_topdir $work/rpm" --define "_dbpath $work/rpm/db" \
+        --define "_rpmdir $out" --define "orc_version $package_version" --define "orc_root $root" \
+        --define "orc_packaging $PWD/packaging" packaging/rpm/orc.spec >/dev/null
+}
+
+deb_package() {
+    local name=${architecture/x86_64/amd64} size
+    name=${name/aarch64/arm64}
+    rm -f "$out"/orc_*_"$name.deb"
+    mv "$share"/zsh/{site-functions,vendor-completions}
+    install -D -m 644 -t "$root/lib/systemd/system" packaging/systemd/*
+    install -D -t "$root/DEBIAN" packaging/debian/{postinst,prerm,postrm}
+    size=$(du --summarize --apparent-size -k "$root" | cut -f1)
+    sed "s/@VERSION@/$package_version/; s/@ARCHITECTURE@/$name/; s/@SIZE@/$size/" \
+        packaging/debian/control >"$root/DEBIAN/control"
+    (cd "$root" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
+    dpkg-deb --build --root-owner-group -Zgzip -z6 "$root" "$out/orc_${package_version}_$name.deb" >/dev/null
+}
+
+mkdir -p "$out" "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
 install -D -m 644 -t "$share/doc/orc" README.md CHANGELOG.md
 install -D -m 644 -t "$share/doc/orc/docs" docs/*.md
 cat LICENSE-MIT LICENSE-APACHE src/dashboard/dist/licenses.txt >"$share/doc/orc/copyright"
-"$binary" man "$share/man/man1" >/dev/null
+"$host_binary" man "$share/man/man1" >/dev/null
 gzip -9n "$share"/man/man1/*
-"$binary" completion bash >"$share/bash-completion/completions/orc"
-"$binary" completion zsh >"$share/zsh/site-functions/_orc"
-"$binary" completion fish >"$share/fish/vendor_completions.d/orc.fish"
+"$host_binary" completion bash >"$share/bash-completion/completions/orc"
+"$host_binary" completion zsh >"$share/zsh/site-functions/_orc"
+"$host_binary" completion fish >"$share/fish/vendor_completions.d/orc.fish"
 
-# The tarball has no units, because they name the binary's path: `orc system install` writes them.
-# It lists only files, so that unpacking it leaves the owners and modes of /usr/local's directories alone.
-(cd "$root" && find usr -type f | sort |
-    tar --create --gzip --file "$out/$tarball.tar.gz" --transform "s/^usr/$tarball/" \
-        --owner=0 --group=0 --mtime="@$SOURCE_DATE_EPOCH" --files-from -)
+case $target in
+*-linux-gnu)
+    install -D --strip --strip-program "$architecture-linux-gnu-strip" "$binary" "$root/usr/bin/orc"
+    tarball linux
+    rpm_package
+    deb_package
+    ;;
+*-apple-darwin)
+    install -D "$binary" "$root/usr/bin/orc"
+    tarball macos
+    ;;
+*-windows-gnu)
+    install -D "$binary" "$root/usr/bin/orc.exe"
+    rm -r "$share/man"
+    zip_file
+    ;;
+*)
+    echo "dist.sh: there is no package for $target" >&2
+    exit 1
+    ;;
+esac
 
-mv "$share"/zsh/{site-functions,vendor-completions}
-install -D -m 644 -t "$root/lib/systemd/system" packaging/systemd/*
-install -D -t "$root/DEBIAN" packaging/debian/{postinst,prerm,postrm}
-size=$(du --summarize --apparent-size -k "$root" | cut -f1)
-sed "s/@VERSION@/$deb_version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$size/" \
-    packaging/debian/control >"$root/DEBIAN/control"
-(cd "$root" && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
-deb=orc_${deb_version}_$architecture.deb
-dpkg-deb --build --root-owner-group -Zgzip -z6 "$root" "$out/$deb" >/dev/null
-
-(cd "$out" && sha256sum "$tarball.tar.gz" "$deb" >SHA256SUMS)
-printf '%s\n' "$out/$tarball.tar.gz" "$out/$deb"
+install -m 644 packaging/install.sh packaging/lima/orc.yaml "$out"
+cd "$out"
+sha256sum install.sh orc.yaml orc[-_][0-9]* >SHA256SUMS
+printf '%s\n' "$out"/orc[-_][0-9]*

@@ -23,6 +23,7 @@ status=0
     # The crates' integration tests (every test target but `orc`) compare the mount table before and after.
     # They come first, so that their mount namespace has no copy of another test's mounts.
     lane integration "$(nproc)" unshare --mount "${cargo_test[@]}" --test '[!o]*' || status=1
+    lane install 1 tests/install.sh || status=1
     lane compat $((($(nproc) + 1) / 2)) "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
 } &
 scenarios=$!

@@ -1,0 +1,53 @@
+#!/bin/bash
+# Builds orc for one target and prints the binary's path. `make dist` and `make cross` install the compilers first.
+#
+#   packaging/build.sh TARGET [PROFILE]
+#
+# TARGET is a Rust target triple, or `client` for the client-only build for this host. PROFILE defaults to release.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+die() {
+    echo "build.sh: $*" >&2
+    exit 1
+}
+
+[ $# = 1 ] || [ $# = 2 ] || die "usage: $0 TARGET [PROFILE]"
+target=$1
+profile=${2:-release}
+host=$(rustc --print host-tuple)
+command=(build)
+binary=orc
+
+case $target in
+x86_64-unknown-linux-gnu | aarch64-unknown-linux-gnu)
+    # Only the final link is static, so the dependencies are those of an ordinary build.
+    command=(rustc)
+    static=(-- -C target-feature=+crt-static)
+    [ "$target" = "$host" ] || export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$target")_LINKER=${target/-unknown/}-gcc"
+    ;;
+client)
+    command=(build --no-default-features)
+    target=$host
+    ;;
+x86_64-pc-windows-gnu)
+    binary=orc.exe
+    ;;
+x86_64-apple-darwin | aarch64-apple-darwin)
+    command=(zigbuild)
+    PATH=$PWD/target/zig/bin:$PATH
+    ;;
+*) die "unsupported target $target: docs/installation.md lists the targets" ;;
+esac
+
+directory=${CARGO_TARGET_DIR:-target}
+# With --target, the client-only build does not replace the binary that the tests use.
+if [ "$1" != "$host" ]; then
+    command+=(--target "$target")
+    directory+=/$target
+    [ -d "$(rustc --print target-libdir --target "$target")" ] || rustup target add "$target" >&2 ||
+        die "Rust's standard library for $target is missing, and \`rustup target add $target\` failed: install it for $(rustc --version)"
+fi
+
+"${CARGO:-cargo}" "${command[@]}" --locked --profile "$profile" --package orc --bin orc "${static[@]}" >&2
+echo "$directory/${profile/#dev/debug}/$binary"
