@@ -7,16 +7,9 @@
 
 daemon_pid() { vm root 'systemctl show --value --property MainPID orc'; }
 task_pid() { vm root 'pgrep -x httpd'; }
-# The guest's clock runs slower than this machine's.
-set_clock() { vm root "date -s @$(date +%s)" >/dev/null; }
 has_status() { [[ $(neighbour node ls --format '{{.Status}}' | xargs) =~ $1 ]]; }
 
-echo "10.77.0.1 $(vm root cat /etc/ssh/ssh_host_ed25519_key.pub)" >"$root/known_hosts"
-install -D /dev/stdin "$root/bin/ssh" <<END
-#!/bin/sh
-exec $(command -v ssh) -F none -i "${VM_BASE:-target/vm/$VM_SUITE/base}/key" -o BatchMode=yes \
-    -o UserKnownHostsFile=$root/known_hosts -o KexAlgorithms=curve25519-sha256 "\$@"
-END
+configure_ssh
 neighbour swarm init --name neighbour --advertise-addr 10.77.0.2 --dispatcher-heartbeat 60s >/dev/null
 
 step "node add installs the service and joins"

@@ -6,7 +6,6 @@
 # With VM_KEEP=1 the run ends at the first failure and leaves the guest running, for use with vm.sh.
 # shellcheck source=tests/vm/lib.sh
 . "$(dirname "$0")/lib.sh"
-export VM=${VM:-target/vm/$VM_SUITE/guest}
 
 [ $# -gt 0 ] || fail "usage: $0 STAGE..."
 for stage; do
@@ -16,7 +15,7 @@ done
 failed=()
 trap 'vm stop' EXIT
 for stage; do
-    step "stage $stage on $VM_SUITE"
+    step "stage $stage on $guest"
     vm stop
     vm start
     if "tests/vm/$stage.sh" </dev/null; then continue; fi

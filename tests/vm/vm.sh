@@ -12,15 +12,18 @@
 #   vm.sh stop                    kill the guest and the neighbour's processes, and delete all but console.log
 #
 #   VM_SUITE         bookworm (Debian 12, the default) or trixie (Debian 13)
-#   VM               state directory, one for each guest (default: target/vm/SUITE/guest)
-#   VM_BASE          output of disk.sh (default: target/vm/SUITE/base)
+#   VM_ARCH          amd64 (the default) or arm64
+#   VM               state directory, one for each guest (default: target/vm/SUITE[-arm64]/guest)
+#   VM_BASE          output of disk.sh (default: target/vm/SUITE[-arm64]/base)
 #   VM_KERNEL_ARGS   extra kernel arguments, such as systemd.mask=docker.service
 #   VM_SECONDS       time limit for one boot, shutdown or command (default: 3600)
 set -euo pipefail
 project=$(cd "$(dirname "$0")/../.." && pwd)
 suite=${VM_SUITE:-bookworm}
-state=$(realpath -m "${VM:-$project/target/vm/$suite/guest}")
-base=$(realpath -m "${VM_BASE:-$project/target/vm/$suite/base}")
+architecture=${VM_ARCH:-amd64}
+directory=$project/target/vm/$suite-$architecture
+state=$(realpath -m "${VM:-${directory%-amd64}/guest}")
+base=$(realpath -m "${VM_BASE:-${directory%-amd64}/base}")
 limit=${VM_SECONDS:-3600}
 name=orc-vm-$(cksum <<<"$state" | cut -d' ' -f1)
 neighbour=(nsenter "--net=/run/netns/$name")
@@ -54,22 +57,25 @@ wait_for_exit() {
 }
 
 boot() {
-    local qemu=(qemu-system-x86_64) usr=$base/qemu/usr deadline=$((SECONDS + limit))
-    command -v qemu-system-x86_64 >/dev/null || qemu=(
+    local qemu=(qemu-system-x86_64) machine=(-cpu Nehalem) console=ttyS0 usr=$base/qemu/usr deadline=$((SECONDS + limit))
+    if [ "$architecture" = arm64 ]; then
+        qemu=(qemu-system-aarch64) machine=(-machine virt -cpu cortex-a72) console=ttyAMA0
+    fi
+    command -v "${qemu[0]}" >/dev/null || qemu=(
         env "LD_LIBRARY_PATH=$usr/lib/x86_64-linux-gnu:$base/qemu/lib/x86_64-linux-gnu"
         "QEMU_MODULE_DIR=$usr/lib/x86_64-linux-gnu/qemu"
-        "$usr/bin/qemu-system-x86_64" -L "$usr/share/qemu" -L "$usr/share/seabios"
+        "$usr/bin/${qemu[0]}" -L "$usr/share/qemu" -L "$usr/share/seabios"
     )
     # With -icount the guest's clock counts instructions, so its timeouts do not depend on the host's load.
     # With norandmaps QEMU translates a program once, instead of once for each process.
-    "${neighbour[@]}" "${qemu[@]}" -accel tcg -icount shift=0,sleep=on -cpu Nehalem -m 2048 \
+    "${neighbour[@]}" "${qemu[@]}" -accel tcg -icount shift=0,sleep=on "${machine[@]}" -m 2048 \
         -nodefaults -no-reboot -display none -daemonize -pidfile "$state/qemu.pid" \
         -chardev "file,id=console,path=$state/console.log,append=on" -serial chardev:console \
         -drive "file=$state/disk.qcow2,if=virtio,cache=unsafe" -device virtio-rng-pci \
         -netdev tap,id=lan,ifname=lan,script=no,downscript=no -device virtio-net-pci,netdev=lan,romfile= \
         -virtfs "local,path=$state/share,mount_tag=share,security_model=none" \
         -kernel "$base/vmlinux" -initrd "$base/initramfs" \
-        -append "console=ttyS0 quiet panic=-1 norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests \
+        -append "console=$console quiet panic=-1 norandmaps mitigations=off init_on_alloc=0 cryptomgr.notests \
             systemd.show_status=false ${VM_KERNEL_ARGS:-}"
     until login root -n true 2>/dev/null; do
         running || die "the guest stopped while booting; see $state/console.log"
@@ -80,7 +86,7 @@ boot() {
 }
 
 start() {
-    [ -e "$base/version" ] || die "there is no base disk; run tests/vm/disk.sh $suite $base"
+    [ -e "$base/version" ] || die "there is no base disk; run tests/vm/disk.sh $suite $base $architecture"
     if running; then die "a guest is already running in $state; stop it or set VM to another directory"; fi
     stop
     mkdir -p "$state/share"
