@@ -22,8 +22,9 @@ binary=orc
 case $target in
 x86_64-unknown-linux-gnu | aarch64-unknown-linux-gnu)
     # Only the final link is static, so the dependencies are those of an ordinary build.
+    # Other profiles link dynamically: without LTO, arm64 has more GOT entries than the static glibc can address.
     command=(rustc)
-    static=(-- -C target-feature=+crt-static)
+    [ "$profile" != release ] || static=(-- -C target-feature=+crt-static)
     [ "$target" = "$host" ] || export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$target")_LINKER=${target/-unknown/}-gcc"
     ;;
 client)
