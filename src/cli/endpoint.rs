@@ -130,6 +130,11 @@ pub trait LocalDaemon: Debug + Sync {
         Vec::new()
     }
 
+    /// This binary, if it can be installed on a node.
+    fn binary(&self) -> Result<Option<PathBuf>> {
+        Ok(None)
+    }
+
     /// Selects the allocator for a command that loads a Compose project.
     fn use_fast_allocator(&self) {}
 }

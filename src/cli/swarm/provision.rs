@@ -28,8 +28,8 @@ struct InstallFlags {
 }
 
 impl InstallFlags {
-    fn binaries(&self) -> Result<Binaries> {
-        let own_binary = Some(std::env::current_exe()?);
+    fn binaries(&self, session: &Session) -> Result<Binaries> {
+        let own_binary = session.place.local.binary()?;
         Binaries::open(self.release.clone(), self.binary.clone(), own_binary)
     }
 }
@@ -58,7 +58,7 @@ pub(crate) struct Add {
 
 impl Add {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let mut binaries = self.install.binaries()?;
+        let mut binaries = self.install.binaries(session)?;
         let new = NewNode {
             login: self.login,
             is_manager: self.role == Role::Manager,
@@ -95,7 +95,7 @@ pub(crate) struct Upgrade {
 
 impl Upgrade {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let mut binaries = self.install.binaries()?;
+        let mut binaries = self.install.binaries(session)?;
         let membership = session.membership().await?;
         let mut nodes = membership.nodes().await?;
         let mut selected = Vec::new();

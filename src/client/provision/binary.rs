@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use orc_base::{Context, Error, Result};
-use orc_image::download::download;
+use orc_registry::download::download;
 use orc_spec::digest::Digest;
 
 const CHECKSUMS: &str = "SHA256SUMS";

@@ -7,6 +7,8 @@ mod install;
 mod lab;
 mod settings;
 
+use std::path::PathBuf;
+
 use async_trait::async_trait;
 use clap::{ArgMatches, Command, Subcommand};
 use orc_base::dirs::Dirs;
@@ -79,6 +81,10 @@ impl LocalDaemon for Builtin {
 
     fn check_cluster_ports(&self) -> Vec<Check> {
         doctor::cluster_ports().into()
+    }
+
+    fn binary(&self) -> Result<Option<PathBuf>> {
+        Ok(Some(std::env::current_exe()?))
     }
 
     fn use_fast_allocator(&self) {
