@@ -15,7 +15,7 @@ mod pull;
 mod sched;
 mod start;
 mod store;
-#[path = "../tests/support/mod.rs"]
+// A link to `tests/support`, since a package cannot refer to files outside itself.
 #[expect(dead_code, reason = "benchmarks need only part of the test support")]
 mod support;
 
