@@ -39,7 +39,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist cross release dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
+.PHONY: all dist cross clients release dashboard web-check demo test all-targets quick format check unit e2e compat firewalld corpus fuzz soak apps upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -70,6 +70,11 @@ dist: $(call dist_binary,$(TARGET)) $(call host_binary,$(TARGET)) ## Builds the 
 
 cross: $(foreach target,$(filter-out $(HOST_TARGET),$(RELEASE_TARGETS)) client,$(call dist_binary,$(target))) ## Builds for all other targets, and the client-only build for this host
 	$(call install,wine wine64)
+
+clients: deps-test images target/dist/client/orc target/dist/x86_64-pc-windows-gnu/orc.exe ## Tests the client-only build for Linux, and the Windows client under Wine
+	$(call install,socat wine wine64)
+	ORC_CLIENT=$(CURDIR)/target/dist/client ORC_WINDOWS=$(CURDIR)/target/dist/x86_64-pc-windows-gnu/orc.exe \
+		$(E2E) --include-ignored e2e::clients e2e::remote e2e::project::remote_files
 
 release: $(ORC) cross ## Builds the packages of all targets, with install.sh and SHA256SUMS: target/dist/release
 	$(call install,$(DIST_PACKAGES))
