@@ -298,7 +298,6 @@ mod tests {
             "run --rm=true -d=false busybox",
             "run -d -p 80:80 busybox --rm -x",
             "--data-root /x --host unix:///s ps -aq",
-            "daemon run --data-root /x",
             "up -d --wait --scale web=3 web",
             "up -f a.yaml -p x --dry-run",
             "compose -f a -f b --profile x up -d",

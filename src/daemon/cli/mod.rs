@@ -122,6 +122,8 @@ mod tests {
         }
         let tree = orc_cli::command::tree(&super::Builtin);
         check(&tree);
+        let words = ["orc", "daemon", "run", "--data-root", "/x"];
+        assert!(tree.clone().try_get_matches_from(words).is_ok());
         tree.debug_assert();
     }
 }
