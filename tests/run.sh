@@ -29,7 +29,7 @@ status=0
 scenarios=$!
 lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins &
 unit=$!
-lane e2e $(($(nproc) + 4)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
+lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
 wait $scenarios || status=1
 wait $unit || status=1
 lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
