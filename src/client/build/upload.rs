@@ -203,7 +203,13 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
 }
 
 fn read_text(context: &Path, name: &str, limit: u64) -> Result<String> {
-    let path = context.join(name);
+    let path = os::canonicalize(context.join(name)).context(|| format!("read {name}"))?;
+    // A link in a project from elsewhere must not send one of the user's own files to the daemon.
+    if !path.starts_with(os::canonicalize(context)?) {
+        return Err(Error::invalid(format!(
+            "read {name}: it is a link to a file outside the build context: replace it with a copy"
+        )));
+    }
     // Opening a named pipe would block.
     if !path.is_file() {
         return Err(Error::invalid(format!("read {name}: not a regular file")));
@@ -232,4 +238,29 @@ fn included(root: &Path, ignore: &Ignore) -> Result<Vec<Named>> {
     }
     entries.sort_by(|a, b| a.called.cmp(&b.called));
     Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_link_is_followed_only_inside_the_context() {
+        let directory = tempfile::tempdir().unwrap();
+        let context = directory.path().join("context");
+        std::fs::create_dir(&context).unwrap();
+        let private = directory.path().join("private");
+        std::fs::write(&private, "secret").unwrap();
+        std::fs::write(context.join("real"), "FROM scratch").unwrap();
+        symlink("real", context.join("inside")).unwrap();
+        symlink("../private", context.join("relative")).unwrap();
+        symlink(&private, context.join("absolute")).unwrap();
+        assert_eq!(read_text(&context, "inside", 99).unwrap(), "FROM scratch");
+        for name in ["relative", "absolute", "../private"] {
+            let error = read_text(&context, name, 99).unwrap_err();
+            assert_eq!(error.kind(), Kind::Invalid, "{name}");
+        }
+    }
 }
