@@ -412,6 +412,25 @@ fn layers_without_system_calls_ban_them_in_clippy() {
     }
 }
 
+#[test]
+fn debug_assertions_are_on_wherever_they_can_fail() {
+    let manifest = include_str!("../Cargo.toml");
+    for (layer, _) in LAYERS {
+        if manifest.contains(&format!("\norc-{layer}.debug-assertions = true\n")) {
+            continue;
+        }
+        for file in rust_files(&src_dir().join(layer)) {
+            let code = non_test_code(&file);
+            let has_checks = code.contains("unsafe {") || code.contains("debug_assert");
+            assert!(
+                !has_checks || file.ends_with("windows.rs"),
+                "{} needs `orc-{layer}.debug-assertions = true` in Cargo.toml",
+                file.display()
+            );
+        }
+    }
+}
+
 /// Returns a layer's files by module path: `""` is `lib.rs` and `"a::b"` is `a/b.rs`.
 fn modules(layer: &str) -> BTreeMap<String, PathBuf> {
     let root = src_dir().join(layer);
