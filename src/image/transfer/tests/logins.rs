@@ -96,7 +96,7 @@ async fn rejects_unsafe_realms() {
     for (realm, text) in [
         ("file:///etc/shadow", "not an HTTP or HTTPS URL"),
         (
-            "http://169.254.169.254/token",
+            "http://[fe80::1]/token",
             "is a loopback or link-local address",
         ),
         (

@@ -233,7 +233,7 @@ async fn upload_errors_are_reported_and_manifest_is_not_pushed() {
 
 #[tokio::test]
 async fn rejects_missing_or_invalid_upload_location() {
-    for location in [None, Some("http://["), Some("http://169.254.169.254/up")] {
+    for location in [None, Some("http://["), Some("http://[fe80::1]/up")] {
         let (result, _, _, _) = push_with_fault(move |request, _| {
             let reply = Reply::new(202, "");
             (request.method == "POST").then(|| match location {

@@ -85,7 +85,7 @@ async fn rejects_redirect_loops_and_unsafe_targets() {
             "redirected more than 5 times",
         ),
         (
-            "http://169.254.169.254/latest/meta-data",
+            "http://[fe80::1]/latest/meta-data",
             "is a loopback or link-local address",
         ),
         (
