@@ -9,6 +9,7 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::serve::error::RegistryError;
+use crate::serve::lease::Lease;
 use crate::serve::push;
 use crate::store::index::StoredIndex;
 use crate::store::{Ingest, Store};
@@ -17,6 +18,7 @@ use orc_registry::oci::manifest::{Descriptor, Document, MAX_DOCUMENT_BYTES, OCI_
 /// Stores a manifest or index under `name`. Everything that it lists must already have been pushed. Blocking.
 pub(super) fn store_artifact(
     ingest: &Ingest,
+    lease: &Lease,
     name: &Reference,
     bytes: &[u8],
     document: Document,
@@ -34,7 +36,7 @@ pub(super) fn store_artifact(
             Document::Index(index) => (index.manifests, true),
         };
         for part in parts {
-            push::check_blob(content, &part)?;
+            push::check_blob(content, lease, &part)?;
             if blobs.insert(part.digest.clone(), part.size).is_none() && is_index {
                 let bytes = content.read(&part.digest, MAX_DOCUMENT_BYTES)?;
                 pending.push(push::parse_manifest(&bytes, Some(&part.media_type))?);

@@ -1,7 +1,7 @@
 //! Handles requests to the built-in registry.
 //!
-//! A read-only registry serves only blobs that an image or artifact references. Each request runs in its own
-//! task, so that a write completes even if the client disconnects.
+//! It serves only blobs that an image or artifact references, or that a client has pushed. Each request runs
+//! in its own task, so that a write completes even if the client disconnects.
 
 use std::collections::BTreeSet;
 use std::io::SeekFrom;
@@ -45,7 +45,7 @@ pub(super) struct Handler {
     /// Accept only requests whose `Host` header is a loopback name.
     local_only: bool,
     in_use: InUse,
-    pub(super) lease: Lease,
+    pub(super) lease: Arc<Lease>,
     pub(super) uploads: Uploads,
 }
 
@@ -92,7 +92,7 @@ impl Handler {
             writable,
             local_only,
             in_use,
-            lease: Lease::new(store.clone()),
+            lease: Arc::new(Lease::new(store.clone())),
             uploads: Uploads::new(store.content().clone()),
             store,
         }
@@ -268,8 +268,12 @@ impl Handler {
 
     async fn blob(&self, digest: &Digest, request: &ParsedRequest) -> Result<Reply, RegistryError> {
         let unknown = || RegistryError::blob_unknown(format!("blob {digest} not found"));
-        if !self.can_serve_blob(digest) {
+        if !self.lease.is_visible(digest) {
             return Err(unknown());
+        }
+        // A push checks each blob with HEAD, and does not upload those that exist.
+        if self.writable && request.method == Method::HEAD {
+            self.lease.add(digest, Instant::now());
         }
         let file = self.store.content().open_blob(digest);
         let file = file.map_err(|error| match error.kind() {
@@ -314,16 +318,6 @@ impl Handler {
         Ok(reply::with_header(reply, DIGEST_HEADER, digest.as_str()))
     }
 
-    /// Whether the blob may be served: it belongs to an image or to a push in progress.
-    fn can_serve_blob(&self, digest: &Digest) -> bool {
-        if !self.writable {
-            return self.store.has_blob(digest);
-        }
-        // The client may be about to push a manifest that references this blob.
-        self.lease.renew(Instant::now());
-        self.store.content().contains(digest)
-    }
-
     async fn write(&self, route: Route, request: ParsedRequest) -> Result<Reply, RegistryError> {
         match (&request.method, route) {
             (&Method::POST, Route::Uploads(repository)) => {
@@ -364,7 +358,8 @@ impl Handler {
             let digest = Digest::parse(text)
                 .map_err(|error| RegistryError::digest_invalid(error.to_string()))?;
             // All repositories share their blobs, so the source repository does not matter.
-            if self.store.content().contains(&digest) {
+            if self.lease.is_visible(&digest) && self.store.content().contains(&digest) {
+                self.lease.add(&digest, now);
                 return Ok(created_blob(repository, &digest));
             }
         }
@@ -391,8 +386,10 @@ impl Handler {
             })
             .transpose()?;
         let start = start.map(|(start, _)| start);
-        let size = upload.append(request.body, start).await?;
-        Ok(upload_reply(StatusCode::ACCEPTED, repository, id, size))
+        let size = upload.append(request.body, start).await;
+        // A large blob can take longer than the lease lasts.
+        self.lease.renew(Instant::now());
+        Ok(upload_reply(StatusCode::ACCEPTED, repository, id, size?))
     }
 
     async fn finish_upload(
@@ -406,6 +403,7 @@ impl Handler {
         let upload = self.uploads.find(repository, id, Instant::now())?;
         upload.append(request.body, None).await?;
         self.uploads.finish(id, &upload, &digest).await?;
+        self.lease.add(&digest, Instant::now());
         Ok(created_blob(repository, &digest))
     }
 
@@ -456,9 +454,10 @@ impl Handler {
             }
         };
         let mut reply = reply::empty(StatusCode::CREATED);
+        let lease = Arc::clone(&self.lease);
         let digest = match push::parse_manifest(&bytes, media_type.as_deref())? {
             Document::Manifest(manifest) if require_image(&manifest).is_ok() => {
-                push::commit_image(ingest, reference, bytes, manifest).await?
+                push::commit_image(ingest, &lease, reference, bytes, manifest).await?
             }
             document => {
                 let json = serde_json::from_slice(&bytes).unwrap_or_default();
@@ -467,7 +466,7 @@ impl Handler {
                 }
                 blocking(move || {
                     Ok(artifacts::store_artifact(
-                        &ingest, &reference, &bytes, document,
+                        &ingest, &lease, &reference, &bytes, document,
                     ))
                 })
                 .await??

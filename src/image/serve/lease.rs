@@ -5,10 +5,13 @@
 //! Nothing is collected while it is held; blobs that are still unreferenced when it expires are ordinary
 //! garbage.
 
-use std::sync::{Mutex, PoisonError};
+use std::collections::HashSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use orc_spec::digest::Digest;
 
 use crate::store::{Ingest, Store};
 
@@ -18,6 +21,8 @@ pub(super) const LEASE_DURATION: Duration = Duration::from_secs(60);
 pub(super) struct Lease {
     store: Store,
     held: Mutex<Option<(Ingest, Instant)>>,
+    /// The blobs that pushes have uploaded or found, until they are collected.
+    blobs: Mutex<HashSet<Digest>>,
 }
 
 impl Lease {
@@ -25,6 +30,7 @@ impl Lease {
         Self {
             store,
             held: Mutex::new(None),
+            blobs: Mutex::default(),
         }
     }
 
@@ -36,6 +42,21 @@ impl Lease {
         ingest.clone()
     }
 
+    /// Records a blob that a manifest may reference soon, and renews the lease.
+    pub(super) fn add(&self, digest: &Digest, now: Instant) {
+        self.renew(now);
+        self.blobs().insert(digest.clone());
+    }
+
+    /// Whether clients may read or reference the blob. The store also has others, such as the build cache's.
+    pub(super) fn is_visible(&self, digest: &Digest) -> bool {
+        self.store.has_blob(digest) || self.blobs().contains(digest)
+    }
+
+    fn blobs(&self) -> MutexGuard<'_, HashSet<Digest>> {
+        self.blobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Releases the lease if it has expired.
     pub(super) async fn expire(&self, now: Instant) {
         let expired = {
@@ -45,6 +66,8 @@ impl Lease {
         if let Some((ingest, _)) = expired {
             // Dropping the ingest collects garbage, which can block.
             let _ = tokio::task::spawn_blocking(move || drop(ingest)).await;
+            let content = self.store.content();
+            self.blobs().retain(|digest| content.contains(digest));
         }
     }
 }

@@ -9,6 +9,7 @@ use orc_spec::digest::Digest;
 use orc_spec::reference::Reference;
 
 use crate::serve::error::RegistryError;
+use crate::serve::lease::Lease;
 use crate::store::content::Content;
 use crate::store::{Commit, Ingest};
 use crate::unpack::unpacker::unpack_blob;
@@ -29,6 +30,7 @@ pub(super) fn parse_manifest(
 /// Creates an image from the manifest and names it `reference`.
 pub(super) async fn commit_image(
     ingest: Ingest,
+    lease: &Lease,
     reference: Reference,
     bytes: Vec<u8>,
     manifest: Manifest,
@@ -36,7 +38,7 @@ pub(super) async fn commit_image(
     let content = ingest.store().content();
     let blobs = manifest.layers.iter().chain([&manifest.config]);
     for blob in blobs {
-        check_blob(content, blob)?;
+        check_blob(content, lease, blob)?;
     }
     let config = content
         .config(&manifest.config.digest)
@@ -72,20 +74,28 @@ pub(super) async fn commit_image(
 }
 
 /// Checks that a blob referenced by the manifest has been uploaded and has the declared size.
-pub(super) fn check_blob(content: &Content, blob: &Descriptor) -> Result<(), RegistryError> {
-    let unknown = |message: String| {
+pub(super) fn check_blob(
+    content: &Content,
+    lease: &Lease,
+    blob: &Descriptor,
+) -> Result<(), RegistryError> {
+    let unknown = || {
+        let message = format!(
+            "blob {} not found: upload it before the manifest",
+            blob.digest
+        );
         RegistryError::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", message)
     };
+    if !lease.is_visible(&blob.digest) {
+        return Err(unknown());
+    }
     match content.size(&blob.digest) {
         Ok(size) if size == blob.size => Ok(()),
         Ok(size) => Err(RegistryError::manifest_invalid(format!(
             "size mismatch for blob {}: got {size} bytes, but the manifest declares {}",
             blob.digest, blob.size
         ))),
-        Err(error) if error.kind() == Kind::NotFound => Err(unknown(format!(
-            "blob {} not found: upload it before the manifest",
-            blob.digest
-        ))),
+        Err(error) if error.kind() == Kind::NotFound => Err(unknown()),
         Err(error) => Err(error.into()),
     }
 }

@@ -327,6 +327,48 @@ async fn serves_only_blobs_referenced_by_images() {
 }
 
 #[tokio::test]
+async fn a_push_cannot_reach_unreferenced_blobs() {
+    let registry = TestRegistry::new(true).await;
+    let (store, bytes) = (&registry.test_host.store, b"a cached build step");
+    let blob = Descriptor::of("application/example", bytes);
+    let _ingest = store.begin_ingest();
+    store.content().write_whole(&blob.digest, bytes).unwrap();
+    let manifest =
+        json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": blob, "layers": [blob]})
+            .to_string();
+    let path = format!("/v2/x/blobs/{}", blob.digest);
+    let mount = format!("/v2/x/blobs/uploads/?mount={}&from=y", blob.digest);
+    let statuses = async || {
+        [
+            registry.send("HEAD", &path, &[], b"").await,
+            registry.send("POST", &mount, &[], b"").await,
+            registry
+                .send("PUT", "/v2/x/manifests/1", &[], manifest.as_bytes())
+                .await,
+            registry.get(&path).await,
+        ]
+        .map(|response| response.status().as_u16())
+    };
+    assert_eq!(statuses().await, [404, 202, 400, 404]);
+
+    let upload = format!("{}?digest={}", registry.start_upload().await, blob.digest);
+    registry.send("PUT", &upload, &[], bytes).await;
+    assert_eq!(statuses().await, [200, 201, 201, 200]);
+}
+
+#[tokio::test]
+async fn pulls_do_not_postpone_garbage_collection() {
+    for (method, is_kept) in [("GET", false), ("HEAD", true)] {
+        let registry = TestRegistry::new(true).await;
+        let (store, config) = (&registry.test_host.store, &registry.image.id);
+        let path = format!("/v2/test/app/blobs/{config}");
+        assert_eq!(registry.send(method, &path, &[], b"").await.status(), 200);
+        store.remove(config.as_str(), true, &|_| None).unwrap();
+        assert_eq!(store.content().contains(config), is_kept, "{method}");
+    }
+}
+
+#[tokio::test]
 async fn read_only_registry_rejects_writes() {
     let registry = TestRegistry::new(false).await;
     let before = registry.test_host.files();
