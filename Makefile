@@ -39,7 +39,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist cross clients release dashboard web-check demo test all-targets doc doc-check quick format check unit e2e compat firewalld corpus fuzz soak apps guides upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
+.PHONY: all dist cross clients release dashboard web-check demo test test-setup all-targets doc doc-check quick format check unit e2e compat firewalld corpus fuzz soak apps guides upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -48,7 +48,7 @@ all: ## Builds orc in release mode: target/release/orc
 # The binary that `dist` packages, `vm` tests and `bench` measures. ORC=target/debug/orc skips the release build.
 ORC = target/dist/orc
 
-HOST_TARGET := $(shell rustc --print host-tuple)
+HOST_TARGET := $(shell MAKEFLAGS= rustc --print host-tuple)
 TARGET = $(HOST_TARGET)
 PROFILE = release
 ARM64 = aarch64-unknown-linux-gnu
@@ -155,10 +155,16 @@ demo: deps-demo ## Runs compose-examples/counter and visits on this machine, and
 target/debug/orc:
 	$(CARGO) build --locked --bin orc
 
-test: deps-test format ## Lints and all tests, as CI runs them
-	$(MAKE) --no-print-directory --jobs=2 web-check app-images all-targets
-	$(MAKE) --no-print-directory doc-check
+test: ## Lints and all tests, as CI runs them
+	$(call install,$(BUILD_PACKAGES) $(UNIT_PACKAGES) git)
+	$(MAKE) --no-print-directory --jobs=2 test-setup all-targets
 	$(LINTED) CARGO=$(CARGO) tests/run.sh
+
+# These wait for downloads or use one core, so they run beside the build. Only one may run apt at a time.
+test-setup:
+	for step in format deps-test web-check app-images; do \
+		$(MAKE) --no-print-directory $$step || exit; \
+	done
 
 all-targets:
 	$(LINTED) $(CARGO) build --workspace --all-targets --all-features --locked

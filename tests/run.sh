@@ -27,7 +27,10 @@ status=0
     lane compat $((($(nproc) + 1) / 2)) "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
 } &
 scenarios=$!
-lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins &
+{
+    lane unit "$(nproc)" "${cargo_test[@]}" --lib --bins || status=1
+    lane doc 1 make --no-print-directory doc-check && exit "$status"
+} &
 unit=$!
 lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
 wait $scenarios || status=1
