@@ -421,7 +421,8 @@ fn debug_assertions_are_on_wherever_they_can_fail() {
         }
         for file in rust_files(&src_dir().join(layer)) {
             let code = non_test_code(&file);
-            let has_checks = code.contains("unsafe {") || code.contains("debug_assert");
+            let has_checks =
+                !text_after(&code, "unsafe {").is_empty() || code.contains("debug_assert");
             assert!(
                 !has_checks || file.ends_with("windows.rs"),
                 "{} needs `orc-{layer}.debug-assertions = true` in Cargo.toml",
