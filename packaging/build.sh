@@ -36,7 +36,7 @@ x86_64-pc-windows-gnu)
     binary=orc.exe
     ;;
 x86_64-apple-darwin | aarch64-apple-darwin)
-    # Zig has Apple's C library, but no frameworks. The stubs list what a release build imports from them:
+    # Zig has Apple's C library, but no frameworks. The stubs list what orc imports from them:
     # add any symbol that the linker reports as undefined.
     cargo='cargo-zigbuild'
     command=(rustc)
