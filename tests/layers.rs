@@ -16,6 +16,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("identity", &["base"]),
     ("spec", &["base", "host"]),
     ("archive", &["base", "host", "linux", "spec"]),
+    ("snapshot", &["archive", "base", "linux"]),
     ("registry", &["base", "host", "spec", "tls"]),
     ("dockerfile", &["base", "host", "registry", "spec"]),
     (

@@ -1,11 +1,12 @@
 //! The metadata of an archive entry, as parsed and not yet trusted.
 
 use orc_base::Time;
+use serde::{Deserialize, Serialize};
 
 use crate::sparse::SparseMap;
 
 /// An entry's metadata. Its data is read separately.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The raw name from the archive. Never empty.
     pub name: Vec<u8>,
@@ -19,7 +20,7 @@ pub struct Entry {
     pub xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryKind {
     /// A regular file and its size in bytes.
     File(u64),
@@ -35,7 +36,7 @@ pub enum EntryKind {
     Fifo,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
     pub major: u32,
     pub minor: u32,

@@ -57,6 +57,18 @@ impl Default for Limits {
 }
 
 impl Limits {
+    /// For a copy that comes uncompressed from another disk, and so is bounded by its own size.
+    pub const UNCOMPRESSED: Self = Self {
+        entries: u64::MAX,
+        bytes_per_entry: 1,
+        max_entries: u64::MAX,
+        file_bytes: u64::MAX,
+        directory_name_bytes: 1 << 30,
+        ratio: 2,
+        ratio_after_bytes: 1 << 30,
+        hole_bytes: 0,
+    };
+
     /// Parses the value of `unpack-limits`. Omitted keys keep their defaults.
     pub fn from_json(value: &Value) -> Result<Self> {
         let not_object = || Error::invalid(r#"expected an object such as {"ratio": 1000}"#);

@@ -5,18 +5,19 @@
 //! the data; otherwise the archive is rejected.
 
 use orc_base::{Error, Result};
+use serde::{Deserialize, Serialize};
 
 use crate::limits::MAX_SPARSE_EXTENTS;
 use crate::pax::decimal;
 
 /// A run of bytes that is not a hole.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extent {
     pub offset: u64,
     pub length: u64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SparseMap {
     /// The file size, including holes.
     pub size: u64,

@@ -17,7 +17,7 @@ use rustix::fs::{FileType, Stat};
 use orc_base::{Error, Result, Time};
 use orc_linux::userns::IdMaps;
 
-use crate::entry::EntryKind;
+use crate::entry::{Entry, EntryKind};
 use crate::linux::metadata;
 use crate::linux::walk::WalkEntry;
 use crate::sparse::{Extent, SparseMap};
@@ -147,6 +147,48 @@ impl<'o> ArchiveBuilder<'o> {
         let xattrs = self.xattrs(directory.as_fd())?;
         let header = self.header(name, EntryKind::Directory, stat);
         self.write_header(&Header { xattrs, ..header })
+    }
+
+    /// Adds an entry as it is. The data of a file must follow through [`Self::add_data`].
+    pub fn add_entry(&mut self, entry: Entry) -> Result<()> {
+        let Entry {
+            mut name,
+            kind,
+            mode,
+            uid,
+            gid,
+            mtime,
+            xattrs,
+        } = entry;
+        if kind == EntryKind::Directory {
+            name.push(b'/');
+        }
+        let nanos = mtime.nanos().rem_euclid(1_000_000_000) as u32;
+        self.write_header(&Header {
+            name,
+            kind,
+            mode,
+            uid,
+            gid,
+            mtime: mtime.secs(),
+            nanos,
+            xattrs,
+        })
+    }
+
+    pub fn add_data(&mut self, bytes: &[u8]) -> Result<()> {
+        self.writer.data(bytes)
+    }
+
+    /// Adds `entry` with the content and the holes of `file`.
+    pub fn add_file_as(&mut self, mut entry: Entry, file: &File, size: u64) -> Result<()> {
+        let mut map = metadata::sparse_map(file, size)?;
+        metadata::coalesce(&mut map);
+        if map != dense_map(size) {
+            entry.kind = EntryKind::Sparse(map.clone());
+        }
+        self.add_entry(entry)?;
+        self.write_contents(file, &map, true)
     }
 
     /// Adds an empty marker file, such as a whiteout.

@@ -51,7 +51,7 @@ pub(super) fn header(name: Vec<u8>, kind: EntryKind, stat: &Stat, clamp: Option<
     }
 }
 
-pub(super) fn device(stat: &Stat) -> Device {
+pub fn device(stat: &Stat) -> Device {
     Device {
         major: rustix::fs::major(stat.st_rdev),
         minor: rustix::fs::minor(stat.st_rdev),

@@ -202,6 +202,24 @@ impl Unpacker {
         result.context(|| format!("archive entry {}", path::quoted(&entry.name)))
     }
 
+    /// Adds the entry `name` as a hard link to a file outside the tree.
+    pub fn link_file(&mut self, name: &[u8], directory: impl AsFd, file: &OsStr) -> Result<()> {
+        let EntryPath::File(path) = self.entry_path(name)? else {
+            return Err(Error::invalid(format!(
+                "invalid file name {}",
+                path::quoted(name)
+            )));
+        };
+        let (parent, last) = self.open_parent(&path)?;
+        rustix::fs::linkat(directory, file, &*parent.fd, last, AtFlags::empty())
+            .context(|| path::quoted(name))
+    }
+
+    /// Prepares a file for [`Self::link_file`].
+    pub fn set_file_attributes(&self, file: &File, entry: &Entry) -> Result<()> {
+        self.finish_file(file, entry, Fixups::ALL)
+    }
+
     fn entry_path(&self, name: &[u8]) -> Result<EntryPath> {
         let Some(options) = &self.options else {
             return path::parse_layer_name(name);

@@ -23,18 +23,6 @@ use orc_archive::linux::unpack::Unpacker;
 use orc_archive::pipe;
 use orc_host::progress::Silent;
 
-/// A copy comes uncompressed from another node's disk, so it is bounded only by its own size.
-const UNLIMITED: Limits = Limits {
-    entries: u64::MAX,
-    bytes_per_entry: 1,
-    max_entries: u64::MAX,
-    file_bytes: u64::MAX,
-    directory_name_bytes: 1 << 30,
-    ratio: 2,
-    ratio_after_bytes: 1 << 30,
-    hole_bytes: 0,
-};
-
 /// Writes a directory as a tar archive.
 pub async fn export(directory: File, out: impl AsyncWrite + Unpin) -> Result<()> {
     pipe::drain(out, move |mut out| pack(directory.as_fd(), &mut out, None)).await
@@ -108,7 +96,7 @@ pub async fn apply(
             let (parent, name) = root.parent_of(Path::new(OsStr::from_bytes(path)))?;
             removal::remove_at(parent.as_fd(), name)?;
         }
-        restore(&directory, UNLIMITED, changes)?;
+        restore(&directory, Limits::UNCOMPRESSED, changes)?;
         before
             .0
             .retain(|path, checksum| source.0.get(path) == Some(checksum));
