@@ -12,7 +12,7 @@ DEMO_PACKAGES = $(BUILD_PACKAGES) busybox-static mmdebstrap curl
 FUZZ_PACKAGES = $(BUILD_PACKAGES) g++
 TEST_PACKAGES = $(DEMO_PACKAGES) docker-registry git iproute2 iptables nftables openssl python3 python3-kubernetes skopeo strace ufw tinyproxy-bin
 # Backups of volumes are compared by these.
-TEST_PACKAGES += acl attr
+TEST_PACKAGES += acl attr restic
 # The completion scripts and man pages are tested in the real programs.
 TEST_PACKAGES += dnsmasq-base fish man-db zsh
 # The scenarios of tests/compat use it.
@@ -39,7 +39,7 @@ install = @missing=; for package in $(1); do \
 	done; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; apt-get update -qq && apt-get install -y -qq --no-install-recommends $$missing >/dev/null; }
 
-.PHONY: all dist cross clients release dashboard web-check demo test test-setup all-targets doc doc-check quick format check unit e2e compat firewalld corpus fuzz soak apps guides upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
+.PHONY: all dist cross clients release dashboard web-check demo test test-setup all-targets doc doc-check quick format check unit e2e compat firewalld corpus fuzz soak backups apps guides upgrade sim vm vm-arm64 bench deny deps-demo deps-unit deps-test deps-bench docker-client knot kubectl prometheus sshd images app-images clean
 
 all: ## Builds orc in release mode: target/release/orc
 	$(call install,$(BUILD_PACKAGES))
@@ -227,6 +227,12 @@ soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and 
 	SEEDS=$(SEEDS) $(E2E) every_path_agrees
 	DEPLOYS=365 DAMAGE=all $(E2E) --nocapture a_year_needs_no_repair a_damaged_file_is_recovered_or_named
 
+target/seaweedfs:
+	micromamba create --yes --quiet --prefix $(CURDIR)/$@ --channel conda-forge restic seaweedfs
+
+backups: deps-test app-images target/seaweedfs ## Backups and standby copies of real databases, with an S3 server, lost nodes and every failpoint
+	PATH="$(CURDIR)/target/seaweedfs/bin:$$PATH" $(E2E) --ignored --nocapture e2e::project::data_loss
+
 APPS ?= wordpress django etcd sentinel
 
 apps: deps-test app-images ## Real applications through deploy, crash, drain, rollback and handover, on one host and on three nodes
@@ -306,7 +312,7 @@ vm-arm64: deps-demo ## Tests the arm64 packages on Debian 12 in QEMU, also as a 
 
 # In runlevel 1, no package starts its service.
 deps-bench: deps-test
-	$(call install,aardvark-dns catatonit dnsperf isal netavark slirp4netns wrk)
+	$(call install,aardvark-dns btrfs-progs catatonit dnsperf isal netavark slirp4netns wrk)
 	@command -v podman-compose >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends podman podman-compose >/dev/null; }
 	@command -v nginx >/dev/null || { apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq --no-install-recommends nginx-light >/dev/null; }
 
@@ -314,7 +320,7 @@ PEERS = $(CURDIR)/target/bench/peers
 PREVIOUS_RELEASE = target/previous/$(PREVIOUS)/target/release/orc
 
 $(PEERS):
-	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server traefik
+	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server restic traefik
 
 # With orc among the packages, the dependencies have the features of its release build.
 .PHONY: target/bench/bench

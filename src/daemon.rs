@@ -211,10 +211,21 @@ async fn serve(
     references.set(member.clone(), storage.clone(), ingress.clone());
     tasks.spawn("heap trim", memory::trim_when_idle());
     tasks.spawn("ingress", ingress.clone().run());
+    let cluster = member.clone();
+    let daemon = orc_backup::Daemon {
+        host: engine.clone(),
+        membership: member.clone(),
+        objects: Box::new(move || Box::pin(cluster.clone().cluster_objects())),
+        clock: Arc::new(orc_base::clock::SystemClock),
+    };
+    let backups = orc_backup::Service::new(daemon, dirs.data());
+    tasks.spawn("backup schedules", backups.clone().run_schedules());
+    let backups = Arc::new(backups);
     let health = health::start(
         engine.clone(),
         member.clone(),
         ingress.clone(),
+        backups.clone(),
         alerts,
         &tasks,
     )?;
@@ -246,6 +257,7 @@ async fn serve(
         version: env!("CARGO_PKG_VERSION").into(),
         storage: Some(storage),
         volume_data: Some(engine.clone()),
+        backups: Some(backups),
         ingress: Some(ingress),
         audit,
         health: Some(health),

@@ -54,6 +54,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "net",
             "registry",
             "runtime",
+            "snapshot",
             "spec",
         ],
     ),
@@ -101,6 +102,12 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "attention",
         &["base", "tls", "compose", "docker", "host", "kube", "swarm"],
+    ),
+    (
+        "backup",
+        &[
+            "archive", "base", "compose", "host", "kube", "snapshot", "tls",
+        ],
     ),
     ("ui", &["base", "compose", "host", "spec"]),
     (

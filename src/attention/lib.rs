@@ -11,6 +11,7 @@
 //! ```
 
 mod cluster;
+mod data;
 mod host;
 mod journal;
 mod notifier;

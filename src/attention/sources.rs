@@ -7,13 +7,14 @@ use futures_util::future::BoxFuture;
 use orc_base::{Error, Result};
 use orc_docker::health::Problem;
 use orc_host::Host;
+use orc_host::backup::Backups;
 use orc_host::container::ContainerFilter;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
 use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, STATEFUL_SET};
 use orc_kube::{ListOptions, Objects, Scope, Target};
 
-use crate::{cluster, host, problem};
+use crate::{cluster, data, host, problem};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -28,6 +29,7 @@ pub struct Sources {
     pub membership: Arc<dyn Membership>,
     pub ingress: Arc<dyn LocalIngress>,
     pub objects: ClusterObjects,
+    pub backups: Arc<dyn Backups>,
 }
 
 /// The status that a daemon can determine without listing the cluster's objects.
@@ -102,6 +104,13 @@ impl Sources {
             );
         }
         problems.extend(routes.iter().filter_map(host::route_problem));
+        let policies = self.backups.policies().await?;
+        problems.extend(
+            policies
+                .iter()
+                .filter(|policy| !policy.cluster)
+                .filter_map(data::backup_problem),
+        );
         Ok(LocalStatus {
             name,
             problems,
@@ -119,6 +128,20 @@ impl Sources {
         for kind in [&NODE, &POD, &DEPLOYMENT, &STATEFUL_SET, &DAEMON_SET, &JOB] {
             all.extend(objects.list(&Scope::all(kind), &options).await?.items);
         }
-        orc_base::task::blocking(move || Ok(cluster::problems(&all))).await
+        let mut problems = orc_base::task::blocking(move || Ok(cluster::problems(&all))).await?;
+        let policies = self.backups.policies().await?;
+        problems.extend(
+            policies
+                .iter()
+                .filter(|policy| policy.cluster)
+                .filter_map(data::backup_problem),
+        );
+        // This needs a quorum, whose loss is reported by itself.
+        if let Ok(Ok(standbys)) =
+            tokio::time::timeout(TIMEOUT, self.membership.volumes().await?.standbys()).await
+        {
+            problems.extend(standbys.iter().filter_map(data::standby_problem));
+        }
+        Ok(problems)
     }
 }

@@ -156,6 +156,7 @@ enum Command {
     /// Manage volumes
     #[command(subcommand)]
     Volume(volumes::Volumes),
+    Backup(crate::backup::command::Backup),
 
     /// Manage the swarm cluster
     #[command(subcommand)]
@@ -354,6 +355,7 @@ impl Command {
             Self::Network(command) => command.run(session).await,
             Self::Route(command) => command.run(session).await,
             Self::Volume(command) => command.run(session).await,
+            Self::Backup(command) => command.run(session).await,
             Self::Swarm(command) => command.run(session).await,
             Self::Node(command) => command.run(session).await,
             Self::Service(command) => command.run(session).await,

@@ -40,7 +40,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Registries", &["login", "logout", "registry"]),
-    ("Networks and volumes", &["network", "route", "volume"]),
+    (
+        "Networks and volumes",
+        &["backup", "network", "route", "volume"],
+    ),
     (
         "Cluster",
         &[

@@ -9,6 +9,7 @@
 )]
 
 mod apply;
+mod backup;
 mod batch;
 mod build;
 mod client_flags;
@@ -41,4 +42,5 @@ mod tests;
 mod unsupported;
 mod usage;
 mod volume_data;
+mod volume_standby;
 mod volumes;

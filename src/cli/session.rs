@@ -11,6 +11,7 @@ use orc_client::settings::{self, UserSettings};
 use orc_docker::Client;
 use orc_docker::storage::Storage;
 use orc_host::Host;
+use orc_host::backup::Backups;
 use orc_host::image::Credentials;
 use orc_host::swarm::{LocalState, Membership};
 use orc_host::volume::VolumeData;
@@ -98,6 +99,10 @@ impl Connection for Session {
 
     async fn storage(&self) -> Result<Arc<dyn Storage>> {
         Session::storage(self).await
+    }
+
+    async fn backups(&self) -> Result<Arc<dyn Backups>> {
+        Ok(self.client().await?.backups())
     }
 
     async fn credentials(&self, image: &str) -> Option<Credentials> {

@@ -112,7 +112,9 @@ struct NodeFlags {
 }
 
 /// Parses `--advertise-addr` as either an address or an interface name.
-fn parse_advertise_addr(flag: Option<&str>) -> (Option<std::net::SocketAddr>, Option<String>) {
+pub(crate) fn parse_advertise_addr(
+    flag: Option<&str>,
+) -> (Option<std::net::SocketAddr>, Option<String>) {
     match flag.and_then(parse_address) {
         Some(address) => (Some(address), None),
         None => (None, flag.map(str::to_owned)),

@@ -52,18 +52,24 @@ impl Export {
             .list_containers(&filter)
             .await?
             .is_empty();
-        let tar = match find_volume(&*membership, name, self.volume.node.as_deref()).await? {
-            Some((node, copy)) => {
-                is_in_use |= copy.is_some_and(|copy| !copy.services.is_empty());
-                membership.volumes().await?.export_from(&node, name).await?
-            }
-            None => session.volume_data().await?.export_volume(name).await?,
-        };
+        let (node, copy) = find_volume(&*membership, name, self.volume.node.as_deref())
+            .await?
+            .unwrap_or_default();
+        is_in_use |= copy.is_some_and(|copy| !copy.services.is_empty());
+        let mut snapshot = None;
         if is_in_use {
-            out::warning(&format!(
-                "volume {name} is in use: stop its containers for a consistent backup"
-            ));
+            let taken = session
+                .client()
+                .await?
+                .export_volume_snapshot(&node, name)
+                .await;
+            snapshot = taken.inspect_err(|error| out::warning(&format!("volume {name} is in use, and is exported without a snapshot ({error}): stop its containers for a consistent backup"))).ok();
         }
+        let tar = match snapshot {
+            Some(tar) => tar,
+            None if node.is_empty() => session.volume_data().await?.export_volume(name).await?,
+            None => membership.volumes().await?.export_from(&node, name).await?,
+        };
         let saved = archive::save(tar, self.output.as_deref()).await;
         saved.context(|| format!("export volume {name}"))?;
         Ok(OK)
@@ -122,9 +128,9 @@ impl Import {
 pub(crate) struct Move {
     /// Volume name
     #[arg(value_name = "VOLUME")]
-    name: Name,
+    pub(crate) name: Name,
     /// Destination node name or ID
-    node: String,
+    pub(crate) node: String,
 }
 
 impl Move {

@@ -5,6 +5,7 @@ use orc_base::{Error, Kind};
 use orc_client::exit::{OK, Outcome};
 use orc_compose::state::labels::PROJECT;
 use orc_host::storage::in_use::InUse;
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
 use orc_spec::flags::{env, filter};
 use orc_ui::format::{Column, Row};
@@ -15,7 +16,7 @@ use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};
 use crate::session::Session;
 use crate::system::prune;
-use crate::{inspect, volume_data};
+use crate::{inspect, volume_data, volume_standby};
 
 /// Manage volumes
 #[derive(Debug, Subcommand)]
@@ -38,6 +39,8 @@ pub(crate) enum Volumes {
     Import(volume_data::Import),
     /// Move a volume and its services to another cluster node
     Move(volume_data::Move),
+    Standby(volume_standby::Standby),
+    Failover(volume_standby::Failover),
 }
 
 impl Volumes {
@@ -51,6 +54,8 @@ impl Volumes {
             Self::Export(command) => command.run(session).await,
             Self::Import(command) => command.run(session).await,
             Self::Move(command) => command.run(session).await,
+            Self::Standby(command) => command.run(session).await,
+            Self::Failover(command) => command.run(session).await,
         }
     }
 }
@@ -77,6 +82,7 @@ const CLUSTER_COLUMNS: &[Column] = &[
     ("NODE STATUS", "NodeStatus"),
     ("SERVICES", "Services"),
     ("CLAIM", "Claim"),
+    ("AGE", "Age"),
 ];
 
 impl List {
@@ -87,28 +93,76 @@ impl List {
         );
         let names = filters.names()?;
         let cluster = session.membership().await?.volumes().await?;
-        let mut copies = cluster.cluster_volumes().await?;
-        copies.retain(|copy| {
+        let mut copies = Vec::from_iter(
+            cluster
+                .cluster_volumes()
+                .await?
+                .into_iter()
+                .map(|copy| (copy, None)),
+        );
+        let standbys = match cluster.standbys().await {
+            // An older daemon, or a user with a kubeconfig.
+            Err(error) if matches!(error.kind(), Kind::Unsupported | Kind::Denied) => Vec::new(),
+            standbys => standbys?,
+        };
+        for standby in standbys
+            .iter()
+            .filter(|standby| names.matches(&standby.volume))
+        {
+            if let Some(error) = standby.error.as_ref().filter(|_| !self.quiet) {
+                out::warning(&format!("standby of volume {}: {error}", standby.volume));
+            }
+            copies.extend(standby.copies.iter().map(|copy| {
+                let row = ClusterVolume {
+                    name: standby.volume.clone(),
+                    node: copy.node.clone(),
+                    state: VolumeState::Available,
+                    node_status: copy.node_status.clone(),
+                    project: standby.project.clone(),
+                    services: Vec::new(),
+                    claim: String::new(),
+                };
+                (row, Some(copy))
+            }));
+        }
+        copies.sort_by(|(a, _), (b, _)| a.name.cmp(&b.name));
+        copies.retain(|(copy, _)| {
             let project =
                 (!copy.project.is_empty()).then(|| (PROJECT.to_owned(), copy.project.clone()));
             filters.labels_match(&project.into_iter().collect()) && names.matches(&copy.name)
         });
         if self.quiet {
-            copies.dedup_by(|a, b| a.name == b.name);
-            copies.iter().for_each(|copy| out::line(&copy.name));
+            copies.dedup_by(|(a, _), (b, _)| a.name == b.name);
+            copies.iter().for_each(|(copy, _)| out::line(&copy.name));
             return Ok(OK);
         }
-        let rows = copies.into_iter().map(|copy| {
+        let has_ages = copies.iter().any(|(_, standby)| standby.is_some());
+        let rows = copies.into_iter().map(|(copy, standby)| {
             Row::default()
+                .with(
+                    "Age",
+                    standby
+                        .map(|copy| volume_standby::age(copy.time, session.now()))
+                        .unwrap_or_default(),
+                )
                 .with("Claim", copy.claim)
                 .with("Name", copy.name)
                 .with("Node", copy.node)
                 .with("NodeStatus", copy.node_status)
                 .with("Project", copy.project)
+                .with(
+                    "SentBytes",
+                    standby
+                        .map(|copy| copy.sent_bytes.to_string())
+                        .unwrap_or_default(),
+                )
                 .with("Services", copy.services.join(","))
-                .with("State", copy.state.as_str())
+                .with("State", standby.map_or(copy.state.as_str(), |_| "standby"))
         });
-        format.print(CLUSTER_COLUMNS, &Vec::from_iter(rows))?;
+        format.print(
+            &CLUSTER_COLUMNS[..CLUSTER_COLUMNS.len() - usize::from(!has_ages)],
+            &Vec::from_iter(rows),
+        )?;
         Ok(OK)
     }
 

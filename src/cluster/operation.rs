@@ -226,6 +226,18 @@ impl Action {
         }
     }
 
+    /// Deletes `object` if it is unchanged.
+    pub(crate) fn delete_unchanged(target: Ref, object: &impl ResourceExt) -> Self {
+        Self::Delete {
+            target,
+            preconditions: Preconditions::unchanged(object),
+            grace_seconds: None,
+            propagation: DeletionPropagation::Background,
+            disruption: None,
+            absent_owners: Vec::new(),
+        }
+    }
+
     /// Patches `object` if it is unchanged.
     pub(crate) fn patch(target: Ref, object: &impl ResourceExt, patch: Value) -> Self {
         Self::Patch {

@@ -4,7 +4,7 @@
 mod canary;
 pub mod cluster;
 pub mod diagnosis;
-pub(crate) mod hook;
+pub mod hook;
 mod late_labels;
 pub(crate) mod rollout;
 pub(crate) mod stop;

@@ -22,7 +22,7 @@ pub(crate) mod reader;
 pub mod remote;
 pub(crate) mod remote_access;
 pub(crate) mod remote_sources;
-pub(crate) mod seccomp;
+pub mod seccomp;
 pub(crate) mod select;
 pub(crate) mod support;
 pub(crate) mod typed;

@@ -6,6 +6,7 @@
 
 mod deserialize;
 pub mod develop;
+pub mod protection;
 pub mod provider;
 pub mod resources;
 pub mod schedule;
@@ -13,7 +14,7 @@ pub mod service;
 pub mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result, spelling};
 
@@ -108,6 +109,16 @@ impl Project {
     /// Looks up a service, enabled or disabled.
     pub fn service(&self, name: &str) -> Option<&Service> {
         self.services.get(name).or_else(|| self.disabled.get(name))
+    }
+
+    /// Resolves a path of an extension key, as the loader does for the standard keys.
+    pub fn resolve_path(&self, path: &Path) -> PathBuf {
+        let resolver = crate::spec::PathResolver {
+            base: Some(&self.working_dir),
+            home: self.environment.get("HOME").map(String::as_str),
+            relative_binds: Vec::new().into(),
+        };
+        resolver.resolve(&path.to_string_lossy()).into()
     }
 
     /// The platform of services that do not set one.

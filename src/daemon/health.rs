@@ -10,6 +10,7 @@ use orc_base::clock::SystemClock;
 use orc_base::task::Tasks;
 use orc_docker::health::{Health, ProbeResult, ProbeTarget, Problem};
 use orc_engine::Engine;
+use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_node::Member;
 use tokio::sync::watch;
@@ -24,6 +25,7 @@ pub(super) fn start(
     engine: Arc<Engine>,
     member: Arc<Member>,
     ingress: Arc<dyn LocalIngress>,
+    backups: Arc<dyn Backups>,
     webhook: Option<Webhook>,
     tasks: &Tasks,
 ) -> Result<Arc<dyn Health>> {
@@ -31,6 +33,7 @@ pub(super) fn start(
         host: engine.clone(),
         membership: member.clone(),
         ingress,
+        backups,
         objects: Arc::new(move || member.clone().cluster_objects().boxed()),
     };
     let mut webhook_failure = None;

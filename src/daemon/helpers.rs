@@ -21,6 +21,7 @@ pub(crate) fn run_if_requested(args: &[OsString]) {
         Some(orc_lab::boot::INIT_ARG) => orc_lab::boot::run(),
         Some(wireguard::process::SUBCOMMAND) => wireguard::process::run(),
         Some(keeper::SUBCOMMAND) => keeper::run(args.get(2).map(Into::into)),
+        Some(orc_engine::WATCHDOG_SUBCOMMAND) => orc_engine::run_watchdog(&args[2..]),
         _ => return,
     })
 }

@@ -3,6 +3,7 @@
 //! Names are URL-encoded, error kinds are preserved, and streams are read no faster than they are consumed.
 
 mod attach;
+mod backups;
 pub(crate) mod connection;
 mod forward;
 mod health;
@@ -14,6 +15,7 @@ mod project_files;
 mod request;
 mod services;
 mod settings;
+mod snapshots;
 mod storage;
 mod telemetry;
 mod uri;

@@ -55,6 +55,8 @@ pub(crate) struct Core {
     pub pause_process_lock: tokio::sync::Mutex<()>,
     /// The volumes being replicated from other nodes, by ID.
     pub replicas: Mutex<BTreeMap<String, std::sync::Weak<crate::volume::replica::Replica>>>,
+    /// The open snapshots, by ID.
+    pub snapshots: Mutex<BTreeMap<String, std::sync::Weak<crate::volume::replica::HeldSnapshot>>>,
     /// The applied network configuration of the cluster that this node belongs to.
     pub cluster: tokio::sync::Mutex<Option<ClusterNetwork>>,
     /// Whether the endpoints in `cluster` have changed since they were saved.

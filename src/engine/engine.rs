@@ -194,6 +194,7 @@ impl Engine {
             unreadable: Default::default(),
             pause_process_lock: Default::default(),
             replicas: Mutex::default(),
+            snapshots: Mutex::default(),
             final_stats: Mutex::default(),
             cluster: Default::default(),
             has_unsaved_endpoints: false.into(),

@@ -29,3 +29,4 @@ pub use crate::engine::{Engine, Options};
 pub use crate::options::{HostChecks, IsolationOptions};
 pub use crate::stdio::log_config::check_log_config;
 pub use crate::system::doctor::check_host;
+pub use crate::volume::freeze::{WATCHDOG_SUBCOMMAND, run_watchdog};

@@ -7,6 +7,7 @@
 //! Start at [`Containers`] and [`container::ContainerSpec`]. [`swarm`] has the same for a cluster.
 
 mod api;
+pub mod backup;
 pub mod container;
 #[cfg(feature = "fake")]
 pub mod contract;

@@ -99,3 +99,21 @@ pub fn lease<T: Send + 'static>(item: T, guard: impl Send + 'static) -> Stream<T
     });
     Box::pin(stream::iter([Ok(item)]).chain(hold))
 }
+
+/// The receiving end of [`lease`]: the resource exists until this is dropped.
+pub struct Lease<T> {
+    pub value: T,
+    /// In a mutex because a stream is not `Sync`.
+    _stream: std::sync::Mutex<Stream<T>>,
+}
+
+impl<T> Lease<T> {
+    pub async fn acquire(mut stream: Stream<T>) -> Result<Self> {
+        let value = futures_util::TryStreamExt::try_next(&mut stream).await?;
+        Ok(Self {
+            value: value
+                .ok_or_else(|| orc_base::Error::unavailable("the daemon closed the connection"))?,
+            _stream: stream.into(),
+        })
+    }
+}

@@ -23,6 +23,7 @@ mod nodes;
 mod service;
 pub mod slot_volumes;
 mod source;
+pub mod standby;
 mod task;
 pub mod volumes;
 
@@ -135,6 +136,15 @@ pub trait Membership: Send + Sync {
         &self,
         node: &str,
     ) -> Result<Arc<dyn crate::volume::project_files::ProjectFiles>> {
+        let _ = node;
+        unsupported()
+    }
+
+    /// A node's daemon, for use within a daemon. An empty name means this host, which needs no cluster.
+    async fn node_daemon(
+        &self,
+        node: &str,
+    ) -> Result<Arc<dyn crate::volume::snapshot::NodeDaemon>> {
         let _ = node;
         unsupported()
     }

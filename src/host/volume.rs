@@ -2,6 +2,7 @@
 
 pub(crate) mod driver;
 pub mod project_files;
+pub mod snapshot;
 
 use std::collections::BTreeMap;
 

@@ -86,6 +86,12 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
             node,
         }))
     };
+    let volumes = orc_cluster::volume::Volumes::new(
+        manager.objects.clone(),
+        clock.clone(),
+        context.daemon_connector(),
+        node.clone(),
+    );
     tokio::select! {
         result = driver.run() => result,
         result = reconcile_membership(manager, identity, heartbeat, &roots) => result,
@@ -96,6 +102,7 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
         result = sign_requests(&*manager.objects, &manager.members, &*clock) => result,
         result = probe_api_services(manager, identity, &roots) => result,
         never = orc_cluster::images::run(&*manager.objects, context.daemon_connector()) => never,
+        result = volumes.run_standbys() => result,
         never = resync_quotas(manager) => never,
         never = gc_expired_events(manager, &*clock) => never,
     }

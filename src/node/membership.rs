@@ -562,6 +562,16 @@ impl Membership for Member {
             .await
     }
 
+    async fn node_daemon(&self, node: &str) -> Result<Arc<dyn NodeDaemon>> {
+        if !node.is_empty() {
+            let context = self.manager_context().await?;
+            if context.identity.record().node != node {
+                return Ok(context.daemon_connector()(node));
+            }
+        }
+        Ok(self.engine.clone())
+    }
+
     async fn adopt_image(&self, name: &str) -> Result<()> {
         self.agent().await?.adopt_image(name).await
     }

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use orc_base::{Result, Time};
 use orc_docker::storage::Storage;
 use orc_host::Host;
+use orc_host::backup::Backups;
 use orc_host::image::Credentials;
 use orc_host::swarm::Membership;
 
@@ -20,6 +21,10 @@ pub trait Connection {
 
     /// The project locks and revision histories that the daemon keeps.
     async fn storage(&self) -> Result<Arc<dyn Storage>>;
+
+    async fn backups(&self) -> Result<Arc<dyn Backups>> {
+        Err(orc_base::Error::denied("backups need the daemon's socket"))
+    }
 
     /// The user's credentials for the registry of `image`.
     async fn credentials(&self, image: &str) -> Option<Credentials>;

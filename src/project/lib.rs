@@ -12,6 +12,7 @@
 //! ```
 
 pub mod attach;
+pub mod backup;
 pub mod connection;
 pub mod containers;
 pub mod deploy;
@@ -19,6 +20,7 @@ pub mod files;
 mod handover;
 pub mod images;
 pub mod kubernetes;
+pub mod protection;
 pub mod providers;
 pub mod remote;
 pub mod routes;

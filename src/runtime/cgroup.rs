@@ -321,17 +321,35 @@ impl Cgroup {
     }
 
     fn set_frozen(&self, frozen: bool) -> Result<()> {
+        let (file, value) = self.freezer_setting(frozen)?;
+        write_file(&file, value)
+    }
+
+    /// Whether all processes have stopped after [`Cgroup::freeze`], which does not wait for them.
+    pub fn has_stopped(&self) -> Result<bool> {
+        Ok(match self.freezer_setting(true)? {
+            (file, "1") => {
+                stats::field(&read_file(&file.with_file_name("cgroup.events"))?, "frozen")
+                    == Some(1)
+            }
+            (file, frozen) => read_file(&file)?.trim() == frozen,
+        })
+    }
+
+    /// The file and the value that freeze or thaw the cgroup.
+    pub fn freezer_setting(&self, frozen: bool) -> Result<(PathBuf, &'static str)> {
+        let file = |hierarchy: &Hierarchy, name| hierarchy.mount.join(&self.path).join(name);
         if let Some(hierarchy) = self.layout.v1_hierarchy_of("freezer") {
-            return self.write(
-                hierarchy,
-                "freezer.state",
+            return Ok((
+                file(hierarchy, "freezer.state"),
                 if frozen { "FROZEN" } else { "THAWED" },
-            );
+            ));
         }
         match self.layout.unified() {
-            Some(hierarchy) => {
-                self.write(hierarchy, "cgroup.freeze", if frozen { "1" } else { "0" })
-            }
+            Some(hierarchy) => Ok((
+                file(hierarchy, "cgroup.freeze"),
+                if frozen { "1" } else { "0" },
+            )),
             None if self.layout.is_delegated => Err(Error::unsupported(format!(
                 "cannot pause the container: no cgroup is {NOT_DELEGATED}"
             ))),

@@ -18,7 +18,10 @@ fn transcript(name: &str) -> String {
 fn run_transcript(lab: &Lab, target: &str, name: &str) {
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", crate::REPOSITORY).env("TARGET", target);
-    let common = name.starts_with("handover").then_some("handover_prelude");
+    let preludes = ["backup_prelude", "handover_prelude", "standby_prelude"];
+    let common = preludes
+        .into_iter()
+        .find(|prelude| prelude.split('_').next() == name.split('_').next());
     let names = ["prelude"].into_iter().chain(common).chain([name]);
     let texts = Vec::from_iter(names.map(transcript));
     replay(&mut shell, lab.path().join("work"), &texts);
@@ -118,6 +121,10 @@ macro_rules! transcripts {
 }
 
 transcripts! {
+    backup: host, cluster;
+    standby: cluster;
+    protection_settings: host;
+    stored_backups: host;
     attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;
@@ -145,4 +152,59 @@ transcripts! {
     platforms: cluster;
     recovery: host;
     stored_labels: cluster;
+}
+
+/// The tests of `make backups`.
+mod data_loss {
+    use super::{Cluster, Lab, cluster, host, script_on};
+
+    const DATABASES: &str = "tests/e2e/project/databases.sh";
+
+    #[test]
+    #[ignore = "slow: `make backups`"]
+    fn backup_faults() {
+        host("backup_faults");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups`"]
+    fn standby_faults() {
+        cluster("standby_faults");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups`"]
+    fn backup_remote() {
+        host("backup_remote");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups`"]
+    fn layouts() {
+        host("layouts");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups`"]
+    fn claims() {
+        cluster("claims");
+    }
+
+    #[test]
+    #[ignore = "needs the S3 server of `make backups`"]
+    fn databases_under_load() {
+        script_on(&Lab::new("project"), "host", 3000, DATABASES, &[]);
+    }
+
+    #[test]
+    #[ignore = "needs the S3 server of `make backups`"]
+    fn databases_lose_their_nodes() {
+        script_on(
+            Cluster::new("project", 1, 2).host(),
+            "cluster",
+            3000,
+            DATABASES,
+            &[],
+        );
+    }
 }

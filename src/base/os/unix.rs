@@ -80,6 +80,14 @@ pub fn is_socket(file: &Metadata) -> bool {
     file.file_type().is_socket()
 }
 
+/// Other users cannot give a file away.
+pub fn set_owner_if_root(file: &File, (uid, gid): (u32, u32)) -> io::Result<()> {
+    if is_root() {
+        std::os::unix::fs::fchown(file, Some(uid), Some(gid))?;
+    }
+    Ok(())
+}
+
 /// Sets the permission bits of an open file.
 pub fn set_mode(file: &File, mode: u32) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(mode))

@@ -86,6 +86,10 @@ pub fn is_socket(_: &Metadata) -> bool {
     false
 }
 
+pub fn set_owner_if_root(_: &File, _: (u32, u32)) -> io::Result<()> {
+    Ok(())
+}
+
 pub fn set_mode(_: &File, _: u32) -> io::Result<()> {
     Ok(())
 }

@@ -32,6 +32,7 @@ enum ComposeCommand {
     History(history::History),
     /// Roll back to a previous revision
     Rollback(rollback::Rollback),
+    Clone(crate::backup::clone::CloneProject),
     /// Build the project's images
     Build(build::Build),
     /// List the project's containers
@@ -145,6 +146,7 @@ impl Compose {
             ComposeCommand::Down(command) => command.run(session, project).await,
             ComposeCommand::Plan(command) => command.run(session, project).await,
             ComposeCommand::History(command) => command.run(session, &project).await,
+            ComposeCommand::Clone(command) => command.run(session, project).await,
             ComposeCommand::Rollback(command) => command.run(session, project).await,
             ComposeCommand::Build(command) => command.run(session, project).await,
             ComposeCommand::Ps(command) => command.run(session, &project).await,

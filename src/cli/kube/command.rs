@@ -1,4 +1,4 @@
-//! `orc kube`: handles `config` itself, and passes every other subcommand to kubectl.
+//! `orc kube`: handles `config` and `clone` itself, and passes every other subcommand to kubectl.
 
 use std::ffi::OsString;
 
@@ -30,6 +30,7 @@ pub(crate) struct Kube {
 enum KubeCommand {
     /// Print the cluster's kubeconfig, or merge it into your own
     Config(config::Config),
+    Clone(crate::backup::clone::CloneNamespace),
     /// Any other kubectl command
     #[command(external_subcommand)]
     Kubectl(Vec<OsString>),
@@ -45,6 +46,8 @@ impl Kube {
             KubeCommand::Config(config) => {
                 kubectl::run(session, flags, &config.kubectl_args()).await
             }
+KubeCommand::Clone(_) if flags.kubeconfig.is_some() || flags.context.is_some() => Err(orc_base::Error::invalid("`clone` needs a manager's daemon, not a kubeconfig: use `orc --context NAME kube clone`").into()),
+KubeCommand::Clone(clone) => clone.run(session).await,
             KubeCommand::Kubectl(args) => kubectl::run(session, flags, &args).await,
         }
     }

@@ -86,6 +86,7 @@ impl Deploy {
             flags.progress = Mode::Quiet;
         }
         let mut project = flags.load_with_consent(session, &[], false).await?;
+        orc_project::protection::settings::warn_ignored(&project);
         // Docker never builds for a stack, so stack files are often deployed without the sources.
         for service in project
             .services

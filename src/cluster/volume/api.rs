@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::{Clock, Context, Error, Result};
 use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{
     ClusterVolume, ClusterVolumes, MoveEvent, PrepareRequest, PrepareResponse, VolumeState,
 };
@@ -18,7 +19,8 @@ use crate::object::ResourceExt;
 use crate::volume::mounts::{self, service_name};
 use crate::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
 use crate::volume::remote::{ClusterClient, Connect, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS};
-use crate::volume::{adopt, moving, prepare};
+use crate::volume::standby_record::StandbyRecord;
+use crate::volume::{adopt, failover, moving, prepare, standby};
 
 /// The cluster volume API.
 pub struct Volumes {
@@ -43,6 +45,53 @@ impl Volumes {
             cluster,
             local_node,
         }
+    }
+
+    /// Keeps standby copies up to date, and executes failovers. Only the leader runs this.
+    pub async fn run_standbys(&self) -> Result<()> {
+        standby::run(&self.cluster).await
+    }
+
+    /// Binds the copy on `node`, unless another is bound that is neither lost nor, with `replaces_down`, down.
+    async fn bind(&self, name: &str, node: &str, replaces_down: bool) -> Result<()> {
+        let adopt = |cache: &Cache, _| {
+            let is_lost = |copy: &VolumeRecord<'_>| {
+                copy.is_lost(cache)
+                    || replaces_down
+                        && copy.state() <= VolumeState::Available
+                        && copy.node_status(cache) == NodeStatus::Down
+            };
+            let others = VolumeRecord::copies_of(cache, name)
+                .into_iter()
+                .filter(|copy| copy.node != node);
+            let (lost, present): (Vec<_>, Vec<_>) = others.partition(is_lost);
+            if let Some(copy) = lost.iter().find(|copy| copy.is_provisioned)
+                && let Some(node) = cache.nodes.get("", node)
+            {
+                return Ok((copy.switch_to(cache, node, VolumeState::Released, None), ()));
+            }
+            let mut actions: Vec<_> = lost
+                .iter()
+                .map(|copy| copy.patch(VolumeState::Released, &[]))
+                .collect();
+            let current_state = VolumeRecord::find(cache, name, node).map(VolumeRecord::state);
+            let is_taken = present
+                .iter()
+                .any(|copy| copy.state() == VolumeState::Bound);
+            let state = match current_state {
+                Some(state @ (VolumeState::Bound | VolumeState::PerNode)) => state,
+                _ if is_taken => VolumeState::Available,
+                _ => VolumeState::Bound,
+            };
+            actions.extend(
+                cache
+                    .nodes
+                    .get("", node)
+                    .map(|node| record::put(cache, name, "", node, state)),
+            );
+            Ok((actions, ()))
+        };
+        self.cluster.transact(RECORD_KINDS, adopt).await
     }
 
     /// Removes one copy. Returns a warning if the node is unreachable and the data was left on it.
@@ -152,7 +201,11 @@ impl ClusterVolumes for Volumes {
                 Err(error) => errors.push(error),
             }
         }
-        Error::all(errors).map(|()| warnings)
+        Error::all(errors)?;
+        self.cluster
+            .update_standbys(&[name.to_owned()], &StandbyRecord::retire)
+            .await?;
+        Ok(warnings)
     }
 
     async fn move_volume(&self, name: &str, node: &str) -> Result<Stream<MoveEvent>> {
@@ -179,39 +232,27 @@ impl ClusterVolumes for Volumes {
             .import_volume(name, tar, replace)
             .await;
         imported.context(|| format!("node {node}"))?;
-        let adopt = |cache: &Cache, _| {
-            let is_lost = |copy: &VolumeRecord<'_>| copy.is_lost(cache);
-            let others = VolumeRecord::copies_of(cache, name)
-                .into_iter()
-                .filter(|copy| copy.node != node);
-            let (lost, present): (Vec<_>, Vec<_>) = others.partition(is_lost);
-            if let Some(copy) = lost.iter().find(|copy| copy.is_provisioned)
-                && let Some(node) = cache.nodes.get("", node)
-            {
-                return Ok((copy.switch_to(cache, node, VolumeState::Released, None), ()));
-            }
-            let mut actions: Vec<_> = lost
-                .iter()
-                .map(|copy| copy.patch(VolumeState::Released, &[]))
-                .collect();
-            let current_state = VolumeRecord::find(cache, name, node).map(VolumeRecord::state);
-            let is_taken = present
-                .iter()
-                .any(|copy| copy.state() == VolumeState::Bound);
-            let state = match current_state {
-                Some(state @ (VolumeState::Bound | VolumeState::PerNode)) => state,
-                _ if is_taken => VolumeState::Available,
-                _ => VolumeState::Bound,
-            };
-            actions.extend(
-                cache
-                    .nodes
-                    .get("", node)
-                    .map(|node| record::put(cache, name, "", node, state)),
-            );
-            Ok((actions, ()))
-        };
-        self.cluster.transact(RECORD_KINDS, adopt).await
+        self.bind(name, node, false).await
+    }
+
+    async fn bind_volume(&self, name: &str, node: &str) -> Result<()> {
+        self.bind(name, node, true).await
+    }
+
+    async fn standbys(&self) -> Result<Vec<Standby>> {
+        standby::list(&self.cluster).await
+    }
+
+    async fn set_standbys(&self, request: &StandbyRequest) -> Result<()> {
+        standby::configure(&self.cluster, request).await
+    }
+
+    async fn fail_over(&self, name: &str, node: Option<&str>, confirmed: bool) -> Result<Failover> {
+        let plan = failover::request(&self.cluster, name, node, confirmed).await?;
+        if confirmed && plan.loses_after.is_some() {
+            failover::wait(&self.cluster, name, &plan.to).await?;
+        }
+        Ok(plan)
     }
 }
 

@@ -8,7 +8,6 @@
 //! target's record is obsolete, so after any interruption the tasks return to the source.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -18,7 +17,7 @@ use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::stream::Stream;
 use orc_host::swarm::volumes::{MoveEvent, VolumeState};
-use orc_host::volume::{Volume, VolumeSpec};
+use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 use tokio::sync::mpsc;
 
 use crate::agent::naming::UID;
@@ -35,6 +34,8 @@ use crate::volume::record::{self, MoveLease, MovePhase, NodeStatus, PROJECT, Vol
 use crate::volume::remote::{
     ClusterClient, RECORD_KINDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASK_KINDS,
 };
+use crate::volume::standby_record::StandbyRecords;
+use crate::volume::transfer::{self, Transfer};
 use orc_swarm::id;
 
 /// Bounds how long tasks stay stopped if the manager that is moving their volume dies.
@@ -42,7 +43,7 @@ const LEASE_DURATION: Duration = Duration::from_secs(15);
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a move waits for another move of the same volume, whose manager may have died.
 const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The number of copy passes while tasks still run. The second catches up with changes made during the long
+/// Without snapshots, the number of passes while tasks still run. The second catches up with changes made during the long
 /// first pass.
 const LIVE_PASSES: usize = 2;
 
@@ -229,7 +230,7 @@ fn source<'w>(cache: &'w Cache, volume: &str) -> Result<VolumeRecord<'w>> {
 }
 
 /// The volumes on `node` that tasks mount together with `volume`, transitively, and those tasks.
-fn co_mounted_volumes<'w>(
+pub(super) fn co_mounted_volumes<'w>(
     cache: &'w Cache,
     volume: &str,
     node: &str,
@@ -294,7 +295,7 @@ fn check_pod(cache: &Cache, pod: &Pod, target: &Node) -> Result<()> {
 }
 
 /// Uses the scheduler to check that all these tasks fit on the target node.
-fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
+pub(super) fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
     let mut assignments = Assignments::from_cache(cache);
     users
         .iter()
@@ -352,14 +353,6 @@ struct Mover<'a> {
     events: &'a mpsc::UnboundedSender<MoveEvent>,
     id: String,
     plan: MovePlan,
-}
-
-/// A volume being copied. The target keeps the replica for as long as this value lives.
-struct Transfer {
-    volume: Volume,
-    replica: String,
-    /// Wrapped in a mutex because a stream is not `Sync`.
-    _lease: Mutex<Stream<String>>,
 }
 
 impl Mover<'_> {
@@ -434,8 +427,11 @@ impl Mover<'_> {
         for transfer in &transfers {
             self.progress(format!(
                 "Copying {} from {from} to {to}",
-                transfer.volume.name
+                transfer.spec.name
             ));
+        }
+        let has_snapshots = self.copy_snapshot(&transfers, true).await;
+        for transfer in transfers.iter().filter(|_| !has_snapshots) {
             for _ in 0..LIVE_PASSES {
                 self.copy(transfer, false).await?;
             }
@@ -453,10 +449,13 @@ impl Mover<'_> {
             .wait(RECORD_KINDS, STOP_TIMEOUT, "the tasks to stop", is_stopped)
             .await?;
         failpoint("move", "stopped");
+        if has_snapshots {
+            self.copy_snapshot(&transfers, false).await;
+        }
         for transfer in &transfers {
             self.progress(format!(
                 "Copying final changes to {} and verifying",
-                transfer.volume.name
+                transfer.spec.name
             ));
             self.copy(transfer, true).await?;
         }
@@ -472,30 +471,33 @@ impl Mover<'_> {
     /// Validates a volume and creates its replica on the target.
     async fn open(&self, name: &str) -> Result<Transfer> {
         let MovePlan { from, to, .. } = &self.plan;
-        let volume = (self.cluster.connect)(from).inspect_volume(name).await;
-        let volume = volume.context(|| format!("node {from}"))?;
-        if !volume.options.is_empty()
-            && !volume
-                .labels
-                .contains_key(orc_host::volume::project_files::DIRECTORY_LABEL)
-        {
-            return Err(Error::unsupported(format!(
-                "volume {name} has driver options, so its data is not managed by orc and cannot be moved"
-            )));
-        }
         self.check_containers(name, false).await?;
         self.remove_obsolete(name, to).await?;
-        let mut lease = (self.cluster.connect)(to)
-            .create_replica()
-            .await
-            .context(|| format!("node {to}"))?;
-        let replica = lease.next().await.transpose()?;
-        Ok(Transfer {
-            volume,
-            replica: replica
-                .ok_or_else(|| Error::unavailable(format!("node {to} closed the connection")))?,
-            _lease: Mutex::new(lease),
-        })
+        let (source, target) = ((self.cluster.connect)(from), (self.cluster.connect)(to));
+        Transfer::open(&*source, &*target, name).await
+    }
+
+    /// Sends the changed blocks of a snapshot. Returns false if that failed, as on a full disk or an older node.
+    /// The slower passes that send whole files then do the work.
+    async fn copy_snapshot(&self, transfers: &[Transfer], is_first: bool) -> bool {
+        let (source, target) = (
+            (self.cluster.connect)(&self.plan.from),
+            (self.cluster.connect)(&self.plan.to),
+        );
+        let copy = async {
+            if is_first {
+                transfer::seed(&*target, transfers).await?;
+            }
+            transfer::sync(&*source, &*target, transfers, None, FREEZE_TIMEOUT).await?;
+            for transfer in transfers.iter().filter(|_| is_first) {
+                // The target reads its copy back now, rather than while the tasks are stopped.
+                drop(target.replica_manifest(&transfer.replica.value).await?);
+            }
+            Ok::<_, Error>(())
+        };
+        copy.await
+            .inspect_err(|error| tracing::warn!(%error, "cannot move a volume from a snapshot"))
+            .is_ok()
     }
 
     /// Fails if a running container on the source uses the volume. The cluster's own containers count only
@@ -538,13 +540,13 @@ impl Mover<'_> {
     }
 
     async fn copy(&self, transfer: &Transfer, verify: bool) -> Result<()> {
-        let (MovePlan { from, to, .. }, name) = (&self.plan, &transfer.volume.name);
+        let (MovePlan { from, to, .. }, name) = (&self.plan, &transfer.spec.name);
         let (source, target) = ((self.cluster.connect)(from), (self.cluster.connect)(to));
         let pass = async {
-            let manifest = target.replica_manifest(&transfer.replica).await?;
+            let manifest = target.replica_manifest(&transfer.replica.value).await?;
             let changes = source.volume_changes(name, manifest).await?;
             target
-                .update_replica(&transfer.replica, changes, verify)
+                .update_replica(&transfer.replica.value, changes, verify)
                 .await
         };
         pass.await.context(|| format!("copy {name} to node {to}"))
@@ -566,7 +568,14 @@ impl Mover<'_> {
                 taken.name
             )));
         }
-        let announce = |cache: &Cache, _| {
+        let announce = |cache: &Cache, standbys: &mut StandbyRecords, _| {
+            // The new volume takes the place of the target's standby copy.
+            for (_, standby) in standbys
+                .iter_mut()
+                .filter(|(name, _)| volumes.contains(name))
+            {
+                standby.remove_copy(to);
+            }
             let node = cache
                 .nodes
                 .get("", to)
@@ -582,18 +591,12 @@ impl Mover<'_> {
             });
             Ok((actions.collect(), ()))
         };
-        self.cluster.transact(RECORD_KINDS, announce).await?;
-        for Transfer {
-            volume, replica, ..
-        } in transfers
-        {
-            let spec = VolumeSpec {
-                name: volume.name.clone(),
-                labels: volume.labels.clone(),
-                ..VolumeSpec::default()
-            };
-            let committed = target.commit_replica(replica, &spec).await;
-            committed.context(|| format!("create volume {} on node {to}", volume.name))?;
+        self.cluster
+            .transact_standbys(RECORD_KINDS, announce)
+            .await?;
+        for Transfer { spec, replica } in transfers {
+            let committed = target.commit_replica(&replica.value, spec).await;
+            committed.context(|| format!("create volume {} on node {to}", spec.name))?;
         }
         let is_reported = |cache: &Cache| {
             Ok(volumes.iter().all(|name| {
@@ -614,7 +617,7 @@ impl Mover<'_> {
     /// removed.
     async fn switch(&self) -> Result<()> {
         let MovePlan { volumes, from, to } = &self.plan;
-        let switch = |cache: &Cache, now: Time| {
+        let switch = |cache: &Cache, standbys: &mut StandbyRecords, now: Time| {
             let mut actions = Vec::new();
             for (copy, mut lease) in self.leased(cache)? {
                 let target =
@@ -623,12 +626,15 @@ impl Mover<'_> {
                     .ok_or_else(|| Error::conflict(format!("the copy on node {to} was removed")))?;
                 (lease.expires, lease.phase) = (now.plus(LEASE_DURATION), MovePhase::Copying);
                 actions.extend(copy.switch_to(cache, target, VolumeState::Obsolete, Some(&lease)));
+                if let Some(standby) = standbys.get_mut(copy.volume) {
+                    standby.switched_to(to);
+                }
             }
             Ok((actions, ()))
         };
         if from != to {
             self.progress(format!("Switching to {to}"));
-            let switched = self.cluster.transact(RECORD_KINDS, switch).await;
+            let switched = self.cluster.transact_standbys(RECORD_KINDS, switch).await;
             switched.context(
                 || "switch to the copy (`orc volume ls --cluster` shows which one is bound)",
             )?;

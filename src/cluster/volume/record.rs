@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::cache::Cache;
 use crate::control::conditions::is_node_ready;
 use crate::object::ResourceExt;
-use crate::operation::{Action, DeletionPropagation, Preconditions};
+use crate::operation::Action;
 use crate::reference::Ref;
 use crate::volume::inventory::Inventory;
 use orc_swarm::keys::DRAINED;
@@ -312,14 +312,7 @@ impl<'w> VolumeRecord<'w> {
 
     /// Deletes the object if it is unchanged. The data is not touched.
     pub(crate) fn delete(self) -> Action {
-        Action::Delete {
-            target: self.target(),
-            preconditions: Preconditions::unchanged(self.object),
-            grace_seconds: None,
-            propagation: DeletionPropagation::Background,
-            disruption: None,
-            absent_owners: Vec::new(),
-        }
+        Action::delete_unchanged(self.target(), self.object)
     }
 
     /// The claim for a volume that is in use. The garbage collector deletes it together with the volume.

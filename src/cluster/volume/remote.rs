@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Clock, Error, Kind, Result, Time};
-use orc_host::Host;
-use orc_host::volume::VolumeData;
+use orc_host::volume::snapshot::NodeDaemon;
 use orc_kube::kinds::{
     DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD,
     REPLICA_SET,
@@ -35,18 +34,13 @@ pub(super) const TASK_KINDS: &[&ObjectKind] = &[
     &NAMESPACE,
 ];
 
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How many times a change is planned and committed on conflicts.
-const MAX_ATTEMPTS: usize = 20;
+pub(super) const MAX_ATTEMPTS: usize = 20;
 /// How long a node may take to report that a volume was created or removed.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long tasks may take to stop.
 pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(600);
-
-/// The API of a node's daemon.
-pub trait NodeDaemon: Host + VolumeData {}
-
-impl<T: Host + VolumeData> NodeDaemon for T {}
 
 /// Returns a client for the daemon of the named node. It connects lazily.
 pub type Connect = Arc<dyn Fn(&str) -> Arc<dyn NodeDaemon> + Send + Sync>;

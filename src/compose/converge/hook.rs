@@ -12,7 +12,7 @@ const MAX_LINE_BYTES: usize = 16 << 10;
 
 /// Runs the hook to completion and passes each output line to `on_line`. A non-zero exit code is an error
 /// that includes the last line. A `pre_stop` hook is skipped if the container is already stopped or removed.
-pub(crate) async fn run(
+pub async fn run(
     host: &dyn Host,
     container: &str,
     phase: HookPhase,

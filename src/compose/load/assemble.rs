@@ -11,6 +11,7 @@ use crate::load::extends;
 use crate::load::files::PathKind;
 use crate::load::merge::{finalize, merge};
 use crate::load::reader::{Reader, is_reset_or_invalid, not_found_as_invalid};
+use crate::model::protection::BACKUP;
 use crate::spec::root::ROOT;
 use crate::yaml::node::{FieldPath, Map, Node, Span, Value};
 
@@ -91,7 +92,15 @@ fn apply_includes(
         let field_path = field_path.index(index);
         let depth = include_stack.len();
         match load_include(reader, item, file_set, include_stack, &field_path) {
-            Ok(tree) => import_resources(&mut imported, tree, &mut reader.context.diagnostics)?,
+            Ok(tree) => {
+                if let Some(node) = tree.get(BACKUP) {
+                    reader.warnings.insert(FieldPath::ROOT.message(
+                        &node.span,
+                        format!("`{BACKUP}` is ignored in an included file"),
+                    ));
+                }
+                import_resources(&mut imported, tree, &mut reader.context.diagnostics)?;
+            }
             Err(error) => {
                 include_stack.truncate(depth);
                 reader.context.is_incomplete = true;

@@ -13,6 +13,7 @@ use orc_host::swarm::autoscale::{self, Autoscale};
 use serde::de::{self, DeserializeOwned, Visitor};
 
 use crate::load::diagnostics::Diagnostics;
+use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings, STANDBY};
 use crate::model::schedule::ScheduleSettings;
 use crate::output::render::json;
 use crate::yaml::node::{Entry, FieldPath, Map, Node, Span};
@@ -23,7 +24,7 @@ const IDENTITY: &str = "x-orc-identity";
 const LINT: &str = "x-orc-lint";
 const ROUTE: &str = "x-orc-route";
 const SCHEDULE: &str = "x-orc-schedule";
-const KEYS: [&str; 5] = [AUTOSCALE, IDENTITY, LINT, ROUTE, SCHEDULE];
+const KEYS: [&str; 7] = [AUTOSCALE, BACKUP, IDENTITY, LINT, ROUTE, SCHEDULE, STANDBY];
 
 /// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
 pub(crate) fn unknown_key_warning(
@@ -32,10 +33,24 @@ pub(crate) fn unknown_key_warning(
     parent: &FieldPath<'_>,
 ) -> Option<String> {
     let hint = if KEYS.contains(&key) {
-        if parent.is_service() || (key == LINT && parent.is_root()) {
+        let (is_allowed, place) = match key {
+            BACKUP => (
+                parent.is_root() || parent.is_service() || parent.is_volume(),
+                "at the top level",
+            ),
+            STANDBY => (
+                parent.is_volume(),
+                "under an entry of the top-level `volumes`",
+            ),
+            _ => (
+                parent.is_service() || key == LINT && parent.is_root(),
+                "directly under a service",
+            ),
+        };
+        if is_allowed {
             return None;
         }
-        "it belongs directly under a service".to_owned()
+        format!("it belongs {place}")
     } else if key.replace('_', "-").starts_with(PREFIX) {
         suggestion(key, &KEYS)
     } else {
@@ -64,6 +79,10 @@ pub(crate) fn check(
         warnings,
     };
     checker.check_lint(tree, &FieldPath::ROOT);
+    checker.check_value(tree, &FieldPath::ROOT, BACKUP, BackupSettings::parse)?;
+    for (name, entry) in entries(tree.get("volumes")) {
+        checker.check_volume(&entry.node, &FieldPath::ROOT.key("volumes").key(name))?;
+    }
     let section = FieldPath::ROOT.key("services");
     for name in enabled {
         if let Some(service) = tree.at(&["services", name]) {
@@ -91,6 +110,7 @@ fn entries(node: Option<&Node>) -> impl Iterator<Item = (&String, &Entry)> {
 impl Checker<'_> {
     fn check_service(&mut self, service: &Node, field_path: &FieldPath<'_>) -> Result<()> {
         self.check_lint(service, field_path);
+        self.check_value(service, field_path, BACKUP, BackupHooks::parse)?;
         if let Some(node) = value(service, &[ROUTE]) {
             let field_path = field_path.key(ROUTE);
             match node.list() {
@@ -122,6 +142,37 @@ impl Checker<'_> {
             }
         }
         Ok(())
+    }
+
+    fn check_volume(&mut self, volume: &Node, field_path: &FieldPath<'_>) -> Result<()> {
+        self.check_value(volume, field_path, BACKUP, protection::is_backed_up)?;
+        self.check_value(volume, field_path, STANDBY, protection::standby)?;
+        let text = |key| volume.get(key).and_then(Node::text);
+        if let Some(node) = value(volume, &[STANDBY])
+            && (entries(volume.get("driver_opts")).next().is_some()
+                || text("driver").is_some_and(|driver| driver != "local")
+                || text("name").is_some_and(|name| name.contains("{{")))
+        {
+            self.error(
+                node,
+                &field_path.key(STANDBY),
+                "needs a local volume with a fixed name and without `driver_opts`",
+            )?;
+        }
+        Ok(())
+    }
+
+    fn check_value<T>(
+        &mut self,
+        parent: &Node,
+        field_path: &FieldPath<'_>,
+        key: &str,
+        parse: fn(&serde_json::Value) -> Result<T>,
+    ) -> Result<()> {
+        match value(parent, &[key]).map(|node| (node, parse(&json(node)))) {
+            Some((node, Err(error))) => self.error(node, &field_path.key(key), error),
+            _ => Ok(()),
+        }
     }
 
     /// Reports unknown keys. Returns true if there are none.

@@ -165,7 +165,7 @@ pub(crate) fn resolve_symlinks(files: &dyn Files, path: &Path) -> PathBuf {
 }
 
 /// Joins and lexically cleans paths, like Go's `filepath.Join`: `a/./b/../c` becomes `a/c`.
-pub(crate) fn join(base: &Path, path: &str) -> PathBuf {
+pub fn join(base: &Path, path: &str) -> PathBuf {
     use std::path::Component;
     let mut cleaned = PathBuf::new();
     for part in base.join(path).components() {

@@ -14,6 +14,7 @@ use orc_spec::git::is_remote_context;
 use crate::load::diagnostics::Diagnostics;
 use crate::load::files::{self, Files, resolve_symlinks};
 use crate::load::select::Selection;
+use crate::model::protection::BACKUP;
 use crate::yaml::node::{FieldPath, Map, Node, Value};
 
 /// Maximum number of access requests listed.
@@ -27,6 +28,12 @@ pub(crate) fn check_paths(
     files: &dyn Files,
     diagnostics: &mut Diagnostics,
 ) -> Result<()> {
+    // It would read any file as its password, write to any directory, and use the user's S3 credentials.
+    if let Some((key, node)) =
+        entries(tree.get(BACKUP)).find(|(_, node)| node.span.origin().is_some())
+    {
+        diagnostics.report(&FieldPath::ROOT.key(BACKUP).key(key), &node.span, "a remote file cannot configure backups: replace it in a local file with `!override` or `!reset`")?;
+    }
     let mut checker = PathChecker {
         base,
         files,

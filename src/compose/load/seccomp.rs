@@ -33,7 +33,7 @@ pub(crate) fn read_profiles(project: &mut Project, files: &dyn Files) {
 }
 
 /// Returns the profile path of a service. The last `seccomp` option wins.
-pub(crate) fn profile_path(service: &Service) -> Option<&str> {
+pub fn profile_path(service: &Service) -> Option<&str> {
     let options = service.security_opt.iter().rev();
     let mut profiles = options.filter_map(|option| {
         let path = option.strip_prefix("seccomp")?;

@@ -41,6 +41,17 @@ pub fn render(
     }
 }
 
+/// A part of the project in long syntax, including disabled services; null if it is absent.
+pub fn value(project: &Project, path: &[&str]) -> Json {
+    project.tree.at(path).map_or(Json::Null, json)
+}
+
+/// Formats the result of [`value`] as a Compose file that interpolation leaves unchanged.
+pub fn literal_document(mut value: Json) -> Result<String> {
+    escape_dollars(&mut value);
+    document(&value)
+}
+
 /// Formats any document as YAML in docker compose's style.
 pub fn document(document: &Json) -> Result<String> {
     yaml(document, 2)

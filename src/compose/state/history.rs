@@ -123,11 +123,19 @@ impl Revision {
         self.load(name, environment, observed, &LocalFiles)
     }
 
-    pub(super) fn load(
+    /// Loads the project as it was written, without pinning its images. Only for a revision without an author.
+    pub fn definition(
         &self,
         name: &str,
         environment: &BTreeMap<String, String>,
-        observed: &Observed,
+    ) -> Result<Project> {
+        self.load_text(name, environment, &LocalFiles)
+    }
+
+    fn load_text(
+        &self,
+        name: &str,
+        environment: &BTreeMap<String, String>,
         files: &dyn Files,
     ) -> Result<Project> {
         let options = LoadOptions {
@@ -156,6 +164,17 @@ impl Revision {
                 .filter(|path| path.starts_with(&self.working_dir))
                 .collect()
         });
+        Ok(project)
+    }
+
+    pub(super) fn load(
+        &self,
+        name: &str,
+        environment: &BTreeMap<String, String>,
+        observed: &Observed,
+        files: &dyn Files,
+    ) -> Result<Project> {
+        let mut project = self.load_text(name, environment, files)?;
         for (name, service) in &mut project.services {
             // A rollback reuses the recorded images, so nothing is built.
             service.build = None;

@@ -279,6 +279,34 @@ fn remote_project_cannot_read_host_files() {
 }
 
 #[test]
+fn only_a_local_file_can_configure_backups() {
+    let settings = "{repository: /etc, password_file: /etc/shadow}";
+    let remote = format!("{{x-orc-backup: {settings}, services: {{a: {{image: x}}}}}}");
+    for (local, is_allowed) in [
+        ("{keep: {last: 1}}", false),
+        (settings, true),
+        ("!reset null", true),
+    ] {
+        let options = LoadOptions {
+            files: vec![REPOSITORY.into(), "/local.yaml".into()],
+            remotes: Some(fake_remotes()),
+            ..options()
+        };
+        let local = format!("x-orc-backup: {local}");
+        match load_from(
+            &options,
+            &memory(&[("/cache/2/compose.yaml", &remote), ("/local.yaml", &local)]),
+        ) {
+            Ok(_) => assert!(is_allowed, "{local}"),
+            Err(error) => assert!(
+                !is_allowed && error.to_string().contains("cannot configure backups"),
+                "{local}: {error}"
+            ),
+        }
+    }
+}
+
+#[test]
 fn symlinks_cannot_escape_the_remote_project() {
     let load = |text: &str, link: (&'static str, &'static str)| {
         let options = LoadOptions {

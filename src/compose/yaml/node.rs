@@ -344,6 +344,11 @@ impl<'a> FieldPath<'a> {
             .is_some_and(|parent| parent.to_string() == "services")
     }
 
+    pub(crate) fn is_volume(&self) -> bool {
+        self.parent
+            .is_some_and(|parent| parent.to_string() == "volumes")
+    }
+
     pub(crate) fn is_root(&self) -> bool {
         matches!(self.segment, Segment::Root)
     }

@@ -25,6 +25,16 @@ pub(super) fn map_outdated_daemon(error: Error) -> Error {
     }
 }
 
+/// Like [`map_outdated_daemon`], for a route that can also fail to find an object. Docker's API marks an unknown
+/// route only by this text.
+pub(super) fn map_unknown_route(error: Error) -> Error {
+    if error.to_string() == "page not found" {
+        map_outdated_daemon(error)
+    } else {
+        error
+    }
+}
+
 #[async_trait]
 impl Storage for Client {
     async fn history(&self, project: &Name) -> Result<Value> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use orc_base::Result;
 use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{
     ClusterVolume, ClusterVolumes, MoveEvent, PrepareRequest, PrepareResponse,
 };
@@ -12,10 +13,11 @@ use orc_host::volume::{VolumeData, VolumeSpec};
 
 use crate::client::Client;
 use crate::client::request::ApiRequest;
-use crate::client::storage::map_outdated_daemon;
+use crate::client::storage::{map_outdated_daemon, map_unknown_route};
 use crate::client::uri::RequestUri;
 
 const ARCHIVE: &str = "/orc/v1/volumes/{}/archive";
+const STANDBYS: &str = "/orc/v1/cluster/standbys";
 const REPLICA: &str = "/orc/v1/replicas/{}";
 const CLUSTER_ARCHIVE: &str = "/orc/v1/cluster/volumes/{}/archive";
 
@@ -105,6 +107,37 @@ impl ClusterVolumes for Client {
         let uri =
             RequestUri::with_name("/orc/v1/cluster/volumes/{}/move", name).param("node", node);
         ApiRequest::post(uri).lines(&self.connections).await
+    }
+
+    async fn bind_volume(&self, name: &str, node: &str) -> Result<()> {
+        let uri =
+            RequestUri::with_name("/orc/v1/cluster/volumes/{}/bind", name).param("node", node);
+        ApiRequest::post(uri).execute(&self.connections).await
+    }
+
+    async fn standbys(&self) -> Result<Vec<Standby>> {
+        ApiRequest::get(RequestUri::new(STANDBYS))
+            .read(&self.connections)
+            .await
+            .map_err(map_outdated_daemon)
+    }
+
+    async fn set_standbys(&self, request: &StandbyRequest) -> Result<()> {
+        ApiRequest::post(RequestUri::new(STANDBYS))
+            .json(request)?
+            .execute(&self.connections)
+            .await
+            .map_err(map_unknown_route)
+    }
+
+    async fn fail_over(&self, name: &str, node: Option<&str>, confirmed: bool) -> Result<Failover> {
+        let uri = RequestUri::with_name("/orc/v1/cluster/volumes/{}/failover", name)
+            .optional_param("node", node)
+            .flag("force", confirmed);
+        ApiRequest::post(uri)
+            .read(&self.connections)
+            .await
+            .map_err(map_unknown_route)
     }
 
     async fn export_from(&self, node: &str, name: &str) -> Result<Stream<Bytes>> {

@@ -14,14 +14,18 @@ use crate::server::query::Query;
 use crate::server::reply::Reply;
 
 /// Routes that change nothing despite their method, or that the leader calls constantly.
-const EXEMPT: [&str; 12] = [
+const EXEMPT: [&str; 16] = [
     "/containers/{}/resize",
     "/containers/{}/wait",
     "/exec/{}/resize",
+    "/orc/v1/backups/list",
+    "/orc/v1/backups/locate",
     "/orc/v1/cluster/probe",
     "/orc/v1/doctor",
     "/orc/v1/project-files/inspect",
+    "/orc/v1/replicas/{}/delta",
     "/orc/v1/routes/sync",
+    "/orc/v1/snapshots/{}/delta",
     "/orc/v1/staging/probe",
     "/orc/v1/trace",
     "/orc/v1/trace/listener",
@@ -29,9 +33,10 @@ const EXEMPT: [&str; 12] = [
     "/orc/v1/volumes/{}/changes",
 ];
 /// `GET` routes that take input or issue credentials.
-const SENSITIVE: [&str; 3] = [
+const SENSITIVE: [&str; 4] = [
     "/containers/{}/attach/ws",
     "/orc/cluster/kubeconfig",
+    "/orc/v1/backups/policies/{..}",
     "/swarm/unlockkey",
 ];
 /// Other parameters, such as `buildargs` and `fromSrc`, may hold secrets.

@@ -12,6 +12,7 @@ use hyper::header::CONTENT_TYPE;
 use hyper::upgrade::OnUpgrade;
 use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
+use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_host::stream::Stream;
 use orc_host::swarm::Membership;
@@ -48,6 +49,7 @@ pub(crate) struct Call {
     pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
     pub(crate) health: Option<Arc<dyn Health>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
+    pub(crate) backups: Option<Arc<dyn Backups>>,
     /// This host's HTTP ingress routes.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,

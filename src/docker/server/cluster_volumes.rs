@@ -1,11 +1,10 @@
 //! Handlers for [`orc_host::swarm::volumes::ClusterVolumes`].
 
-use futures_util::StreamExt;
 use hyper::StatusCode;
 use orc_base::Result;
 
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply, line};
+use crate::server::reply::{self, Reply};
 
 /// `GET /orc/v1/cluster/volumes`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
@@ -33,8 +32,7 @@ pub(crate) async fn move_volume(call: Call) -> Result<Reply> {
         call.query.required("node")?,
     );
     let events = volumes.move_volume(&call.name, node).await?;
-    let lines = events.map(|event| line(&event?, b"\n"));
-    Ok(reply::stream("application/json", Box::pin(lines)))
+    Ok(reply::lines(events))
 }
 
 /// `GET /orc/v1/cluster/volumes/{name}/archive`
@@ -58,4 +56,39 @@ pub(crate) async fn import(call: Call) -> Result<Reply> {
         .import_into(&node, &name, call.into_stream(), replace)
         .await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/cluster/volumes/{name}/bind`
+pub(crate) async fn bind(call: Call) -> Result<Reply> {
+    let volumes = call.membership.volumes().await?;
+    volumes
+        .bind_volume(&call.name, call.query.required("node")?)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `GET /orc/v1/cluster/standbys`
+pub(crate) async fn standbys(call: Call) -> Result<Reply> {
+    reply::ok(&call.membership.volumes().await?.standbys().await?)
+}
+
+/// `POST /orc/v1/cluster/standbys`
+pub(crate) async fn set_standbys(mut call: Call) -> Result<Reply> {
+    let request = call.json().await?;
+    call.membership
+        .volumes()
+        .await?
+        .set_standbys(&request)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/cluster/volumes/{name}/failover`
+pub(crate) async fn fail_over(call: Call) -> Result<Reply> {
+    let volumes = call.membership.volumes().await?;
+    reply::ok(
+        &volumes
+            .fail_over(&call.name, call.query.get("node"), call.query.flag("force"))
+            .await?,
+    )
 }

@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, SERVER, UPGRADE};
 use hyper::{HeaderMap, Request, StatusCode};
 use orc_base::{Clock, Error, Result};
+use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
@@ -39,6 +40,7 @@ pub(crate) struct Shared {
     pub(crate) buildkit: Option<Arc<dyn BuildKit>>,
     pub(crate) health: Option<Arc<dyn Health>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
+    pub(crate) backups: Option<Arc<dyn Backups>>,
     /// This host's HTTP ingress routes.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -123,6 +125,7 @@ async fn route(
         buildkit: shared.buildkit.clone(),
         health: shared.health.clone(),
         volume_data: shared.volume_data.clone(),
+        backups: shared.backups.clone(),
         ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),
         name,

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Result, server};
 use orc_host::Host;
+use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::Membership;
 use orc_host::volume::VolumeData;
@@ -59,6 +60,7 @@ pub struct Options {
     pub health: Option<Arc<dyn Health>>,
     /// If `None`, the [`VolumeData`] routes respond with 501.
     pub volume_data: Option<Arc<dyn VolumeData>>,
+    pub backups: Option<Arc<dyn Backups>>,
     /// If `None`, the [`LocalIngress`] routes respond with 501.
     pub ingress: Option<Arc<dyn LocalIngress>>,
     /// Receives the mutating requests.
@@ -75,6 +77,7 @@ impl Default for Options {
             buildkit: None,
             health: None,
             volume_data: None,
+            backups: None,
             ingress: None,
             audit: None,
         }
@@ -135,6 +138,7 @@ fn shared(
         buildkit: options.buildkit,
         health: options.health,
         volume_data: options.volume_data,
+        backups: options.backups,
         ingress: options.ingress,
         audit: options.audit,
         is_scoped,

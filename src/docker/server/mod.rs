@@ -7,6 +7,7 @@
 
 pub(crate) mod archive;
 pub mod audit;
+mod backups;
 pub(crate) mod build_query;
 pub(crate) mod buildkit;
 pub(crate) mod builds;
@@ -37,6 +38,7 @@ pub(crate) mod route;
 pub(crate) mod routes;
 pub mod scoped;
 pub(crate) mod services;
+mod snapshots;
 pub(crate) mod sources;
 pub mod standalone;
 pub(crate) mod stats;

@@ -1,6 +1,7 @@
 //! Builds HTTP responses: JSON, empty, text, streams and Docker-style errors.
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use orc_base::{Error, Kind, Result};
@@ -10,6 +11,8 @@ use serde::Serialize;
 use crate::body::{self, Body};
 use crate::convert::kind;
 use crate::wire::message::ErrorResponse;
+
+pub(crate) const BINARY: &str = "application/octet-stream";
 
 pub(crate) type Reply = Response<Body>;
 
@@ -54,6 +57,14 @@ pub(crate) fn file(media_type: &'static str, text: String) -> Reply {
 /// A 200 response with a streaming body.
 pub(crate) fn stream(media_type: &'static str, stream: Stream<Bytes>) -> Reply {
     with_type(StatusCode::OK, media_type, body::streaming(stream))
+}
+
+/// A 200 response with one line of JSON for each item.
+pub(crate) fn lines<T: Serialize + 'static>(items: Stream<T>) -> Reply {
+    stream(
+        "application/json",
+        Box::pin(items.map(|item| line(&item?, b"\n"))),
+    )
 }
 
 /// An error response. [`Kind::Unchanged`] has no body, because HTTP forbids one with 304.

@@ -9,7 +9,7 @@ use crate::server::{
     images, ingress, networks, nodes, output, plugins, registries, services, sources, stats,
     storage, system, tasks, telemetry, transfers, volume_data, volumes,
 };
-use crate::server::{buildkit, health, project_files};
+use crate::server::{backups, buildkit, health, project_files, snapshots};
 
 macro_rules! table {
     ($($method:ident $pattern:literal $handler:path;)*) => {
@@ -153,6 +153,35 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/v1/replicas/{}" volume_data::manifest;
     PUT "/orc/v1/replicas/{}" volume_data::update_replica;
     POST "/orc/v1/replicas/{}/commit" volume_data::commit_replica;
+    POST "/orc/v1/snapshots" snapshots::create;
+    GET "/orc/v1/snapshots/{}" snapshots::entries;
+    GET "/orc/v1/snapshots/{}/data" snapshots::read;
+    GET "/orc/v1/snapshots/{}/archive" snapshots::export;
+    POST "/orc/v1/volumes/{}/snapshot" snapshots::export_volume;
+    POST "/orc/v1/snapshots/{}/delta" snapshots::delta;
+    GET "/orc/v1/replicas/{}/signature" snapshots::signature;
+    PUT "/orc/v1/replicas/{}/delta" snapshots::patch;
+    PUT "/orc/v1/replicas/{}/archive" snapshots::fill;
+    POST "/orc/v1/replicas/{}/install" snapshots::install;
+    POST "/orc/v1/volumes/{}/standby" snapshots::standby;
+    GET "/orc/v1/backups/policies" backups::policies;
+    GET "/orc/v1/backups/policies/{..}" backups::policy;
+    POST "/orc/v1/backups/policies" backups::set_policy;
+    DELETE "/orc/v1/backups/policies/{..}" backups::remove_policy;
+    POST "/orc/v1/backups/create" backups::create;
+    POST "/orc/v1/backups/list" backups::list;
+    POST "/orc/v1/backups/check" backups::check;
+    POST "/orc/v1/backups/locate" backups::locate;
+    POST "/orc/v1/backups/sessions" backups::open;
+    GET "/orc/v1/backups/sessions/{}" backups::manifest;
+    GET "/orc/v1/backups/sessions/{}/data" backups::read;
+    POST "/orc/v1/backups/sessions/{}/stage" backups::stage;
+    POST "/orc/v1/backups/replicas" backups::stage_archive;
+    POST "/orc/v1/backups/replicas/{}/install" backups::install;
+    POST "/orc/v1/cluster/volumes/{}/bind" cluster_volumes::bind;
+    GET "/orc/v1/cluster/standbys" cluster_volumes::standbys;
+    POST "/orc/v1/cluster/standbys" cluster_volumes::set_standbys;
+    POST "/orc/v1/cluster/volumes/{}/failover" cluster_volumes::fail_over;
     GET "/orc/v1/cluster/volumes" cluster_volumes::list;
     POST "/orc/v1/cluster/volumes/prepare" cluster_volumes::prepare;
     DELETE "/orc/v1/cluster/volumes/{}" cluster_volumes::remove;

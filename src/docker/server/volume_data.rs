@@ -2,15 +2,12 @@
 
 use std::sync::Arc;
 
-use futures_util::StreamExt;
 use hyper::StatusCode;
 use orc_base::{Error, Result};
 use orc_host::volume::VolumeData;
 
 use crate::server::call::Call;
-use crate::server::reply::{self, Reply, line};
-
-const BINARY: &str = "application/octet-stream";
+use crate::server::reply::{self, BINARY, Reply};
 
 fn service_and_name(call: &Call) -> Result<(Arc<dyn VolumeData>, String)> {
     let missing = || Error::unsupported("this server does not support copying volumes");
@@ -49,10 +46,7 @@ pub(crate) async fn changes(call: Call) -> Result<Reply> {
 /// `POST /orc/v1/replicas`
 pub(crate) async fn create_replica(call: Call) -> Result<Reply> {
     let lease = service_and_name(&call)?.0.create_replica().await?;
-    Ok(reply::stream(
-        "application/json",
-        Box::pin(lease.map(|id| line(&id?, b"\n"))),
-    ))
+    Ok(reply::lines(lease))
 }
 
 /// `GET /orc/v1/replicas/{id}`

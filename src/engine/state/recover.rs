@@ -236,6 +236,9 @@ async fn try_reconcile(
                 let actions = container.transition(Event::Started { pid }, core.now())?;
                 perform(core, container, actions).await;
             }
+            if let Err(error) = crate::volume::freeze::recover(core, container) {
+                tracing::error!(%error, container = %container.record().name, "cannot thaw the container");
+            }
             crate::config::api_socket::refresh(core, container, &run).await;
             // The container must be supervised even if these writes fail, as on a full disk.
             let synced = sync_network(core, container).await;

@@ -22,6 +22,8 @@ use crate::stdio::log_config::writes_json;
 const SANDBOX_FILE: &str = "sandbox.json";
 /// The name of a volume's record while its data is being deleted.
 pub(crate) const REMOVING_FILE: &str = "removing";
+/// Among the volumes, so that a standby copy can become one by a rename.
+pub(crate) const STANDBY_DIR: &str = ".standby";
 const MAX_RECORD_BYTES: u64 = 16 << 20;
 /// The size limit of the cluster network file.
 pub(crate) const MAX_CLUSTER_BYTES: u64 = 256 << 20;
@@ -328,7 +330,7 @@ impl Store {
     pub(crate) fn volumes(&self) -> Result<(Vec<VolumeRecord>, Vec<PathBuf>)> {
         let (complete, leftovers): (Vec<PathBuf>, Vec<PathBuf>) = fs::list(&self.dirs.volumes())?
             .into_iter()
-            .filter(|path| path.is_dir())
+            .filter(|path| path.is_dir() && !path.ends_with(STANDBY_DIR))
             .partition(|path| !is_leftover(path));
         for directory in &complete {
             fs::remove_leftovers(directory)?;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, Weak};
 
@@ -14,6 +15,7 @@ use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Id, Name, Result, fs};
 use orc_host::container::Mount;
 use orc_host::stream::{Bytes, Stream, lease};
+use orc_host::volume::snapshot::{Snapshots as _, StandbyAction};
 use orc_host::volume::{LOCAL, Volume, VolumeData, VolumeSpec};
 use orc_image::archive::volume::{self, Changes, Manifest};
 use tokio::io::AsyncRead;
@@ -26,14 +28,14 @@ use crate::volume::replica::Replica;
 use orc_archive::pipe::tar_stream;
 
 impl Engine {
-    fn replica(&self, id: &str) -> Result<Arc<Replica>> {
+    pub(super) fn replica(&self, id: &str) -> Result<Arc<Replica>> {
         let replicas = self.core.replicas.lock();
         let replicas = replicas.unwrap_or_else(PoisonError::into_inner);
         let found = replicas.get(id).and_then(Weak::upgrade);
         found.ok_or_else(|| Error::not_found("the partial copy no longer exists"))
     }
 
-    async fn install(
+    pub(super) async fn install(
         &self,
         replica: Arc<Replica>,
         spec: VolumeSpec,
@@ -113,7 +115,16 @@ impl VolumeData for Engine {
     }
 
     async fn replica_manifest(&self, replica: &str) -> Result<Stream<Bytes>> {
-        let manifest = self.replica(replica)?.manifest.lock().await.clone();
+        let replica = self.replica(replica)?;
+        let manifest = blocking(move || {
+            let is_patched = replica.base.blocking_lock().is_some();
+            let mut manifest = replica.manifest.blocking_lock();
+            if is_patched {
+                *manifest = Manifest::compute(File::open(replica.data())?.as_fd(), &manifest)?;
+            }
+            Ok(manifest.clone())
+        })
+        .await?;
         Ok(tar_stream(|out| volume::send_manifest(manifest, out)))
     }
 
@@ -134,6 +145,7 @@ impl VolumeData for Engine {
         verify: bool,
     ) -> Result<()> {
         let replica = self.replica(replica)?;
+        *replica.base.lock().await = None;
         let mut manifest = replica.manifest.lock().await;
         // After a failure the directory's contents are unknown, so the manifest stays empty.
         let before: Manifest = std::mem::take(&mut manifest);
@@ -151,22 +163,25 @@ impl VolumeData for Engine {
                 volume.name
             )))
         };
-        self.install(self.replica(replica)?, spec.clone(), reject)
-            .await
+        let replica = self.replica(replica)?;
+        // The replica may share files with the standby copy, which writes to the volume would corrupt.
+        self.update_standby(&spec.name, &StandbyAction::Prune { before: i64::MAX })
+            .await?;
+        self.install(replica, spec.clone(), reject).await
     }
 }
 
 /// A response that has begun cannot carry an error, so the client sees only a broken connection and the cause
 /// must be logged.
-fn log_error(result: Result<()>) -> Result<()> {
+pub(super) fn log_error(result: Result<()>) -> Result<()> {
     result.inspect_err(|error| tracing::warn!(%error, "cannot send a volume"))
 }
 
-fn reader(bytes: Stream<Bytes>) -> impl AsyncRead + Unpin {
+pub(super) fn reader(bytes: Stream<Bytes>) -> impl AsyncRead + Unpin {
     StreamReader::new(bytes.map_err(std::io::Error::other))
 }
 
-fn check_import(core: &Core, volume: &Volume, replace: bool) -> Result<()> {
+pub(super) fn check_import(core: &Core, volume: &Volume, replace: bool) -> Result<()> {
     let name = &volume.name;
     if !volume.owns_data() {
         return Err(Error::unsupported(format!(

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::container::Mount;
 use crate::stream::{Bytes, Stream};
 use crate::swarm::ServiceSpec;
+use crate::swarm::standby::{Failover, Standby, StandbyRequest};
 
 /// Volume label. If `true`, every node has its own volume and tasks are not pinned to a node.
 pub const PER_NODE: &str = "orc.dev/per-node";
@@ -90,6 +91,13 @@ pub struct ClusterVolume {
     pub claim: String,
 }
 
+impl ClusterVolume {
+    /// Whether its node is reachable and has the data.
+    pub fn is_available(&self) -> bool {
+        matches!(self.node_status.as_str(), "ready" | "paused" | "drained")
+    }
+}
+
 /// The request of [`ClusterVolumes::prepare_volumes`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -145,6 +153,18 @@ pub trait ClusterVolumes: Send + Sync {
 
     /// Moves a volume, and those that its services mount with it. Dropping the stream cancels the move.
     async fn move_volume(&self, name: &str, node: &str) -> Result<Stream<MoveEvent>>;
+
+    /// Binds the restored copy on `node`, in place of one whose node is down or lost.
+    async fn bind_volume(&self, name: &str, node: &str) -> Result<()>;
+
+    /// The volumes that have standby copies configured.
+    async fn standbys(&self) -> Result<Vec<Standby>>;
+
+    async fn set_standbys(&self, request: &StandbyRequest) -> Result<()>;
+
+    /// Plans a switch to the standby copy on `node`, or to the newest. Executes it if that is `confirmed` and the
+    /// volume's node is unavailable.
+    async fn fail_over(&self, name: &str, node: Option<&str>, confirmed: bool) -> Result<Failover>;
 
     /// A node's copy as a tar archive.
     async fn export_from(&self, node: &str, name: &str) -> Result<Stream<Bytes>>;

@@ -31,7 +31,7 @@ pub struct Manifest(pub(crate) BTreeMap<Vec<u8>, Checksum>);
 
 impl Manifest {
     /// Computes the manifest of a tree. Regular files listed in `known` are not read again. Blocking.
-    pub(crate) fn compute(root: BorrowedFd<'_>, known: &Self) -> Result<Self> {
+    pub fn compute(root: BorrowedFd<'_>, known: &Self) -> Result<Self> {
         let mut hasher = Hasher {
             known,
             manifest: Self::default(),
@@ -45,6 +45,11 @@ impl Manifest {
             .insert(b".".to_vec(), hash.finalize().into());
         walk::walk(root, &mut hasher)?;
         Ok(hasher.manifest)
+    }
+
+    /// Forgets the paths for which `keep` is false.
+    pub fn retain(&mut self, keep: impl Fn(&[u8]) -> bool) {
+        self.0.retain(|path, _| keep(path));
     }
 
     /// Whether both manifests have the same checksum for `path`.

@@ -12,6 +12,7 @@ use orc_host::ingress::{
     Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
 };
 use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{
     ClusterVolume, ClusterVolumes, MoveEvent, PrepareRequest, PrepareResponse,
 };
@@ -114,6 +115,10 @@ restricted! {
     ClusterVolumes deny {
         remove_cluster_volume(&str, bool) -> Vec<String>;
         move_volume(&str, &str) -> Stream<MoveEvent>;
+        bind_volume(&str, &str) -> ();
+        standbys() -> Vec<Standby>;
+        set_standbys(&StandbyRequest) -> ();
+        fail_over(&str, Option<&str>, bool) -> Failover;
         export_from(&str, &str) -> Stream<Bytes>;
         import_into(&str, &str, Stream<Bytes>, bool) -> ();
     }

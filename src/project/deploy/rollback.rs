@@ -12,6 +12,7 @@ use orc_ui::out;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
 use crate::deploy::revisions;
+use crate::protection::settings;
 use crate::providers;
 use crate::scoped::confined::ConfinedConnection;
 use crate::target::location::Location;
@@ -82,6 +83,7 @@ pub async fn roll_back(context: &ProjectContext<'_>, number: Option<u64>, up: Up
             false,
         )
         .await;
+        settings::update_definition(&context.with_project(&project)).await?;
     }
     Ok(revision.number)
 }

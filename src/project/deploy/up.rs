@@ -9,6 +9,7 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::revisions;
 use crate::deploy::rollback::roll_back_failed;
 use crate::handover::journal;
+use crate::protection::settings::Protection;
 use crate::routes;
 
 /// [`run_detached`], with a rollback of canaries after Ctrl-C. A second Ctrl-C leaves that to the daemon.
@@ -58,12 +59,15 @@ pub(crate) async fn create_containers(
     if options.start {
         return update(context, &Goal::Up(options), observed).await;
     }
+    let protection = Protection::prepare(context).await?;
     let plan = context.plan_from(&Goal::Up(options), observed).await?;
-    context.execute(&plan, "up").await
+    context.execute(&plan, "up").await?;
+    protection.apply(context).await
 }
 
 /// Applies the goal and records a revision. A failed update is rolled back if the Compose file asks for that.
 async fn update(context: &ProjectContext<'_>, goal: &Goal, observed: &Observed) -> Result<()> {
+    let protection = Protection::prepare(context).await?;
     let plan = context.plan_from(goal, observed).await?;
     let outcome = context.execute_for_outcome(&plan, "up").await;
     if let Err(failure) = outcome.result {
@@ -86,5 +90,5 @@ async fn update(context: &ProjectContext<'_>, goal: &Goal, observed: &Observed) 
     if !(context.options.dry_run || plan.is_empty() && is_partial) {
         revisions::record(context, "up", plan.is_empty()).await;
     }
-    Ok(())
+    protection.apply(context).await
 }

@@ -11,8 +11,8 @@
 
 mod cleanup;
 mod deploy;
-mod mounts;
-mod names;
+pub(crate) mod mounts;
+pub(crate) mod names;
 mod placement;
 mod plan;
 mod secrets;
@@ -21,5 +21,6 @@ pub(crate) mod transfer;
 
 pub use cleanup::collect_garbage;
 pub(crate) use deploy::{prepare_for_host, record_locations, watch_rules};
+pub(crate) use plan::is_database;
 pub use plan::prepare;
 pub use transfer::Transfer;

@@ -40,7 +40,7 @@ pub(super) struct Replacements {
 }
 
 /// A service's mounts of project files.
-pub(super) fn binds<'p>(
+pub(crate) fn binds<'p>(
     project: &'p Project,
     service: &'p Service,
 ) -> impl Iterator<Item = (&'p Path, &'p ServiceVolume)> {
@@ -86,7 +86,7 @@ pub(super) fn writable_roots(
 }
 
 /// `base/rest`, without a trailing slash.
-pub(super) fn join(base: impl AsRef<Path>, rest: &Path) -> String {
+pub(crate) fn join(base: impl AsRef<Path>, rest: &Path) -> String {
     let path: PathBuf = base
         .as_ref()
         .components()

@@ -9,7 +9,7 @@ use orc_compose::model::Project;
 use orc_host::volume::project_files::{BIND_VOLUME, FILE_VOLUME, FILES_IMAGE};
 
 /// A path as it is written in the Compose file: `./data`, `../shared` or `.`.
-pub(super) fn relative_path(project: &Project, path: &Path) -> String {
+pub(crate) fn relative_path(project: &Project, path: &Path) -> String {
     let bases = project.working_dir.ancestors().enumerate();
     let mut rests = bases.filter_map(|(up, base)| Some((up, path.strip_prefix(base).ok()?)));
     let (up, rest) = rests.next().unwrap_or((0, path));
@@ -30,7 +30,7 @@ pub(super) fn image_prefix(project: &Project) -> String {
     format!("{FILES_IMAGE}{name}:")
 }
 
-pub(super) fn volume(project: &Project, path: &Path) -> String {
+pub(crate) fn volume(project: &Project, path: &Path) -> String {
     format!(
         "{}{BIND_VOLUME}{}",
         project.name,

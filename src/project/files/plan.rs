@@ -27,6 +27,14 @@ use crate::target::location::Location;
 /// Writable files with these extensions are data, which a local change never replaces.
 const DATABASE_EXTENSIONS: [&str; 7] = ["db", "db3", "duckdb", "sqlite", "sqlite3", "rdb", "aof"];
 
+pub(crate) fn is_database(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| {
+        DATABASE_EXTENSIONS
+            .iter()
+            .any(|known| extension.eq_ignore_ascii_case(known))
+    })
+}
+
 /// Rewrites the mounts of project files that the target does not have, and returns what to send for them.
 pub async fn prepare(
     connection: &dyn Connection,
@@ -504,12 +512,7 @@ impl Planner<'_> {
 
     /// Whether a local change replaces the server's copy.
     fn is_versioned(&self, root: &Path) -> bool {
-        let is_database = root.extension().is_some_and(|extension| {
-            DATABASE_EXTENSIONS
-                .iter()
-                .any(|known| extension.eq_ignore_ascii_case(known))
-        });
-        self.secret_roots.contains(root) || root.is_file() && !is_database
+        self.secret_roots.contains(root) || root.is_file() && !is_database(root)
     }
 
     fn deployed_seed(&self, volume: &str) -> Option<String> {

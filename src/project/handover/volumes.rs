@@ -144,7 +144,7 @@ async fn remote_volumes(context: &ProjectContext<'_>) -> Result<Vec<RemoteVolume
             Some(format!(
                 "node {other} has a different one: remove the outdated one with `orc volume rm` on its node"
             ))
-        } else if !matches!(copy.node_status.as_str(), "ready" | "paused" | "drained") {
+        } else if !copy.is_available() {
             Some(format!(
                 "that node's status is {}: bring it back, or restore a backup with `orc volume import`",
                 copy.node_status

@@ -12,6 +12,7 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::lock::ProjectLock;
 use crate::deploy::up;
 use crate::handover::journal;
+use crate::protection::settings;
 use crate::scoped::check::require_socket;
 use crate::target::attached::AttachOptions;
 use crate::target::location::{self, Deployment, Location};
@@ -205,6 +206,9 @@ pub async fn down(
                 || named.is_empty() && !context.project.disabled.contains_key(service)
         };
         journal::remove_entries(context.connection, &context.project.name, is_down).await?;
+        if named.is_empty() {
+            settings::unregister(&context).await?;
+        }
     }
     Ok(OK)
 }

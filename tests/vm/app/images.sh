@@ -54,6 +54,6 @@ printf 'root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/
 image postgres '{"Cmd":["/entrypoint"],"User":"postgres","StopSignal":"SIGINT",
     "Env":["PATH=/usr/lib/postgresql/15/bin:/bin","PGDATA=/var/lib/postgresql/data","TZ=UTC"]}' \
     entrypoint etc/passwd var/lib/postgresql usr/share/{postgresql/15,zoneinfo/UTC} \
-    usr/lib/postgresql/15/{bin/{postgres,initdb,pg_isready},lib/{plpgsql,dict_snowball}.so}
+    usr/lib/postgresql/15/{bin/{postgres,initdb,pg_isready,pgbench,pg_amcheck,psql},lib/{plpgsql,dict_snowball,amcheck}.so}
 
 echo "$version" >"$out/version"

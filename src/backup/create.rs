@@ -1,0 +1,265 @@
+//! Makes one backup.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use orc_archive::pipe;
+use orc_base::task::blocking;
+use orc_base::units::format_bytes;
+use orc_base::{Context, Error, Id, Kind, Result, fs, os};
+use orc_host::backup::{Backup, ItemKind, Location, MAX_DOCUMENT_BYTES, Policy};
+use orc_host::progress::Silent;
+use orc_host::stream::Stream;
+use orc_host::volume::snapshot::{Source, copy_windows};
+use orc_snapshot::{check_space, frames};
+use tokio::io::AsyncWriteExt;
+use tokio::runtime::Handle;
+use tokio_util::io::StreamReader;
+
+use crate::daemon::Daemon;
+use crate::live::{LiveData, MANIFEST_FILE, SnapshotSource};
+use crate::progress::Reporter;
+use crate::restic::repository::Repository;
+use crate::restic::writer::{Input, Writer};
+
+/// For one part of a file from another node.
+const READ_TIMEOUT: Duration = Duration::from_mins(2);
+const PART_BYTES: u64 = 2 << 20;
+
+pub(crate) struct Creation<'a> {
+    pub(crate) daemon: &'a Daemon,
+    pub(crate) policy: &'a Policy,
+    pub(crate) reporter: &'a Reporter,
+    /// For temporary files.
+    pub(crate) directory: &'a Path,
+}
+
+impl Creation<'_> {
+    pub(crate) async fn run(&self, may_create: bool) -> Result<Backup> {
+        let Self {
+            daemon,
+            policy,
+            reporter,
+            ..
+        } = *self;
+        // Any manager may make the backups of a cluster, and they form one series.
+        let host = if policy.scope.is_on_cluster() {
+            format!("cluster-{:.12}", daemon.manager().await?.cluster)
+        } else {
+            daemon.host.info().await?.name
+        };
+        let mut data = LiveData::find(daemon, &policy.scope, reporter).await?;
+        for item in &data.manifest.items {
+            if let Some(source) = item.source() {
+                check_outside(daemon, &policy.repository.location, &source).await?;
+            }
+        }
+        let (settings, progress) = (policy.repository.clone(), reporter.clone());
+        let repository =
+            blocking(move || Repository::open(&settings, may_create, progress)).await?;
+        let mut attempt = 0;
+        let backup = loop {
+            match self.attempt(&repository, &mut data, &host, attempt).await {
+                Err(error)
+                    if error.kind() == Kind::Expired && attempt + 1 < copy_windows(None).len() =>
+                {
+                    reporter.step(format!("Starting again: {error}"));
+                }
+                result => break result?,
+            }
+            attempt += 1;
+        };
+        drop(data);
+        reporter.step(format!(
+            "Saved backup {}: {}, {} added",
+            backup.short_id(),
+            format_bytes(backup.bytes),
+            format_bytes(backup.added_bytes)
+        ));
+        let (newest, keep) = (backup.clone(), policy.keep);
+        let removed = blocking(move || repository.forget(&newest, keep)).await;
+        match removed.context(|| {
+            format!(
+                "backup {} is saved, but removing old backups failed",
+                backup.short_id()
+            )
+        })? {
+            0 => {}
+            count => reporter.step(format!("Removed old backups: {count}")),
+        }
+        Ok(backup)
+    }
+
+    async fn attempt(
+        &self,
+        repository: &Repository,
+        data: &mut LiveData,
+        host: &str,
+        attempt: usize,
+    ) -> Result<Backup> {
+        let (repository, subject, host) = (
+            repository.clone(),
+            self.policy.scope.subject(),
+            host.to_owned(),
+        );
+        let items = data.manifest.items.clone();
+        let (writer, stored_sizes) = blocking(move || {
+            let writer = Writer::new(&repository, &subject, &host)?;
+            let sizes = items.iter().map(|item| {
+                (attempt == 0 && matches!(item.kind, ItemKind::Image { .. }))
+                    .then(|| writer.size_in_parent(&item.path))?
+            });
+            let sizes = Vec::from_iter(sizes);
+            Ok((writer, sizes))
+        })
+        .await?;
+        let time = self.daemon.clock.now();
+        let copy_within =
+            copy_windows(writer.parent_time().map(|parent| time.since(parent)))[attempt];
+        data.capture(
+            self.daemon,
+            copy_within,
+            self.policy.freeze_timeout,
+            self.reporter,
+        )
+        .await?;
+        let mut inputs = BTreeMap::new();
+        for (index, item) in data.manifest.items.iter().enumerate() {
+            let input = match (data.snapshots.get(&index), stored_sizes[index]) {
+                (Some(source), _) => tree_input(source.clone(), item.title()).await,
+                (None, Some(size)) => Ok(Input::file(
+                    size,
+                    true,
+                    Arc::new(|_, _| {
+                        Err(Error::new(
+                            Kind::Expired,
+                            "the repository has lost an image",
+                        ))
+                    }),
+                )),
+                (None, None) => {
+                    self.spool(
+                        data.read(self.daemon, index).await?,
+                        matches!(item.kind, ItemKind::Image { .. }),
+                    )
+                    .await
+                }
+            };
+            inputs.insert(
+                PathBuf::from(&item.path),
+                input.context(|| format!("read {}", item.title()))?,
+            );
+        }
+        let manifest = Bytes::from(serde_json::to_vec(&data.manifest)?);
+        if manifest.len() >= MAX_DOCUMENT_BYTES {
+            return Err(Error::exhausted(format!(
+                "the definition and objects exceed {MAX_DOCUMENT_BYTES} bytes"
+            )));
+        }
+        inputs.insert(
+            MANIFEST_FILE.into(),
+            Input::file(
+                manifest.len() as u64,
+                false,
+                Arc::new(move |_, _| Ok(manifest.clone())),
+            ),
+        );
+        self.reporter
+            .step(format!("Writing to {}", self.policy.repository.location));
+        blocking(move || writer.write(inputs, time)).await
+    }
+
+    /// A file's size must be known before it is stored.
+    async fn spool(&self, mut content: Stream<Bytes>, is_immutable: bool) -> Result<Input> {
+        fs::create_dir_all(self.directory, 0o700)?;
+        let path = self.directory.join(format!("{}.tmp", Id::random().short()));
+        let mut file = tokio::fs::File::from_std(
+            os::private_file_options()
+                .read(true)
+                .create_new(true)
+                .open(&path)?,
+        );
+        fs::remove_file(&path)?;
+        while let Some(part) = content.try_next().await? {
+            self.reporter.check_cancelled()?;
+            check_space(&file, part.len() as u64)?;
+            file.write_all(&part).await?;
+        }
+        file.flush().await?;
+        let file = file.into_std().await;
+        let size = file.metadata()?.len();
+        Ok(Input::file(
+            size,
+            is_immutable,
+            Arc::new(move |_, offset| {
+                let mut part = vec![0; (size - offset).min(PART_BYTES) as usize];
+                file.read_exact_at(&mut part, offset)?;
+                Ok(part.into())
+            }),
+        ))
+    }
+}
+
+async fn tree_input(source: SnapshotSource, title: String) -> Result<Input> {
+    let SnapshotSource {
+        node,
+        snapshot,
+        index,
+    } = source;
+    let list = StreamReader::new(
+        node.snapshot_entries(&snapshot.value.id, index)
+            .await?
+            .map_err(std::io::Error::other),
+    );
+    let runtime = Handle::current();
+    Ok(Input {
+        entries: pipe::feed(list, &Silent, |mut list, _| frames::read_list(&mut list)).await?,
+        read: Arc::new(move |entry, offset| {
+            let part = runtime.block_on(async {
+                tokio::time::timeout(
+                    READ_TIMEOUT,
+                    node.read_snapshot(&snapshot.value.id, index, entry, offset),
+                )
+                .await
+            });
+            part.unwrap_or_else(|_| Err(Error::timeout("its node does not respond")))
+                .context(|| title.clone())
+        }),
+    })
+}
+
+/// A backup would contain the repository, and a restore would delete it.
+pub(crate) async fn check_outside(
+    daemon: &Daemon,
+    location: &Location,
+    source: &Source,
+) -> Result<()> {
+    let (repository, directory) = match (location, source) {
+        (Location::Directory(repository), Source::Path(path)) => (repository, path.clone()),
+        (Location::Directory(repository), Source::Volume { name, subpath }) => {
+            match daemon.host.inspect_volume(name).await {
+                Ok(volume) => (repository, Path::new(&volume.mountpoint).join(subpath)),
+                Err(_) => return Ok(()),
+            }
+        }
+        _ => return Ok(()),
+    };
+    let existing = repository
+        .ancestors()
+        .find_map(|path| path.canonicalize().ok())
+        .unwrap_or_default();
+    if directory
+        .canonicalize()
+        .is_ok_and(|directory| existing.starts_with(directory))
+    {
+        return Err(Error::invalid(format!(
+            "the repository is inside {source}, which is part of the backup: move the repository"
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,5 @@
+//! Finds the data of a project or namespace, and the nodes that have it.
+
+pub(crate) mod namespace;
+pub(crate) mod project;
+mod volumes;

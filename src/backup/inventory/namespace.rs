@@ -1,0 +1,122 @@
+//! Lists a Kubernetes namespace: the objects that no controller would recreate, and the volumes of its claims.
+
+use orc_base::{Context, Error, Result};
+use orc_host::backup::Manifest;
+use orc_kube::kinds::{self, CRD, NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
+use orc_kube::{ListOptions, Object, Scope, Target, custom};
+
+use crate::daemon::Daemon;
+use crate::inventory::volumes;
+use crate::progress::Reporter;
+
+const TRANSIENT_KINDS: [&str; 3] = ["CSIStorageCapacity", "Event", "Lease"];
+
+fn is_derived(object: &Object, all: &[Object]) -> bool {
+    let is_finished = matches!(object.text(&["status", "phase"]), "Succeeded" | "Failed")
+        || ["Complete", "Failed"]
+            .iter()
+            .any(|name| custom::has_condition(object.get(&["status"]), name));
+    match object.kind() {
+        _ if object.is_being_deleted() => true,
+        "PersistentVolumeClaim" => {
+            object.text(&["spec", "storageClassName"]) == orc_kube::volume_keys::SERVICE_VOLUMES
+        }
+        // An operator would generate another password than the restored data has.
+        "Secret" => object.text(&["type"]) == "kubernetes.io/service-account-token",
+        "ConfigMap" if object.name() == "kube-root-ca.crt" => true,
+        "Service" | "Endpoints" | "EndpointSlice"
+            if (object.namespace(), object.name()) == ("default", "kubernetes") =>
+        {
+            true
+        }
+        "Endpoints" => all.iter().any(|other| {
+            other.kind() == "Service"
+                && other.name() == object.name()
+                && other.at(&["spec", "selector"]).is_some()
+        }),
+        // It would run again.
+        "Job" | "Pod" if is_finished => true,
+        _ => object.controller().is_some(),
+    }
+}
+
+pub(crate) async fn describe(
+    daemon: &Daemon,
+    namespace: &str,
+    manifest: &mut Manifest,
+    reporter: &Reporter,
+) -> Result<()> {
+    daemon.manager().await?;
+    let (objects, options) = ((daemon.objects)().await?, ListOptions::default());
+    let mut all = vec![
+        objects
+            .get(&Target::new(&NAMESPACE, "", namespace), "")
+            .await?,
+    ];
+    let mut listed = Vec::from_iter(kinds::stored().map(|kind| (kind, None)));
+    for definition in objects.list(&Scope::all(&CRD), &options).await?.items {
+        let kind = custom::versions(definition.get(&["spec"]))
+            .find(|version| version.spec["storage"] == true)
+            .map(|version| version.kind);
+        listed.extend(kind.map(|kind| (kind, Some(definition))));
+    }
+    for (kind, definition) in listed
+        .into_iter()
+        .filter(|(kind, _)| kind.namespaced && !TRANSIENT_KINDS.contains(&kind.kind))
+    {
+        let items = objects
+            .list(&Scope::namespaced(kind, namespace), &options)
+            .await
+            .context(|| format!("list {}", kind.plural))?
+            .items;
+        all.extend(definition.filter(|_| !items.is_empty()));
+        all.extend(items);
+    }
+    // Their named volumes are not claims, and a copy would share them with the original.
+    if let Some(service) = all.iter().find(|object| {
+        object
+            .at(&[
+                "spec",
+                "template",
+                "metadata",
+                "annotations",
+                "orc.dev/extras",
+            ])
+            .is_some()
+            || object.label(orc_host::swarm::STACK).is_some()
+    }) {
+        return Err(Error::unsupported(format!(
+            "{} {} belongs to a Compose project or Swarm service: use the project instead",
+            service.kind(),
+            service.name()
+        )));
+    }
+    let (copies, mut claimed) = (volumes::current_copies(daemon).await?, Vec::new());
+    for object in all.iter().filter(|object| !is_derived(object, &all)) {
+        let volume = object.text(&["spec", "volumeName"]);
+        if object.kind() == PERSISTENT_VOLUME_CLAIM.kind && !volume.is_empty() {
+            if let Some(copy) = copies
+                .iter()
+                .find(|copy| copy.name == volume && !copy.claim.is_empty())
+            {
+                claimed.push(copy);
+                manifest.objects.push(
+                    objects
+                        .get(&Target::new(&PERSISTENT_VOLUME, "", volume), "")
+                        .await?
+                        .into_value(),
+                );
+            } else {
+                reporter.warn(format!(
+                    "the data of claim {} is not copied, because its storage class is not local",
+                    object.name()
+                ));
+            }
+        }
+        let mut object = object.clone();
+        object.remove(&["metadata", "managedFields"]);
+        manifest.objects.push(object.into_value());
+    }
+    manifest.items = volumes::cluster_items(daemon, &claimed).await?;
+    Ok(())
+}

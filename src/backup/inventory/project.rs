@@ -1,0 +1,396 @@
+//! Finds a project's volumes, directories and images from what its containers or services mount and run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use orc_base::{Error, Result};
+use orc_compose::stack::volumes::{cluster_replicas, host_replicas};
+use orc_compose::state::deployed::Deployed;
+use orc_compose::state::observe::observe;
+use orc_compose::state::replicas::{Replicas, merge};
+use orc_compose::state::{labels, task_containers};
+use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, ProjectPath};
+use orc_host::container::{Container, ContainerSpec, Mount};
+use orc_host::image::Image;
+use orc_host::swarm::NodeState;
+use orc_host::swarm::slot_volumes::{SlotVolumes, normalize};
+use orc_host::swarm::volumes::{ClusterVolume, local_volume};
+use orc_host::volume::Volume;
+use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_volume};
+use orc_host::volume::snapshot::Source;
+
+use crate::daemon::Daemon;
+use crate::inventory::volumes;
+use crate::progress::Reporter;
+
+pub(crate) struct ProjectState<'a> {
+    daemon: &'a Daemon,
+    project: &'a ProjectDefinition,
+    /// Without one-off containers.
+    pub(crate) containers: Vec<Container>,
+    /// By service.
+    specs: BTreeMap<String, ContainerSpec>,
+    replicas: Replicas,
+    /// Only one of these two is filled.
+    host_volumes: BTreeMap<String, Volume>,
+    cluster_volumes: Vec<ClusterVolume>,
+}
+
+impl<'a> ProjectState<'a> {
+    pub(crate) async fn read(daemon: &'a Daemon, project: &'a ProjectDefinition) -> Result<Self> {
+        let mut state = Self {
+            daemon,
+            project,
+            containers: Vec::new(),
+            specs: BTreeMap::new(),
+            replicas: Replicas::new(),
+            host_volumes: BTreeMap::new(),
+            cluster_volumes: Vec::new(),
+        };
+        if project.cluster {
+            let deployed =
+                Deployed::read(&*daemon.membership.services().await?, &project.name).await?;
+            state.cluster_volumes = volumes::current_copies(daemon).await?;
+            merge(
+                &mut state.replicas,
+                cluster_replicas(&deployed, &state.cluster_volumes, ""),
+            );
+            for service in deployed
+                .services
+                .iter()
+                .filter(|service| deployed.one_off(service).is_none())
+            {
+                state.specs.insert(
+                    deployed.key(&service.spec.name).to_owned(),
+                    service.spec.task.container.clone(),
+                );
+            }
+            state.containers = task_containers::from_deployed(&deployed);
+        } else {
+            let observed = observe(&*daemon.host, &project.name).await?;
+            merge(
+                &mut state.replicas,
+                host_replicas(&project.name, &observed, ""),
+            );
+            (state.containers, state.host_volumes) = (observed.containers, observed.volumes);
+        }
+        state.containers.retain(|container| {
+            container
+                .labels
+                .get(labels::ONE_OFF)
+                .is_none_or(|value| value != "True")
+        });
+        for container in state.containers.iter().filter(|_| !project.cluster) {
+            let spec = ContainerSpec {
+                image: container.image_id.clone(),
+                ..container.spec.clone()
+            };
+            state.specs.extend(
+                container
+                    .labels
+                    .get(labels::SERVICE)
+                    .map(|service| (service.clone(), spec)),
+            );
+        }
+        Ok(state)
+    }
+
+    pub(crate) async fn describe(
+        &self,
+        manifest: &mut Manifest,
+        reporter: &Reporter,
+    ) -> Result<()> {
+        manifest.items = self.volumes().await?;
+        if self.specs.is_empty()
+            && manifest.items.is_empty()
+            && !self.project.paths.values().any(|path| path.writable)
+        {
+            return Err(Error::not_found(
+                "it has no containers and no volumes here: run `orc up` first",
+            ));
+        }
+        manifest.items.extend(self.paths().await?);
+        manifest.replicas = serde_json::to_value(&self.replicas)?;
+        for (service, spec) in &self.specs {
+            for mount in &spec.mounts {
+                if let Some(what) = self.left_out(mount).await? {
+                    reporter.warn(format!("service {service}: {what}"));
+                }
+            }
+        }
+        self.add_images(manifest).await
+    }
+
+    async fn left_out(&self, mount: &Mount) -> Result<Option<String>> {
+        Ok(match mount {
+            Mount::Bind {
+                source,
+                read_only: false,
+                ..
+            } if self.project.paths.values().all(|path| path.path != *source) => {
+                (self.path_kind(source).await? != PathKind::Special).then(|| {
+                    format!(
+                        "{} is not copied: only volumes and relative paths are",
+                        source.display()
+                    )
+                })
+            }
+            Mount::Volume { name, .. }
+                if self.project.cluster
+                    && !name.is_empty()
+                    && local_volume(mount).is_none()
+                    && !self.project.excluded_volumes.contains(name) =>
+            {
+                Some(format!(
+                    "volume {name} is not copied, because its data is not on a node"
+                ))
+            }
+            _ => None,
+        })
+    }
+
+    async fn path_kind(&self, path: &Path) -> Result<PathKind> {
+        Ok(self
+            .daemon
+            .membership
+            .project_files("")
+            .await?
+            .inspect_path(path.to_owned(), false)
+            .await?
+            .kind)
+    }
+
+    async fn volumes(&self) -> Result<Vec<Item>> {
+        let is_mounted = |volume: &str, project: &str| {
+            self.specs
+                .values()
+                .flat_map(|spec| &spec.mounts)
+                .any(|mount| match (mount, SlotVolumes::from_mount(mount)) {
+                    (_, Some(slots)) => slots.key_for(volume).is_some(),
+                    (Mount::Volume { name, .. }, None) => {
+                        name == volume
+                            || project == self.project.name
+                                && name
+                                    .split_once("{{")
+                                    .is_some_and(|(prefix, _)| volume.starts_with(prefix))
+                    }
+                    _ => false,
+                })
+        };
+        let mounted = BTreeSet::from_iter(
+            self.containers
+                .iter()
+                .flat_map(|container| &container.mounts)
+                .filter_map(|mount| mount.name.as_deref()),
+        );
+        let is_wanted = |name: &str, project: &str| {
+            (self.project.volumes.contains(name)
+                || mounted.contains(name)
+                || is_mounted(name, project))
+                && !self.project.excluded_volumes.contains(name)
+                && !is_project_volume(name)
+        };
+        let copies = Vec::from_iter(
+            self.cluster_volumes
+                .iter()
+                .filter(|copy| is_wanted(&copy.name, &copy.project)),
+        );
+        let mut items = volumes::cluster_items(self.daemon, &copies).await?;
+        items.extend(
+            self.host_volumes
+                .values()
+                .filter(|volume| is_wanted(&volume.name, ""))
+                .filter_map(|volume| volumes::item(volume.clone(), "", false)),
+        );
+        Ok(items)
+    }
+
+    /// Where the relative bind sources are. One that is part of another is left out.
+    pub(crate) async fn paths(&self) -> Result<Vec<Item>> {
+        let mut found = Vec::new();
+        for (relative, path) in &self.project.paths {
+            found.extend(
+                self.locate(path)
+                    .await?
+                    .map(|(node, source)| (relative, path.writable, node, source)),
+            );
+        }
+        let outermost = found.iter().filter(|(_, writable, _, source)| {
+            !found.iter().any(|(_, outer_writable, _, outer)| {
+                (*outer_writable || !writable) && contains(outer, source)
+            })
+        });
+        Ok(outermost
+            .map(|(relative, _, node, source)| {
+                let name = relative
+                    .trim_start_matches("./")
+                    .replace('%', "%25")
+                    .replace('/', "%2F");
+                Item {
+                    path: format!(
+                        "files/{}",
+                        if matches!(&*name, "." | "..") {
+                            name.replace('.', "%2E")
+                        } else {
+                            name
+                        }
+                    ),
+                    node: node.clone(),
+                    kind: ItemKind::ProjectPath {
+                        relative: (*relative).clone(),
+                        source: source.clone(),
+                        is_file: false,
+                    },
+                }
+            })
+            .collect())
+    }
+
+    async fn locate(&self, path: &ProjectPath) -> Result<Option<(String, Source)>> {
+        let mount = path.mounts.iter().find_map(|(service, target)| {
+            self.specs
+                .get(service)?
+                .mounts
+                .iter()
+                .find(|mount| normalize(mount.target()) == normalize(target))
+        });
+        let in_volume = |name: &str, subpath: Option<String>| {
+            let copies = self.cluster_volumes.iter().filter(|copy| copy.name == name);
+            let node = copies
+                .max_by_key(|copy| copy.is_available())
+                .map(|copy| copy.node.clone());
+            let node = node.or_else(|| self.host_volumes.contains_key(name).then(String::new))?;
+            Some((
+                node,
+                Source::Volume {
+                    name: name.to_owned(),
+                    subpath: subpath.unwrap_or_default(),
+                },
+            ))
+        };
+        let on_disk = match mount {
+            Some(Mount::Volume { name, subpath, .. }) => {
+                return Ok(in_volume(name, subpath.clone()));
+            }
+            Some(Mount::Image { image, subpath, .. }) => {
+                let node = self
+                    .find_image(image)
+                    .await?
+                    .map(|(node, _)| node)
+                    .unwrap_or_default();
+                return Ok(Some((
+                    node,
+                    Source::Image {
+                        name: image.clone(),
+                        subpath: subpath.clone().unwrap_or_default(),
+                    },
+                )));
+            }
+            Some(Mount::Bind { source, .. }) => source,
+            Some(Mount::Tmpfs { .. }) | None => {
+                match in_volume(&path.volume, path.file_name.clone()) {
+                    None => &path.path,
+                    found => return Ok(found),
+                }
+            }
+        };
+        let exists = !matches!(
+            self.path_kind(on_disk).await?,
+            PathKind::Missing | PathKind::Special
+        );
+        Ok(exists.then(|| (String::new(), Source::Path(on_disk.clone()))))
+    }
+
+    async fn find_image(&self, name: &str) -> Result<Option<(String, Image)>> {
+        let mut nodes = vec![String::new()];
+        if self.project.cluster {
+            nodes.extend(
+                self.daemon
+                    .membership
+                    .nodes()
+                    .await?
+                    .into_iter()
+                    .filter(|node| node.state == NodeState::Ready)
+                    .map(|node| node.name),
+            );
+        }
+        for node in nodes {
+            if let Ok(image) = self
+                .daemon
+                .membership
+                .node_daemon(&node)
+                .await?
+                .inspect_image(name)
+                .await
+            {
+                return Ok(Some((node, image)));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn add_images(&self, manifest: &mut Manifest) -> Result<()> {
+        let mut local: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
+        for (service, name) in &self.project.images {
+            let name = self.specs.get(service).map_or(name, |spec| &spec.image);
+            let is_built = !self.project.compose["services"][service]["build"].is_null();
+            match self.find_image(name).await? {
+                Some((node, image)) if is_built || image.digests.is_empty() => {
+                    local
+                        .entry(image.id)
+                        .or_insert((node, BTreeSet::new()))
+                        .1
+                        .insert(service.clone());
+                }
+                _ if name.contains('@') => {
+                    drop(manifest.digests.insert(service.clone(), name.clone()));
+                }
+                Some((_, image)) => drop(
+                    manifest
+                        .digests
+                        .insert(service.clone(), image.digests[0].clone()),
+                ),
+                None if is_cluster_image(name) => {
+                    return Err(Error::not_found(format!(
+                        "no available node has the image of service {service}"
+                    )));
+                }
+                None => {}
+            }
+        }
+        manifest
+            .items
+            .extend(local.into_iter().map(|(id, (node, services))| Item {
+                path: format!("images/{}.tar", id.trim_start_matches("sha256:")),
+                node,
+                kind: ItemKind::Image { id, services },
+            }));
+        Ok(())
+    }
+}
+
+/// Whether `inner` is below `outer`. A path that leaves it through a symbolic link is not.
+fn contains(outer: &Source, inner: &Source) -> bool {
+    outer != inner
+        && match (outer, inner) {
+            (Source::Path(outer), Source::Path(inner)) => {
+                inner.starts_with(outer)
+                    && outer.canonicalize().is_ok_and(|outer| {
+                        inner
+                            .canonicalize()
+                            .is_ok_and(|inner| inner.starts_with(outer))
+                    })
+            }
+            (
+                Source::Volume {
+                    name,
+                    subpath: outer,
+                },
+                Source::Volume {
+                    name: other,
+                    subpath: inner,
+                },
+            ) => name == other && Path::new(inner).starts_with(outer),
+            _ => false,
+        }
+}

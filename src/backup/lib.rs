@@ -1,0 +1,22 @@
+//! Backups in restic's format: the daemon's side of [`orc_host::backup::Backups`].
+//!
+//! One daemon makes a whole backup. It finds the data (`inventory`), has each node take a snapshot (`live`), and
+//! reads the changed files from there into the repository (`restic`). Workers therefore never see its credentials.
+//!
+//! ```ignore
+//! let service = Service::new(Daemon { host, membership, objects, clock }, data_root);
+//! tokio::spawn(service.clone().run_schedules());
+//! ```
+
+mod create;
+mod daemon;
+mod inventory;
+mod live;
+mod policies;
+mod progress;
+mod restic;
+mod service;
+mod store;
+
+pub use daemon::Daemon;
+pub use service::Service;

@@ -1,0 +1,206 @@
+//! A repository in an S3 bucket.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::client::{HttpClient, HttpConnector};
+use object_store::path::Path;
+use object_store::{
+    ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig,
+};
+use orc_base::{Error, Kind, Result};
+use orc_host::backup::Repository;
+use tokio::runtime::Handle;
+
+use crate::store::api::Store;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For one request. A pack takes this long at 0.3 Mbit/s.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(10);
+/// For the first request, so that a server that accepts connections but does not respond is reported soon.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RETRIES: usize = 8;
+
+pub(crate) struct Bucket {
+    client: AmazonS3,
+    prefix: String,
+    runtime: Handle,
+}
+
+/// Gives `object_store` a client with orc's TLS configuration.
+#[derive(Debug)]
+struct Connector(reqwest::Client);
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.0.clone()))
+    }
+}
+
+impl Bucket {
+    pub(crate) fn new(
+        endpoint: &str,
+        bucket: &str,
+        prefix: &str,
+        repository: &Repository,
+    ) -> Result<Self> {
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(orc_tls::client(
+                orc_tls::Trust::Roots(orc_tls::system_roots()),
+                None,
+            ))
+            .http1_only()
+            .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
+            .connect_timeout(CONNECT_TIMEOUT)
+            .timeout(REQUEST_TIMEOUT)
+            .build()
+            .map_err(|error| Error::internal(error.to_string()))?;
+        // As in s3.eu-west-1.amazonaws.com.
+        let named_region = endpoint
+            .strip_prefix("https://s3.")
+            .and_then(|rest| rest.strip_suffix(".amazonaws.com"));
+        let credentials = repository.credentials.as_ref();
+        // Always static, so that the instance metadata service is never asked.
+        let mut builder = AmazonS3Builder::new()
+            .with_access_key_id(credentials.map_or("", |keys| &keys.key_id))
+            .with_secret_access_key(credentials.map_or("", |keys| &keys.secret))
+            .with_skip_signature(credentials.is_none())
+            .with_endpoint(endpoint)
+            .with_bucket_name(bucket)
+            .with_region(
+                repository
+                    .region
+                    .as_deref()
+                    .or(named_region)
+                    .unwrap_or("us-east-1"),
+            )
+            .with_allow_http(true)
+            .with_retry(RetryConfig {
+                max_retries: MAX_RETRIES,
+                ..RetryConfig::default()
+            })
+            .with_http_connector(Connector(http));
+        if let Some(token) = credentials.and_then(|keys| keys.token.as_ref()) {
+            builder = builder.with_token(token);
+        }
+        Ok(Self {
+            client: builder.build().map_err(|error| convert(&error))?,
+            prefix: prefix.to_owned(),
+            runtime: Handle::current(),
+        })
+    }
+
+    fn key(&self, path: &str) -> Result<Path> {
+        Path::parse(format!("{}/{path}", self.prefix))
+            .map_err(|error| Error::invalid(error.to_string()))
+    }
+
+    fn run<T>(
+        &self,
+        timeout: Duration,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T> {
+        let response = self
+            .runtime
+            .block_on(async { tokio::time::timeout(timeout, request).await });
+        response
+            .map_err(|_| Error::timeout(format!("no response from the server within {timeout:?}")))?
+            .map_err(|error| convert(&error))
+    }
+}
+
+/// Keeps the innermost cause, and of an XML error only its message.
+fn convert(error: &object_store::Error) -> Error {
+    use object_store::Error as S3;
+
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    });
+    let text = causes.last().unwrap_or(error).to_string();
+    let message = text
+        .split_once("<Message>")
+        .and_then(|(_, rest)| rest.split_once("</Message>"));
+    let message = message.map_or(text.as_str(), |(message, _)| message);
+    let message = &message[..message.floor_char_boundary(400)];
+    let kind = match error {
+        S3::NotFound { .. } => Kind::NotFound,
+        S3::AlreadyExists { .. } | S3::Precondition { .. } => Kind::Conflict,
+        S3::PermissionDenied { .. } | S3::Unauthenticated { .. } => {
+            return Error::denied(format!(
+                "{message}: check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_DEFAULT_REGION"
+            ));
+        }
+        _ => Kind::Unavailable,
+    };
+    Error::new(kind, message)
+}
+
+impl Store for Bucket {
+    fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+        let files = self
+            .client
+            .list(Some(&self.key(directory)?))
+            .map_ok(|file| {
+                (
+                    file.location.filename().unwrap_or_default().to_owned(),
+                    file.size,
+                )
+            });
+        self.run(2 * REQUEST_TIMEOUT, files.try_collect())
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        let (key, options) = (
+            self.key(path)?,
+            GetOptions {
+                range: range.map(Into::into),
+                ..GetOptions::default()
+            },
+        );
+        let timeout = if path == "config" {
+            CONFIG_TIMEOUT
+        } else {
+            2 * REQUEST_TIMEOUT
+        };
+        self.run(timeout, async {
+            self.client.get_opts(&key, options).await?.bytes().await
+        })
+    }
+
+    fn write(&self, path: &str, parts: Vec<Bytes>, is_exclusive: bool) -> Result<()> {
+        let (key, payload) = (self.key(path)?, PutPayload::from_iter(parts));
+        let put = |mode: PutMode| {
+            self.run(
+                2 * REQUEST_TIMEOUT,
+                self.client.put_opts(&key, payload.clone(), mode.into()),
+            )
+            .map(drop)
+        };
+        if is_exclusive {
+            match put(PutMode::Create) {
+                // Not every server has conditional writes.
+                Err(_)
+                    if self
+                        .read(path, None)
+                        .is_err_and(|error| error.kind() == Kind::NotFound) => {}
+                result => return result,
+            }
+        }
+        put(PutMode::Overwrite)
+    }
+
+    fn remove(&self, path: &str) -> Result<()> {
+        match self.run(REQUEST_TIMEOUT, self.client.delete(&self.key(path)?)) {
+            Err(error) if error.kind() == Kind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+
+    fn create(&self) -> Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! `orc compose clone` and `orc kube clone`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use orc_base::{Error, Result, os};
+use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_client::input;
+use orc_compose::load::files::join;
+use orc_compose::load::{self, LoadOptions};
+use orc_host::backup::{Origin, Scope};
+use orc_host::ingress::settings::PositiveDuration;
+use orc_host::volume::snapshot::FREEZE_TIMEOUT;
+use orc_project::backup::namespace::NamespaceRestore;
+use orc_project::backup::restore::Restore;
+use orc_project::backup::{clone, session};
+use orc_project::connection::Connection as _;
+use orc_project::protection::settings;
+use orc_project::target::select;
+use orc_ui::{escape, out};
+
+use crate::project::ProjectFlags;
+use crate::session::Session;
+
+#[derive(Debug, Args)]
+struct CloneFlags {
+    /// Create the clone on the daemon of this context; the data passes through this client
+    #[arg(long, value_name = "CONTEXT")]
+    to_context: Option<String>,
+    /// Maximum time to freeze the original's containers for the snapshot [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    freeze_timeout: Option<PositiveDuration>,
+}
+
+impl CloneFlags {
+    fn target(&self, source: &Session) -> Session {
+        let mut endpoint = source.endpoint.clone();
+        if self.to_context.is_some() {
+            (endpoint.host, endpoint.client.context) = (None, self.to_context.clone());
+        }
+        Session::new(endpoint)
+    }
+
+    async fn snapshot(
+        &self,
+        source: &Session,
+        target: &Session,
+        scope: Scope,
+    ) -> Result<session::Session> {
+        let origin = Origin::Live {
+            scope,
+            freeze_timeout: self.freeze_timeout.map_or(FREEZE_TIMEOUT, |time| time.0),
+        };
+        let receiver = Some(target.backups().await?).filter(|_| self.to_context.is_some());
+        session::Session::open(source.backups().await?, origin, receiver).await
+    }
+}
+
+/// Copy a running project with its data
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc compose clone staging\n  \
+    orc --context prod compose clone --to-context default shop-copy\n\n\
+    The clone takes over no port or host name, and its schedules and backups are disabled.")]
+pub(crate) struct CloneProject {
+    #[command(flatten)]
+    flags: CloneFlags,
+    /// Directory for the clone's Compose file and files [default: NAME beside the project directory]
+    #[arg(long, value_name = "DIR")]
+    directory: Option<PathBuf>,
+    /// Replace an earlier clone and its data
+    #[arg(long)]
+    force: bool,
+    /// Project name of the clone
+    name: String,
+}
+
+impl CloneProject {
+    pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
+        let (project, target, current) = (
+            flags.load_or_name(&[])?,
+            self.flags.target(session),
+            input::current_dir()?,
+        );
+        let name = load::project_name(&LoadOptions {
+            project_name: Some(self.name.clone()),
+            working_dir: current.clone(),
+            ..LoadOptions::default()
+        })?;
+        if flags.dry_run {
+            return Err(Error::unsupported("`clone` has no dry run").into());
+        }
+        if name == project.name && self.flags.to_context.is_none() {
+            return Err(Error::invalid("the clone needs another name than the project").into());
+        }
+        let directory = match &self.directory {
+            Some(directory) => join(&current, &os::to_slash(directory)),
+            None => project.working_dir.parent().unwrap_or(&current).join(&name),
+        };
+        let clone_id = Some(format!(
+            "{name} {}\n",
+            target
+                .endpoint
+                .context_endpoint(&target.endpoint.context_name())?
+                .host
+        ));
+        let restore = Restore {
+            directory,
+            files: Vec::new(),
+            location: flags.location(),
+            force: self.force,
+            clone_id,
+            options: flags.run_options(),
+        };
+        restore.check_directory()?;
+        let scope = settings::deployed_scope(
+            &select::open(session, flags.run_options(), &project, None).await?,
+        )
+        .await?;
+        let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
+        for note in clone::rewrite(&mut snapshot.manifest, &name)? {
+            out::note(&escape::line(&format!("In the clone, {note}")));
+        }
+        restore.run(&target, &snapshot).await?;
+        out::line(&name);
+        Ok(OK)
+    }
+}
+
+/// Copy a namespace with the data of its claims
+#[derive(Debug, Args)]
+#[command(
+    after_help = "The clone has no Ingress, route, node port or host port, and its Jobs and CronJobs are suspended."
+)]
+pub(crate) struct CloneNamespace {
+    #[command(flatten)]
+    flags: CloneFlags,
+    /// Namespace to copy
+    source: String,
+    /// Name of the new namespace
+    name: String,
+}
+
+impl CloneNamespace {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        if orc_base::name::dns_label(&self.name) != self.name {
+            return Err(Error::invalid(format!(
+                "invalid namespace name `{}`: use lowercase letters, digits and `-`",
+                self.name
+            ))
+            .into());
+        }
+        or_interrupted(async {
+            let target = self.flags.target(session);
+            let snapshot = self
+                .flags
+                .snapshot(session, &target, Scope::Namespace(self.source.clone()))
+                .await?;
+            NamespaceRestore {
+                namespace: &self.name,
+                is_clone: true,
+                force: false,
+            }
+            .run(&target, &snapshot)
+            .await?;
+            out::line(&self.name);
+            Ok(OK)
+        })
+        .await
+    }
+}

@@ -1,0 +1,238 @@
+//! The `orc backup` commands.
+
+use clap::{Args, Subcommand};
+use orc_base::units::{format_bytes, human_duration};
+use orc_base::{Error, Result};
+use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_host::backup::{Keep, Policy, Scope};
+use orc_host::ingress::settings::PositiveDuration;
+use orc_project::backup::session::follow;
+use orc_project::connection::Connection as _;
+use orc_ui::format::{Column, Row};
+use orc_ui::out;
+use orc_ui::views::describe::ago;
+
+use crate::backup::restore::Restore;
+use crate::backup::selection::{Selection, SelectionFlags};
+use crate::format_flags::FormatFlags;
+use crate::session::Session;
+
+/// Back up and restore projects, namespaces and the cluster
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    orc backup create                                        use the Compose file's x-orc-backup\n  \
+    orc backup create -r /mnt/backups --password-file key    use another repository\n  \
+    orc backup restore -r /mnt/backups --password-file key   bring the project back on an empty host")]
+pub(crate) struct Backup {
+    #[command(flatten)]
+    selection: SelectionFlags,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Make a backup now, and create the repository if needed
+    Create(PolicyFlags),
+    /// List the backups in a repository
+    #[command(visible_alias = "list")]
+    Ls(List),
+    /// Verify a repository, reading all its data
+    Check {
+        /// Verify only the structure, and do not read the files' contents
+        #[arg(long)]
+        quick: bool,
+        /// Accepted as in restic; this is the default
+        #[arg(long, hide = true, conflicts_with = "quick")]
+        read_data: bool,
+    },
+    Restore(Restore),
+    /// Schedule backups of a namespace or of the cluster's state
+    Schedule {
+        /// Cron expression, such as "0 3 * * *", "@every 1h" or "CRON_TZ=Europe/Berlin 0 3 * * *"
+        schedule: String,
+        #[command(flatten)]
+        policy: PolicyFlags,
+    },
+    /// Remove a schedule; its backups are kept
+    Unschedule,
+    /// Show all schedules and the result of their last backup
+    Status(FormatFlags),
+}
+
+#[derive(Debug, Args)]
+struct PolicyFlags {
+    /// Remove older backups except these, such as hourly=24,daily=30; also last, weekly, monthly and yearly
+    #[arg(long, value_name = "RULES")]
+    keep: Option<Keep>,
+    /// Maximum time to freeze containers for the snapshot [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    freeze_timeout: Option<PositiveDuration>,
+}
+
+impl PolicyFlags {
+    fn apply(&self, policy: Policy) -> Policy {
+        Policy {
+            keep: self.keep.unwrap_or(policy.keep),
+            freeze_timeout: self
+                .freeze_timeout
+                .map_or(policy.freeze_timeout, |time| time.0),
+            ..policy
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+struct List {
+    /// Include the backups of other projects and namespaces
+    #[arg(short, long)]
+    all: bool,
+    /// Print only IDs
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    format: FormatFlags,
+}
+
+const LIST_COLUMNS: &[Column] = &[
+    ("ID", "ID"),
+    ("SUBJECT", "Subject"),
+    ("CREATED", "CreatedAt"),
+    ("HOST", "Host"),
+    ("SIZE", "Size"),
+    ("ADDED", "Added"),
+];
+const STATUS_COLUMNS: &[Column] = &[
+    ("SUBJECT", "Subject"),
+    ("REPOSITORY", "Repository"),
+    ("SCHEDULE", "Schedule"),
+    ("LAST BACKUP", "LastBackup"),
+    ("NEXT", "Next"),
+    ("STATUS", "Status"),
+];
+
+impl Backup {
+    pub(crate) async fn run(self, session: &Session) -> Outcome {
+        or_interrupted(async { Ok(self.dispatch(session).await.map(|()| OK)?) }).await
+    }
+
+    async fn dispatch(self, session: &Session) -> Result<()> {
+        let (selection, backups) = (
+            Selection::resolve(self.selection, session),
+            session.backups().await?,
+        );
+        match self.command {
+            Command::Create(flags) => {
+                let policy = flags.apply(selection.await?.policy(session).await?);
+                out::line(&format!(
+                    "{:.8}",
+                    follow(backups.create(policy).await?).await?.id
+                ));
+            }
+            Command::Ls(list) => list.run(session, &selection.await?).await?,
+            Command::Check { quick, .. } => {
+                follow(
+                    backups
+                        .check(selection.await?.repository()?, !quick)
+                        .await?,
+                )
+                .await?;
+                out::line("No errors were found");
+            }
+            Command::Restore(restore) => restore.run(session, &selection.await?).await?,
+            Command::Schedule { schedule, policy } => {
+                let selection = selection.await?;
+                let subject = selection.scope.as_ref().map(Scope::subject).ok_or_else(|| {
+                    Error::invalid("select --namespace or --cluster-state: a project's schedule is in its x-orc-backup")
+                })?;
+                backups
+                    .set_policy(Policy {
+                        schedule: Some(schedule),
+                        ..policy.apply(selection.policy(session).await?)
+                    })
+                    .await?;
+                out::line(&subject);
+            }
+            Command::Unschedule => {
+                let subject = selection.await?.subject().ok_or_else(|| {
+                    Error::invalid("select --project-name, --namespace or --cluster-state")
+                })?;
+                backups
+                    .policy(&subject)
+                    .await?
+                    .ok_or_else(|| Error::not_found(format!("{subject} has no schedule")))?;
+                backups.remove_policy(&subject).await?;
+                out::line(&subject);
+            }
+            Command::Status(format) => status(session, &format).await?,
+        }
+        Ok(())
+    }
+}
+
+impl List {
+    async fn run(self, session: &Session, selection: &Selection) -> Result<()> {
+        let format = self.format.parse()?;
+        let mut backups = session
+            .backups()
+            .await?
+            .list(selection.repository()?)
+            .await?;
+        backups.retain(|backup| self.all || selection.includes(backup));
+        if self.quiet {
+            backups
+                .iter()
+                .for_each(|backup| out::line(backup.short_id()));
+            return Ok(());
+        }
+        let rows = backups.into_iter().map(|backup| {
+            Row::default()
+                .with("Added", format_bytes(backup.added_bytes))
+                .with("CreatedAt", orc_kube::format_time(backup.time))
+                .with("ID", backup.short_id())
+                .with("Host", backup.host)
+                .with("Size", format_bytes(backup.bytes))
+                .with("Subject", backup.subject)
+        });
+        format.print(LIST_COLUMNS, &Vec::from_iter(rows))
+    }
+}
+
+async fn status(session: &Session, format: &FormatFlags) -> Result<()> {
+    let (format, now) = (format.parse()?, session.now());
+    let rows = session
+        .backups()
+        .await?
+        .policies()
+        .await?
+        .into_iter()
+        .map(|policy| {
+            let status = match policy.error {
+                Some(error) => format!("failed: {error}"),
+                None if policy.is_overdue => "overdue".to_owned(),
+                None if policy.last_success.is_none() => "pending".to_owned(),
+                None => "ok".to_owned(),
+            };
+            Row::default()
+                .with(
+                    "LastBackup",
+                    policy
+                        .last_success
+                        .map_or("never".to_owned(), |time| ago(time, now)),
+                )
+                .with(
+                    "Next",
+                    policy
+                        .next
+                        .map(|time| {
+                            format!("in {}", human_duration(time.since(now)).to_lowercase())
+                        })
+                        .unwrap_or_default(),
+                )
+                .with("Repository", policy.repository)
+                .with("Schedule", policy.schedule.unwrap_or_default())
+                .with("Status", status)
+                .with("Subject", policy.subject)
+        });
+    format.print(STATUS_COLUMNS, &Vec::from_iter(rows))
+}

@@ -1,0 +1,255 @@
+//! Switches volumes to their standby copies.
+//!
+//! ```text
+//! record the chosen node ─▶ promote its copies ─▶ bind them, release the old ones, delete the old pods
+//! ```
+//!
+//! Any manager records the choice. The leader does the rest, and repeats it after an interruption.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use orc_base::failpoint::failpoint;
+use orc_base::{Context, Error, Kind, Result, Time};
+use orc_host::swarm::standby::Failover;
+use orc_host::swarm::volumes::VolumeState;
+use orc_host::volume::snapshot::StandbyAction;
+
+use crate::cache::Cache;
+use crate::object::ResourceExt;
+use crate::operation::Action;
+use crate::reference::Ref;
+use crate::volume::mounts;
+use crate::volume::moving::{check_fit, co_mounted_volumes};
+use crate::volume::record::{self, NodeStatus, VolumeRecord};
+use crate::volume::remote::{ClusterClient, POLL_INTERVAL, TASK_KINDS};
+use crate::volume::standby_record::{StandbyRecords, aside_name, has_data, node_status, primary};
+
+/// How long a client waits for the leader.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Chooses the newest usable copy, or the one on `requested`.
+pub(super) fn plan(
+    cache: &Cache,
+    records: &StandbyRecords,
+    volume: &str,
+    requested: Option<&str>,
+) -> Result<Failover> {
+    let record = records
+        .get(volume)
+        .filter(|record| !record.copies.is_empty())
+        .ok_or_else(|| {
+            Error::not_found(format!(
+                "volume {volume} has no standby copy: see `orc volume ls --cluster`"
+            ))
+        })?;
+    let source = primary(cache, volume);
+    let from = source.map_or("", |copy| copy.node);
+    let (mounted, users) = co_mounted_volumes(cache, volume, from)?;
+    let is_lost = !source.is_some_and(|copy| has_data(cache, copy));
+    let check = |node: &str| {
+        let status = node_status(cache, node);
+        if status != NodeStatus::Ready {
+            return Err(Error::unavailable(format!(
+                "node {node} has a standby copy, but is {}",
+                status.as_str()
+            )));
+        }
+        for member in &record.group {
+            if records.get(member).and_then(|other| other.copies.get(node))
+                != record.copies.get(node)
+            {
+                return Err(Error::conflict(format!(
+                    "node {node} has no matching copy of volume {member}"
+                )));
+            }
+        }
+        // Otherwise the switch is not urgent, and the move does its own checks.
+        if is_lost && requested.is_none() {
+            check_fit(cache, &users, node)?;
+            if let Some(other) = mounted.iter().find(|name| !record.group.contains(name)) {
+                return Err(Error::conflict(format!(
+                    "its tasks also need volume {other}, which has no copy yet: use `--to {node}` to switch anyway"
+                )));
+            }
+        }
+        Ok(())
+    };
+    let mut copies = Vec::from_iter(
+        record
+            .copies
+            .iter()
+            .filter(|(node, _)| requested.is_none_or(|name| name == *node)),
+    );
+    copies.sort_by_key(|(node, generation)| {
+        std::cmp::Reverse((record.failover.as_ref() == Some(node), **generation))
+    });
+    let mut errors = Vec::new();
+    for (node, generation) in copies {
+        match check(node) {
+            Ok(()) => {
+                return Ok(Failover {
+                    volumes: record.group.clone(),
+                    from: from.to_owned(),
+                    to: node.clone(),
+                    loses_after: is_lost.then_some(generation.time),
+                });
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    Error::all(errors)?;
+    Err(Error::not_found(format!(
+        "node {} has no standby copy of volume {volume}",
+        requested.unwrap_or_default()
+    )))
+}
+
+/// Plans a failover. Records it if it is `confirmed` and needed.
+pub(super) async fn request(
+    cluster: &ClusterClient,
+    volume: &str,
+    node: Option<&str>,
+    confirmed: bool,
+) -> Result<Failover> {
+    cluster
+        .transact_standbys(TASK_KINDS, |cache, records, _| {
+            let plan = plan(cache, records, volume, node)?;
+            for (name, record) in records {
+                if confirmed && plan.loses_after.is_some() && plan.volumes.contains(name) {
+                    (record.failover, record.error) = (Some(plan.to.clone()), None);
+                }
+            }
+            Ok((Vec::new(), plan))
+        })
+        .await
+}
+
+/// Waits until the leader has finished a recorded failover.
+pub(super) async fn wait(cluster: &ClusterClient, volume: &str, to: &str) -> Result<()> {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        let record = cluster
+            .transact_standbys(&[], |_, records, _| {
+                Ok((Vec::new(), records.get(volume).cloned()))
+            })
+            .await?
+            .unwrap_or_default();
+        let error = record
+            .error
+            .unwrap_or_else(|| "no response from the leader".to_owned());
+        if record.failover.is_none() {
+            let is_switched = primary(&cluster.read(TASK_KINDS).await?, volume)
+                .is_some_and(|copy| copy.node == to);
+            return if is_switched {
+                Ok(())
+            } else {
+                Err(Error::conflict(error))
+            };
+        }
+        if tokio::time::Instant::now() >= deadline {
+            return Err(Error::timeout(error)
+                .within("the failover is not finished, and the cluster keeps trying"));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Executes the recorded failover of `volumes` to the node `to`.
+pub(super) async fn execute(cluster: &ClusterClient, volumes: &[String], to: &str) -> Result<()> {
+    failpoint("failover", "recorded");
+    let records = cluster.standby_records().await?;
+    for volume in volumes {
+        let generation = records
+            .get(volume)
+            .and_then(|record| record.copies.get(to))
+            .map_or(i64::MAX, |copy| copy.number);
+        let promoted = (cluster.connect)(to)
+            .update_standby(
+                volume,
+                &StandbyAction::Promote {
+                    generation,
+                    name: volume.clone(),
+                },
+            )
+            .await;
+        if let Err(error) = &promoted
+            && error.kind() == Kind::NotFound
+        {
+            cluster
+                .update_standbys(volumes, &|record| {
+                    record.copies.remove(to);
+                    (record.failover, record.error) = (None, Some(format!("node {to}: {error}")));
+                })
+                .await?;
+        }
+        promoted.context(|| format!("node {to}"))?;
+    }
+    failpoint("failover", "promoted");
+    cluster
+        .transact_standbys(TASK_KINDS, |cache, records, now| {
+            Ok((switch(cache, records, volumes, to, now)?, ()))
+        })
+        .await?;
+    tracing::warn!("volume {} failed over to node {to}", volumes.join(", "));
+    failpoint("failover", "switched");
+    Ok(())
+}
+
+fn switch(
+    cache: &Cache,
+    records: &mut StandbyRecords,
+    volumes: &[String],
+    to: &str,
+    now: Time,
+) -> Result<Vec<Action>> {
+    let cancelled = || Error::conflict("the failover was cancelled");
+    let (node, mut actions) = (cache.nodes.get("", to).ok_or_else(cancelled)?, Vec::new());
+    for volume in volumes {
+        let record = records
+            .get_mut(volume)
+            .filter(|record| record.failover.as_deref() == Some(to))
+            .ok_or_else(cancelled)?;
+        let origin = record
+            .origin
+            .as_ref()
+            .and_then(|(node, _)| VolumeRecord::find(cache, volume, node));
+        match primary(cache, volume)
+            .or(origin)
+            .filter(|old| old.node != to)
+        {
+            Some(old) => {
+                actions.extend(old.switch_to(cache, node, VolumeState::Released, None));
+                record.cleanup.push((
+                    old.node.to_owned(),
+                    StandbyAction::SetAside {
+                        name: aside_name(volume, "diverged", now),
+                    },
+                ));
+            }
+            None => actions.push(record::put(
+                cache,
+                volume,
+                &record.project,
+                node,
+                VolumeState::Bound,
+            )),
+        }
+        record.switched_to(to);
+    }
+    // Their node cannot confirm that they have stopped, and a StatefulSet would wait for that.
+    for pod in cache.pods.all() {
+        if crate::control::pods::node(pod).is_some_and(|node| node != to)
+            && volumes
+                .iter()
+                .any(|volume| mounts::uses_volume(cache, pod, volume))
+        {
+            let mut delete = Action::delete(Ref::new::<Pod>(pod.namespace(), pod.name()), &**pod);
+            if let Action::Delete { grace_seconds, .. } = &mut delete {
+                *grace_seconds = Some(0);
+            }
+            actions.push(delete);
+        }
+    }
+    Ok(actions)
+}

@@ -1,0 +1,271 @@
+//! The cluster's record of a volume's standby copies: a ConfigMap in `kube-system`.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use orc_base::format::Format;
+use orc_base::{Context, Kind, Result, Time};
+use orc_host::swarm::standby::StandbySettings;
+use orc_host::swarm::volumes::VolumeState;
+use orc_host::volume::snapshot::StandbyAction;
+use orc_kube::kinds::CONFIG_MAP;
+use orc_kube::{LabelSelector, ListOptions, ObjectKind, Scope};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::cache::Cache;
+use crate::object::ResourceExt;
+use crate::operation::Action;
+use crate::reference::Ref;
+use crate::swarm::commit::commit;
+use crate::volume::record::{NodeStatus, VolumeRecord};
+use crate::volume::remote::{ClusterClient, MAX_ATTEMPTS};
+
+const NAMESPACE: &str = "kube-system";
+/// Its value is the format version.
+const LABEL: &str = "orc.dev/standby";
+const FORMAT: Format = Format {
+    name: "standby record",
+    version: 1,
+};
+const KEY: &str = "standby.json";
+pub(super) const PRUNE_ALL: StandbyAction = StandbyAction::Prune { before: i64::MAX };
+
+/// By volume.
+pub(super) type StandbyRecords = BTreeMap<String, StandbyRecord>;
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct StandbyRecord {
+    volume: String,
+    /// The project that configured it, if any.
+    pub(super) project: String,
+    /// `None` if it is copied only because it is in another volume's group.
+    pub(super) settings: Option<StandbySettings>,
+    /// The volumes of the last snapshot, including this one.
+    pub(super) group: Vec<String>,
+    pub(super) is_claim: bool,
+    /// The node and the creation time of the volume that was copied. `None` after a move or failover.
+    pub(super) origin: Option<(String, Time)>,
+    /// By node.
+    pub(super) copies: BTreeMap<String, Generation>,
+    pub(super) attempted: Option<Time>,
+    pub(super) error: Option<String>,
+    /// The node that a failover has chosen.
+    pub(super) failover: Option<String>,
+    /// What each node must do, in order, when it is reachable.
+    pub(super) cleanup: Vec<(String, StandbyAction)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Generation {
+    pub(super) number: i64,
+    /// Just before the snapshot.
+    pub(super) time: Time,
+    /// The file data that was sent for the whole group.
+    pub(super) bytes: u64,
+}
+
+impl StandbyRecord {
+    pub(super) fn remove_copy(&mut self, node: &str) {
+        if self.copies.remove(node).is_some() {
+            self.cleanup.push((node.to_owned(), PRUNE_ALL));
+        }
+    }
+
+    /// Removes the settings and the copies. The record goes once the nodes have cleaned up.
+    pub(super) fn retire(&mut self) {
+        let mut cleanup = std::mem::take(&mut self.cleanup);
+        cleanup.extend(self.copies.keys().map(|node| (node.clone(), PRUNE_ALL)));
+        *self = Self {
+            cleanup,
+            ..Self::default()
+        };
+    }
+
+    /// Records that the volume's data is now on `node`.
+    pub(super) fn switched_to(&mut self, node: &str) {
+        self.remove_copy(node);
+        (self.origin, self.attempted, self.error, self.failover) = (None, None, None, None);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.settings.is_none() && self.copies.is_empty() && self.cleanup.is_empty()
+    }
+}
+
+/// The settings of a volume, or of the one whose group it is in.
+pub(super) fn effective_settings(
+    records: &StandbyRecords,
+    volume: &str,
+) -> Option<StandbySettings> {
+    let mut others = records
+        .values()
+        .filter(|other| other.group.iter().any(|member| member == volume));
+    records
+        .get(volume)?
+        .settings
+        .or_else(|| others.find_map(|other| other.settings))
+}
+
+/// The one copy of a volume that services use, or would adopt.
+pub(super) fn primary<'w>(cache: &'w Cache, volume: &str) -> Option<VolumeRecord<'w>> {
+    let mut copies = VolumeRecord::copies_of(cache, volume);
+    let best = copies
+        .iter()
+        .map(|copy| copy.state())
+        .min()
+        .filter(|state| *state <= VolumeState::Available)?;
+    copies.retain(|copy| copy.state() == best);
+    (copies.len() == 1).then(|| copies[0])
+}
+
+pub(super) fn has_data(cache: &Cache, copy: VolumeRecord<'_>) -> bool {
+    copy.node_status(cache).is_reachable() && !copy.is_missing(cache)
+}
+
+pub(super) fn node_status(cache: &Cache, node: &str) -> NodeStatus {
+    cache
+        .nodes
+        .get("", node)
+        .map_or(NodeStatus::Removed, |node| NodeStatus::from_node(node))
+}
+
+/// The name under which data that services no longer use is kept, such as `shop_db.diverged-20270101T120000`.
+pub(super) fn aside_name(volume: &str, reason: &str, time: Time) -> String {
+    let stamp: String = time
+        .to_string()
+        .chars()
+        .take(19)
+        .filter(char::is_ascii_alphanumeric)
+        .collect();
+    // These marks would make it a project's directory.
+    let volume = volume.replace("_.", "_");
+    format!("{volume:.200}.{reason}-{stamp}")
+}
+
+fn decode(object: &ConfigMap) -> Result<(String, StandbyRecord)> {
+    let parse = || -> Result<StandbyRecord> {
+        FORMAT.check(
+            object
+                .labels()
+                .get(LABEL)
+                .and_then(|version| version.parse().ok())
+                .unwrap_or(1),
+        )?;
+        Ok(serde_json::from_str(
+            object
+                .data
+                .as_ref()
+                .and_then(|data| data.get(KEY))
+                .map_or("", String::as_str),
+        )?)
+    };
+    let record = parse().context(|| format!("read ConfigMap {NAMESPACE}/{}", object.name()))?;
+    Ok((record.volume.clone(), record))
+}
+
+fn write(volume: String, mut record: StandbyRecord, objects: &[ConfigMap]) -> Option<Action> {
+    let target = Ref::new::<ConfigMap>(
+        NAMESPACE,
+        &format!("standby-{}", orc_swarm::id::from_uid(&volume)),
+    );
+    record.volume = volume;
+    let data = Some(BTreeMap::from([(
+        KEY.to_owned(),
+        json!(record).to_string(),
+    )]));
+    match objects.iter().find(|object| object.name() == target.name) {
+        None if record.is_empty() => None,
+        None => {
+            let metadata = ObjectMeta {
+                name: Some(target.name.clone()),
+                namespace: Some(NAMESPACE.into()),
+                labels: Some([(LABEL.into(), FORMAT.version.to_string())].into()),
+                ..ObjectMeta::default()
+            };
+            Some(Action::Create {
+                target,
+                object: json!(ConfigMap {
+                    metadata,
+                    data,
+                    ..ConfigMap::default()
+                }),
+            })
+        }
+        Some(object) if record.is_empty() => Some(Action::delete_unchanged(target, object)),
+        Some(object) => {
+            (object.data != data).then(|| Action::patch(target, object, json!({ "data": data })))
+        }
+    }
+}
+
+impl ClusterClient {
+    async fn standby_objects(&self, version: &str) -> Result<Vec<ConfigMap>> {
+        let options = ListOptions {
+            labels: LabelSelector::parse(LABEL)?,
+            version: version.into(),
+            ..ListOptions::default()
+        };
+        let list = self
+            .objects
+            .list(&Scope::namespaced(&CONFIG_MAP, NAMESPACE), &options)
+            .await?;
+        list.items.iter().map(orc_kube::Object::to).collect()
+    }
+
+    /// Reads this manager's copy of the store, which needs no quorum.
+    pub(super) async fn standby_records(&self) -> Result<StandbyRecords> {
+        self.standby_objects("0")
+            .await?
+            .iter()
+            .map(decode)
+            .collect()
+    }
+
+    /// Like [`Self::transact`], and also commits the plan's changes to the standby records.
+    pub(super) async fn transact_standbys<T>(
+        &self,
+        kinds: &[&'static ObjectKind],
+        plan: impl Fn(&Cache, &mut StandbyRecords, Time) -> Result<(Vec<Action>, T)> + Send + Sync,
+    ) -> Result<T> {
+        let mut attempts = 1..MAX_ATTEMPTS;
+        loop {
+            let objects = self.standby_objects("").await?;
+            let mut records = objects.iter().map(decode).collect::<Result<_>>()?;
+            let (mut actions, result) =
+                plan(&self.read(kinds).await?, &mut records, self.clock.now())?;
+            actions.extend(
+                records
+                    .into_iter()
+                    .filter_map(|(volume, record)| write(volume, record, &objects)),
+            );
+            if actions.is_empty() {
+                return Ok(result);
+            }
+            match commit(&*self.objects, &actions).await {
+                Err(error)
+                    if matches!(error.kind(), Kind::Conflict | Kind::NotFound)
+                        && attempts.next().is_some() => {}
+                committed => return committed.map(|_| result),
+            }
+        }
+    }
+
+    /// Changes the existing records of these volumes.
+    pub(super) async fn update_standbys(
+        &self,
+        volumes: &[String],
+        change: &(dyn Fn(&mut StandbyRecord) + Sync),
+    ) -> Result<()> {
+        self.transact_standbys(&[], |_, records, _| {
+            records
+                .iter_mut()
+                .filter(|(volume, _)| volumes.contains(volume))
+                .for_each(|(_, record)| change(record));
+            Ok((Vec::new(), ()))
+        })
+        .await
+    }
+}

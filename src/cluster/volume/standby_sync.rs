@@ -1,0 +1,249 @@
+//! Updates the standby copies of the volumes that tasks mount together.
+//!
+//! A node stores a new generation of each volume beside the old one. One transaction then records them all, and
+//! only afterwards are the old ones removed, so the recorded generations always exist and match.
+
+use orc_base::failpoint::failpoint;
+use orc_base::{Context, Error, Result};
+use orc_host::swarm::standby::StandbySettings;
+use orc_host::volume::snapshot::StandbyAction;
+
+use crate::cache::Cache;
+use crate::object::ResourceExt;
+use crate::volume::inventory::predates_0_3;
+use crate::volume::moving::{check_fit, co_mounted_volumes};
+use crate::volume::record::{NodeStatus, VolumeRecord};
+use crate::volume::remote::{ClusterClient, RECORD_KINDS};
+use crate::volume::standby_record::{
+    Generation, PRUNE_ALL, StandbyRecords, aside_name, node_status, primary,
+};
+use crate::volume::transfer::{self, Transfer};
+
+#[derive(Debug)]
+pub(super) struct SyncPlan {
+    pub(super) volumes: Vec<String>,
+    pub(super) from: String,
+    pub(super) targets: Vec<String>,
+    /// The strictest settings in the group.
+    settings: StandbySettings,
+}
+
+/// Prefers the nodes that have a copy, and then those with the fewest copies of other volumes.
+pub(super) fn plan(
+    cache: &Cache,
+    records: &StandbyRecords,
+    source: VolumeRecord<'_>,
+) -> Result<SyncPlan> {
+    let (mut volumes, users) = co_mounted_volumes(cache, source.volume, source.node)?;
+    let record = &records[source.volume];
+    if users.is_empty() && !record.group.is_empty() {
+        // A stopped service will need the same volumes again.
+        volumes.clone_from(&record.group);
+        volumes.retain(|name| primary(cache, name).is_some_and(|copy| copy.node == source.node));
+    }
+    let group = || volumes.iter().filter_map(|name| records.get(name));
+    let settings = group()
+        .filter_map(|record| record.settings)
+        .max_by_key(|settings| settings.copies)
+        .unwrap_or_default();
+    let nodes = cache
+        .nodes
+        .all()
+        .filter(|node| NodeStatus::from_node(node) == NodeStatus::Ready && !predates_0_3(node));
+    let mut targets = Vec::from_iter(nodes.map(|node| node.name().to_owned()).filter(|node| {
+        volumes
+            .iter()
+            .all(|volume| VolumeRecord::find(cache, volume, node).is_none())
+            && group().all(|record| record.cleanup.iter().all(|(busy, _)| busy != node))
+    }));
+    // A copy on a node where the tasks cannot run still saves the data.
+    targets.sort_by_cached_key(|node| {
+        (
+            check_fit(cache, &users, node).is_err(),
+            !record.copies.contains_key(node),
+            records
+                .values()
+                .filter(|other| other.copies.contains_key(node))
+                .count(),
+        )
+    });
+    targets.truncate(settings.copies.into());
+    Ok(SyncPlan {
+        volumes,
+        from: source.node.to_owned(),
+        targets,
+        settings,
+    })
+}
+
+impl SyncPlan {
+    pub(super) async fn execute(&self, cluster: &ClusterClient) -> Result<()> {
+        self.check_origins(cluster).await?;
+        let mut errors = Vec::new();
+        for node in &self.targets {
+            errors.extend(
+                self.copy_to(cluster, node)
+                    .await
+                    .context(|| format!("copy to node {node}"))
+                    .err(),
+            );
+        }
+        Error::all(errors)?;
+        if self.targets.len() < self.settings.copies.into() {
+            return Err(Error::unavailable(format!(
+                "only {} of {} copies can be updated: no other node is available",
+                self.targets.len(),
+                self.settings.copies
+            )));
+        }
+        cluster
+            .update_standbys(&self.volumes, &|record| {
+                for node in record
+                    .copies
+                    .clone()
+                    .keys()
+                    .filter(|node| !self.targets.contains(node))
+                {
+                    record.remove_copy(node);
+                }
+            })
+            .await
+    }
+
+    /// A volume that was replaced, perhaps by an empty one, must not overwrite the copies of its predecessor.
+    /// They become volumes of their own instead.
+    async fn check_origins(&self, cluster: &ClusterClient) -> Result<()> {
+        let mut origins = Vec::new();
+        for name in &self.volumes {
+            origins.push((
+                self.from.clone(),
+                (cluster.connect)(&self.from)
+                    .inspect_volume(name)
+                    .await?
+                    .created,
+            ));
+        }
+        let is_replaced = cluster
+            .transact_standbys(&[], |_, records, _| {
+                let mut is_replaced = false;
+                for (name, origin) in self.volumes.iter().zip(&origins) {
+                    let Some(record) = records
+                        .get_mut(name)
+                        .filter(|record| record.failover.is_none())
+                    else {
+                        continue;
+                    };
+                    if record
+                        .origin
+                        .replace(origin.clone())
+                        .is_none_or(|old| old == *origin)
+                    {
+                        continue;
+                    }
+                    for (node, copy) in std::mem::take(&mut record.copies) {
+                        let keep = StandbyAction::Promote {
+                            generation: copy.number,
+                            name: aside_name(name, "standby", copy.time),
+                        };
+                        record
+                            .cleanup
+                            .extend([(node.clone(), keep), (node, PRUNE_ALL)]);
+                        is_replaced = true;
+                    }
+                }
+                Ok((Vec::new(), is_replaced))
+            })
+            .await?;
+        if is_replaced {
+            return Err(Error::conflict(
+                "the volume was replaced, so its earlier copies are kept as separate volumes",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn copy_to(&self, cluster: &ClusterClient, node: &str) -> Result<()> {
+        let (source, target, records) = (
+            (cluster.connect)(&self.from),
+            (cluster.connect)(node),
+            cluster.standby_records().await?,
+        );
+        let (mut transfers, mut origins) = (Vec::new(), Vec::new());
+        for name in &self.volumes {
+            transfers.push(Transfer::open(&*source, &*target, name).await?);
+            origins.push((
+                self.from.clone(),
+                source.inspect_volume(name).await?.created,
+            ));
+        }
+        transfer::seed(&*target, &transfers).await?;
+        let time = cluster.clock.now();
+        let last = self
+            .volumes
+            .iter()
+            .filter_map(|name| records.get(name)?.copies.get(node))
+            .max()
+            .copied();
+        // Also increases if the clock goes back.
+        let number = last
+            .map_or(0, |last| last.number + 1 + time.nanos() % 1_000_000)
+            .max(time.nanos());
+        let bytes = transfer::sync(
+            &*source,
+            &*target,
+            &transfers,
+            last.map(|last| time.since(last.time)),
+            self.settings.freeze_timeout,
+        )
+        .await?;
+        for Transfer { spec, replica } in &transfers {
+            target
+                .update_standby(
+                    &spec.name,
+                    &StandbyAction::Save {
+                        replica: replica.value.clone(),
+                        generation: number,
+                        spec: spec.clone(),
+                    },
+                )
+                .await?;
+            failpoint("standby", "saved");
+        }
+        cluster
+            .transact_standbys(RECORD_KINDS, |cache, records, _| {
+                for (name, origin) in self.volumes.iter().zip(&origins) {
+                    let record = records.entry(name.clone()).or_default();
+                    let is_current = record.failover.is_none()
+                        && *record.origin.get_or_insert_with(|| origin.clone()) == *origin;
+                    let source = primary(cache, name).filter(|copy| {
+                        copy.node == self.from
+                            && is_current
+                            && node_status(cache, node).is_reachable()
+                    });
+                    record.is_claim = source
+                        .ok_or_else(|| {
+                            Error::conflict(format!("volume {name} was moved or removed meanwhile"))
+                        })?
+                        .is_provisioned;
+                    record.group.clone_from(&self.volumes);
+                    record.copies.insert(
+                        node.to_owned(),
+                        Generation {
+                            number,
+                            time,
+                            bytes,
+                        },
+                    );
+                }
+                Ok((Vec::new(), ()))
+            })
+            .await?;
+        failpoint("standby", "recorded");
+        for name in &self.volumes {
+            target
+                .update_standby(name, &StandbyAction::Prune { before: number })
+                .await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,162 @@
+//! The `x-orc-backup` and `x-orc-standby` extensions.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use orc_base::schedule::Schedule;
+use orc_base::{Context, Error, Result};
+use orc_host::backup::{Keep, Location};
+use orc_host::ingress::settings::{PositiveDuration, Scalar};
+use orc_host::swarm::standby::StandbySettings;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::model::schedule::ScheduleSettings;
+
+pub const BACKUP: &str = "x-orc-backup";
+pub const STANDBY: &str = "x-orc-standby";
+
+/// An error begins with the path of the value.
+fn parse<T: DeserializeOwned>(value: &Value, example: &str) -> Result<Option<T>> {
+    if !value.is_object() && !value.is_null() {
+        return Err(Error::invalid(format!(
+            "must be a mapping, such as {example}"
+        )));
+    }
+    serde_path_to_error::deserialize(value).map_err(|error| Error::invalid(error.to_string()))
+}
+
+/// The top-level `x-orc-backup`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupSettings {
+    pub repository: Scalar<Location>,
+    pub password_file: PathBuf,
+    schedule: Option<Value>,
+    keep: Option<BTreeMap<String, Scalar<u16>>>,
+    pub freeze_timeout: Option<Scalar<PositiveDuration>>,
+}
+
+impl BackupSettings {
+    pub fn parse(value: &Value) -> Result<Option<Self>> {
+        let settings: Option<Self> =
+            parse(value, "{repository: /backups, password_file: ./backup.key}")?;
+        if let Some(settings) = &settings {
+            settings.schedule()?;
+            settings.keep()?;
+        }
+        Ok(settings)
+    }
+
+    pub fn schedule(&self) -> Result<Option<String>> {
+        let invalid = |cause: &str| {
+            Error::invalid(format!(
+                r#"schedule: {cause}use "0 3 * * *", "@every 1h", or {{cron: "0 3 * * *", timezone: Europe/Berlin}}"#
+            ))
+        };
+        let Some(value) = &self.schedule else {
+            return Ok(None);
+        };
+        let has_known_keys = value
+            .as_object()
+            .is_none_or(|keys| keys.keys().all(|key| key == "cron" || key == "timezone"));
+        let label = ScheduleSettings::deserialize(value)
+            .ok()
+            .filter(|_| has_known_keys)
+            .ok_or_else(|| invalid(""))?
+            .label();
+        label
+            .parse::<Schedule>()
+            .map_err(|error| invalid(&format!("{error}: ")))?;
+        Ok(Some(label))
+    }
+
+    pub fn keep(&self) -> Result<Keep> {
+        let rules = self
+            .keep
+            .iter()
+            .flatten()
+            .map(|(name, count)| format!("{name}={}", count.0));
+        Vec::from_iter(rules)
+            .join(",")
+            .parse::<Keep>()
+            .context(|| "keep")
+    }
+}
+
+/// A service's `x-orc-backup`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupHooks {
+    pub before: Option<Command>,
+    pub after: Option<Command>,
+    pub user: Option<Scalar<String>>,
+    pub timeout: Option<Scalar<PositiveDuration>>,
+}
+
+impl BackupHooks {
+    pub fn parse(value: &Value) -> Result<Option<Self>> {
+        parse(value, "{before: COMMAND}")
+    }
+}
+
+/// A list of arguments, or a string for the container's shell, as in a health check.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct Command(pub Vec<String>);
+
+impl TryFrom<Value> for Command {
+    type Error = Error;
+
+    fn try_from(value: Value) -> Result<Self> {
+        match value {
+            Value::String(line) => Ok(Self(vec!["/bin/sh".into(), "-c".into(), line])),
+            Value::Array(ref items) if !items.is_empty() => Ok(Self(
+                Vec::<Scalar<String>>::deserialize(value)?
+                    .into_iter()
+                    .map(|item| item.0)
+                    .collect(),
+            )),
+            _ => Err(Error::invalid("expected a command, as a string or a list")),
+        }
+    }
+}
+
+/// Parses a volume's `x-orc-backup`.
+pub fn is_backed_up(value: &Value) -> Result<bool> {
+    let flag = Option::<Scalar<bool>>::deserialize(value).map_err(|_| {
+        Error::invalid("must be true or false: the settings belong at the top level")
+    })?;
+    Ok(flag.is_none_or(|flag| flag.0))
+}
+
+/// Parses a volume's `x-orc-standby`.
+pub fn standby(value: &Value) -> Result<Option<StandbySettings>> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Written {
+        copies: Option<Scalar<u8>>,
+        interval: Option<Scalar<PositiveDuration>>,
+        failover_after: Option<Scalar<PositiveDuration>>,
+        freeze_timeout: Option<Scalar<PositiveDuration>>,
+    }
+
+    let Some(Written {
+        copies,
+        interval,
+        failover_after,
+        freeze_timeout,
+    }) = parse(value, "{copies: 1, interval: 1m}")?
+    else {
+        return Ok(None);
+    };
+    let default = StandbySettings::default();
+    let settings = StandbySettings {
+        copies: copies.map_or(default.copies, |count| count.0),
+        interval: interval.map_or(default.interval, |time| time.0.0),
+        failover_after: failover_after.map(|time| time.0.0),
+        freeze_timeout: freeze_timeout.map_or(default.freeze_timeout, |time| time.0.0),
+    };
+    settings.check().map(|()| Some(settings))
+}

@@ -1,0 +1,204 @@
+//! Takes a snapshot of volumes and host directories while containers write to them.
+
+use std::ffi::CString;
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use orc_base::failpoint::failpoint;
+use orc_base::units::format_duration;
+use orc_base::{Context, Error, Kind, Result};
+use orc_host::container::Mount;
+use orc_host::volume::snapshot::{SnapshotInfo, SnapshotRequest, Source};
+use orc_linux::root::{Root, fd_path};
+use orc_snapshot::{Capture, Tree};
+use orc_spec::digest::Digest;
+use rustix::fs::{FileType, Mode, OFlags};
+
+use crate::container::handle::ContainerHandle;
+use crate::core::{Core, blocking};
+use crate::image::{images, layers};
+use crate::volume::freeze::{self, Freeze};
+use crate::volume::lease::MountLease;
+use crate::volume::replica::{HeldSnapshot, Replica};
+
+/// How long to wait for containers that are starting or stopping.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_FREEZE: Duration = Duration::from_hours(1);
+/// A freeze is repeated if a new container began to use the data meanwhile.
+const MAX_FREEZES: usize = 5;
+
+pub(crate) async fn take(core: Arc<Core>, mut request: SnapshotRequest) -> Result<HeldSnapshot> {
+    for source in &mut request.sources {
+        if let Source::Image { name, .. } = source {
+            *name = images::inspect(&core, name).await?.id;
+        }
+    }
+    blocking(move || take_blocking(&core, &request)).await
+}
+
+fn take_blocking(core: &Arc<Core>, request: &SnapshotRequest) -> Result<HeldSnapshot> {
+    let (mounts, spool) = (
+        MountLease::new(core),
+        Replica::create(&core.store.dirs().volumes())?,
+    );
+    let (mut trees, mut paths) = (Vec::new(), Vec::new());
+    for source in &request.sources {
+        let (tree, path) = open(core, source, &mounts).context(|| format!("open {source}"))?;
+        trees.push(tree);
+        paths.extend(path);
+    }
+    let is_file = trees.iter().map(|tree| tree.file.is_some()).collect();
+    let is_idle = !users(core, &paths, true)
+        .iter()
+        .any(|container| freeze::is_unpaused(container));
+    let copy_within = request
+        .copy_within
+        .map(|age| if is_idle { Duration::ZERO } else { age });
+    let mut capture = Capture::begin(trees, spool.data(), copy_within)?;
+    failpoint("snapshot", "copied");
+    let frozen = scan_frozen(
+        core,
+        &mut capture,
+        &paths,
+        request.freeze_timeout.min(MAX_FREEZE),
+    )?;
+    failpoint("snapshot", "thawed");
+    Ok(HeldSnapshot {
+        snapshot: capture.finish(),
+        info: SnapshotInfo {
+            id: mounts.id.to_string(),
+            frozen,
+            is_file,
+        },
+        _resources: Box::new((spool, mounts)),
+    })
+}
+
+/// Returns how long containers were frozen.
+fn scan_frozen(
+    core: &Core,
+    capture: &mut Capture,
+    paths: &[PathBuf],
+    timeout: Duration,
+) -> Result<Duration> {
+    for _ in 0..MAX_FREEZES {
+        let writers = users(core, paths, true);
+        let _guards = tokio::runtime::Handle::current().block_on(async {
+            let mut guards = Vec::new();
+            for container in &writers {
+                let guard = tokio::time::timeout(LOCK_TIMEOUT, container.op_lock.lock()).await;
+                guards.push(guard.map_err(|_| {
+                    Error::timeout(format!(
+                        "container {} is still starting or stopping",
+                        container.record().name
+                    ))
+                })?);
+            }
+            Ok::<_, Error>(guards)
+        })?;
+        let started = Instant::now();
+        let scanned = Freeze::begin(core, &writers, started + timeout).and_then(|freeze| {
+            failpoint("snapshot", "frozen");
+            capture.scan(freeze.as_ref().map(|_| started + timeout))?;
+            Ok(freeze.map_or(Duration::ZERO, |_freeze| started.elapsed()))
+        });
+        let frozen = scanned.map_err(|error| match error.kind() {
+            Kind::Timeout => Error::timeout(format!(
+                "the containers would be frozen for more than {}: raise the freeze timeout, or put the data root on XFS or Btrfs",
+                format_duration(timeout)
+            )),
+            _ => error,
+        })?;
+        if users(core, paths, true)
+            .iter()
+            .all(|user| writers.iter().any(|writer| writer.id() == user.id()))
+        {
+            return Ok(frozen);
+        }
+    }
+    Err(Error::conflict(
+        "new containers keep mounting the data: try again",
+    ))
+}
+
+/// Also returns the path through which containers can change the source.
+fn open(core: &Core, source: &Source, mounts: &MountLease) -> Result<(Tree, Option<PathBuf>)> {
+    let (root, path) = match source {
+        Source::Volume { name, subpath } => (
+            Root::open(&core.volumes.mount(name, &mounts.id)?)?,
+            Path::new(subpath),
+        ),
+        Source::Image { name, subpath } => (
+            layers::open(&core.images.layers(&Digest::parse(name)?)?)?,
+            Path::new(subpath),
+        ),
+        Source::Path(path) => (Root::open(Path::new("/"))?, path.as_path()),
+    };
+    let path = Path::new("/").join(path);
+    let found = root.open_at(&path, OFlags::PATH, Mode::empty())?;
+    let host_path = (!matches!(source, Source::Image { .. }))
+        .then(|| fd_path(found.as_fd()))
+        .transpose()?;
+    if FileType::from_raw_mode(rustix::fs::fstat(&found)?.st_mode) == FileType::Directory {
+        return Ok((
+            Tree {
+                root: Root::from_fd(found),
+                file: None,
+            },
+            host_path,
+        ));
+    }
+    let path = root.canonical(path)?;
+    let (parent, name) = root.parent_of(&path)?;
+    let name = CString::new(name.as_bytes()).map_err(std::io::Error::from)?;
+    Ok((
+        Tree {
+            root: Root::from_fd(parent),
+            file: Some(name),
+        },
+        host_path,
+    ))
+}
+
+/// The containers that mount one of the canonical `paths`, or something above or below it, ordered by ID.
+pub(crate) fn users(
+    core: &Core,
+    paths: &[PathBuf],
+    only_writers: bool,
+) -> Vec<Arc<ContainerHandle>> {
+    let data_root = core
+        .store
+        .dirs()
+        .volumes()
+        .canonicalize()
+        .unwrap_or_default();
+    let overlaps = |mount: &Mount| {
+        let (source, read_only) = match mount {
+            Mount::Bind {
+                source, read_only, ..
+            } => (source.clone(), read_only),
+            Mount::Volume {
+                name, read_only, ..
+            } => (
+                core.volumes.get(name).unwrap_or_default().mountpoint.into(),
+                read_only,
+            ),
+            Mount::Image { .. } | Mount::Tmpfs { .. } => return false,
+        };
+        // Monitoring agents mount the whole host, but do not write to its volumes.
+        !(only_writers && *read_only)
+            && source.canonicalize().is_ok_and(|source| {
+                !data_root.starts_with(&source)
+                    && paths
+                        .iter()
+                        .any(|path| path.starts_with(&source) || source.starts_with(path))
+            })
+    };
+    let mut containers = core.containers.all();
+    containers.retain(|container| container.record().mounts.iter().any(overlaps));
+    containers.sort_by(|a, b| a.id().cmp(b.id()));
+    containers
+}

@@ -1,0 +1,246 @@
+//! Rewrites a project's manifest so that the copy shares nothing writable with the original, and takes over
+//! none of its ports, host names or schedules. Performs no I/O.
+
+use orc_base::{Error, Result};
+use orc_compose::model::protection::{BACKUP, STANDBY};
+use orc_compose::state::labels;
+use orc_compose::state::replicas::Replicas;
+use orc_host::backup::{ItemKind, Manifest, Scope};
+use orc_host::container::SCHEDULE_LABEL;
+use orc_host::swarm::STACK;
+use serde_json::{Value, json};
+
+use crate::protection::definition::{PRIVATE_DIR, items_mut};
+
+/// Scheduled services are in this profile, so they start only on request.
+const SCHEDULED_PROFILE: &str = "scheduled";
+/// Labels and variables from which a reverse proxy takes host names.
+const ROUTING_PREFIXES: [&str; 5] = [
+    "orc.dev/route",
+    "traefik.",
+    "caddy",
+    "VIRTUAL_HOST",
+    "LETSENCRYPT_HOST",
+];
+
+pub(super) fn members_mut<'v>(
+    parent: &'v mut Value,
+    pointer: &str,
+) -> impl Iterator<Item = (&'v String, &'v mut Value)> + use<'v> {
+    parent
+        .pointer_mut(pointer)
+        .and_then(Value::as_object_mut)
+        .into_iter()
+        .flatten()
+}
+
+/// Returns whether any of the keys was present.
+pub(super) fn remove(parent: &mut Value, keys: &[&str]) -> bool {
+    parent
+        .as_object_mut()
+        .is_some_and(|members| keys.iter().filter_map(|key| members.remove(*key)).count() > 0)
+}
+
+/// A path outside the project directory could be the original's.
+fn inside(relative: &str) -> String {
+    match relative
+        .strip_prefix("..")
+        .filter(|rest| rest.is_empty() || rest.starts_with('/'))
+    {
+        Some(rest) => format!("{PRIVATE_DIR}/parent{}", rest.replace("/..", "-parent")),
+        None => relative.to_owned(),
+    }
+}
+
+/// Returns the ways in which the clone differs.
+pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
+    let Scope::Project(definition) = &mut manifest.scope else {
+        return Err(Error::invalid("not a project"));
+    };
+    let original = std::mem::replace(&mut definition.name, name.to_owned());
+    let rename = |old: &str| match old.strip_prefix(&format!("{original}_")) {
+        Some(rest) => format!("{name}_{rest}"),
+        None => format!("{name}_copy-{old}"),
+    };
+    let (compose, mut notes) = (&mut definition.compose, Vec::new());
+    compose["name"] = name.into();
+    if remove(compose, &[BACKUP]) {
+        notes.push("backups are disabled".to_owned());
+    }
+    for (_, volume) in members_mut(compose, "/volumes") {
+        volume["name"] = rename(volume["name"].as_str().unwrap_or_default()).into();
+        remove(volume, &["external", STANDBY]);
+        if volume["driver_opts"]["type"] != "tmpfs" {
+            remove(volume, &["driver", "driver_opts"]);
+        }
+    }
+    for (key, network) in members_mut(compose, "/networks") {
+        if network["external"] == true {
+            notes.push(format!(
+                "the external network {key} is replaced by a private one"
+            ));
+        }
+        remove(
+            network,
+            &["name", "external", "ipam", "driver", "driver_opts"],
+        );
+    }
+    for section in ["/secrets", "/configs"] {
+        for (_, source) in
+            members_mut(compose, section).filter(|(_, source)| source["external"] != true)
+        {
+            remove(source, &["name"]);
+        }
+    }
+    for (key, service) in members_mut(compose, "/services") {
+        let mut note = |text: &str| notes.push(format!("service {key}: {text}"));
+        isolate_data(service, &mut note)
+            .map_err(|error| error.within(format!("cannot clone service {key}")))?;
+        isolate_network(service, &mut note);
+        if remove(service, &["build"]) {
+            remove(service, &["pull_policy"]);
+            service["image"] = format!("{name}-{key}").into();
+        }
+        remove(service, &["develop"]);
+        if [
+            &service["x-orc-schedule"],
+            &service["labels"][SCHEDULE_LABEL],
+            &service["deploy"]["labels"][SCHEDULE_LABEL],
+        ]
+        .iter()
+        .any(|value| !value.is_null())
+        {
+            service["profiles"] = json!([SCHEDULED_PROFILE]);
+            definition.images.remove(key);
+            note(&format!(
+                "its schedule is disabled; enable it with `--profile {SCHEDULED_PROFILE}`"
+            ));
+        }
+    }
+    definition.paths = std::mem::take(&mut definition.paths)
+        .into_iter()
+        .map(|(relative, path)| (inside(&relative), path))
+        .collect();
+    for item in &mut manifest.items {
+        match &mut item.kind {
+            ItemKind::Volume { spec, .. } => {
+                (spec.name, spec.driver, spec.options) =
+                    (rename(&spec.name), String::new(), [].into());
+                spec.labels.remove(labels::CONFIG_HASH);
+                spec.labels.insert(labels::PROJECT.into(), name.into());
+                spec.labels
+                    .entry(STACK.into())
+                    .and_modify(|stack| name.clone_into(stack));
+            }
+            ItemKind::ProjectPath { relative, .. } => *relative = inside(relative),
+            ItemKind::Image { .. } | ItemKind::ClusterState { .. } => {}
+        }
+    }
+    let mut replicas: Replicas = serde_json::from_value(manifest.replicas.take())?;
+    replicas
+        .values_mut()
+        .flatten()
+        .flat_map(|replica| replica.volumes.values_mut())
+        .for_each(|volume| *volume = rename(volume));
+    manifest.replicas = replicas
+        .iter()
+        .map(|(service, replicas)| (rename(service), json!(replicas)))
+        .collect();
+    Ok(notes)
+}
+
+fn isolate_data(service: &mut Value, note: &mut dyn FnMut(&str)) -> Result<()> {
+    if service.get("provider").is_some() {
+        return Err(Error::unsupported(
+            "its provider would give the clone the original's resource",
+        ));
+    }
+    if items_mut(service, "/volumes_from").any(|source| {
+        source
+            .as_str()
+            .is_some_and(|text| text.starts_with("container:"))
+    }) {
+        return Err(Error::unsupported(
+            "it would share the volumes of a container outside the project",
+        ));
+    }
+    for mount in items_mut(service, "/volumes").filter(|mount| mount["type"] == "bind") {
+        let source = mount["source"].as_str().unwrap_or_default().to_owned();
+        if source.starts_with('.') {
+            mount["source"] = inside(&source).into();
+        } else if std::mem::replace(&mut mount["read_only"], true.into()) != true {
+            note(&format!("{source} is mounted read-only"));
+        }
+    }
+    Ok(())
+}
+
+fn isolate_network(service: &mut Value, note: &mut dyn FnMut(&str)) {
+    if items_mut(service, "/ports")
+        .map(|port| remove(port, &["published"]))
+        .fold(false, |any, removed| any | removed)
+    {
+        note("it publishes other ports; see `orc compose ps`");
+    }
+    if service["network_mode"].as_str().is_some_and(|mode| {
+        !matches!(mode, "none" | "bridge" | "default") && !mode.starts_with("service:")
+    }) {
+        remove(service, &["network_mode"]);
+        note("it uses the project's network instead of its `network_mode`");
+    }
+    // Other services may use the container's name.
+    let alias = service["container_name"].clone();
+    remove(
+        service,
+        &["container_name", "external_links", "mac_address"],
+    );
+    for (_, endpoint) in members_mut(service, "/networks") {
+        remove(
+            endpoint,
+            &[
+                "ipv4_address",
+                "ipv6_address",
+                "link_local_ips",
+                "mac_address",
+            ],
+        );
+        if alias.is_string() {
+            endpoint["aliases"] = endpoint["aliases"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .chain([&alias])
+                .cloned()
+                .collect();
+        }
+    }
+    let mut has_hosts = false;
+    if let Some(routes) = service
+        .as_object_mut()
+        .and_then(|service| service.remove("x-orc-route"))
+        .filter(|routes| !routes.is_null())
+    {
+        let all = routes
+            .as_array()
+            .map_or(std::slice::from_ref(&routes), Vec::as_slice);
+        let internal = Vec::from_iter(all.iter().filter(|route| route["host"].is_null()).cloned());
+        has_hosts = internal.len() < all.len();
+        if !internal.is_empty() {
+            service["x-orc-route"] = internal.into();
+        }
+    }
+    for pointer in ["/labels", "/deploy/labels", "/environment"] {
+        if let Some(Value::Object(pairs)) = service.pointer_mut(pointer) {
+            let count = pairs.len();
+            pairs.retain(|key, _| {
+                !ROUTING_PREFIXES
+                    .iter()
+                    .any(|prefix| key.starts_with(prefix))
+            });
+            has_hosts |= pairs.len() < count;
+        }
+    }
+    if has_hosts {
+        note("its host names are removed");
+    }
+}

@@ -1,0 +1,167 @@
+//! Writes a restored project's files to its directory on the client. No existing file is lost.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use orc_archive::local::{UnpackOptions, unpack};
+use orc_base::{Context, Error, Id, Result, fs, os};
+use orc_compose::load::files::join;
+use orc_compose::output::render;
+use orc_host::backup::{ProjectDefinition, ProjectFile};
+use orc_host::stream::{Bytes, Stream};
+use orc_ui::{escape, out};
+
+use crate::protection::definition::PRIVATE_DIR;
+
+const COMPOSE_FILES: [&str; 4] = [
+    "compose.yaml",
+    "compose.yml",
+    "docker-compose.yaml",
+    "docker-compose.yml",
+];
+
+pub(super) struct ProjectDirectory<'a>(pub(super) &'a Path);
+
+impl ProjectDirectory<'_> {
+    pub(super) fn path(&self, relative: &str) -> PathBuf {
+        join(self.0, relative)
+    }
+
+    /// Whether another file is in the place of `file`. An empty one is only a mount point.
+    pub(super) fn differs(&self, relative: &str, file: &ProjectFile) -> bool {
+        let path = self.path(relative);
+        path.exists()
+            && !std::fs::read(path).is_ok_and(|content| {
+                content.is_empty() || BASE64_STANDARD.encode(content) == file.base64
+            })
+    }
+
+    fn create_parent(&self, path: &Path) -> Result<()> {
+        let private = self.path(PRIVATE_DIR);
+        if path.starts_with(&private) {
+            fs::create_dir_all(&private, 0o700)?;
+            std::fs::write(private.join(".gitignore"), "*\n")?;
+        }
+        path.parent()
+            .map_or(Ok(()), |parent| fs::create_dir_all(parent, 0o755))
+    }
+
+    pub(super) fn write_files(&self, definition: &ProjectDefinition) -> Result<()> {
+        for (relative, file) in &definition.files {
+            let path = self.path(relative);
+            let write = || -> Result<()> {
+                if self.differs(relative, file) {
+                    set_aside(&path)?;
+                } else if path.metadata().is_ok_and(|existing| existing.len() > 0) {
+                    return Ok(());
+                }
+                self.create_parent(&path)?;
+                fs::remove_file(&path)?;
+                let mut out = os::private_file_options().create_new(true).open(&path)?;
+                out.write_all(
+                    &BASE64_STANDARD
+                        .decode(&file.base64)
+                        .map_err(|error| Error::invalid(error.to_string()))?,
+                )?;
+                os::set_owner_if_root(&out, file.owner)?;
+                os::set_mode(&out, file.mode & 0o777)?;
+                Ok(out.sync_all()?)
+            };
+            write().context(|| format!("write {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Writes `compose.yaml` if there is no Compose file. With `replace`, it sets aside every file that would
+    /// make Compose commands act on another project.
+    pub(super) fn write_compose_file(
+        &self,
+        definition: &ProjectDefinition,
+        replace: bool,
+    ) -> Result<()> {
+        let text = render::literal_document(definition.compose.clone())?;
+        let overrides = COMPOSE_FILES.map(|name| name.replace('.', ".override."));
+        for name in COMPOSE_FILES
+            .into_iter()
+            .chain(overrides.iter().map(String::as_str))
+            .chain([".env"])
+            .filter(|_| replace)
+        {
+            if std::fs::read_to_string(self.path(name))
+                .is_ok_and(|old| old != text && (name != ".env" || old.contains("COMPOSE_")))
+            {
+                set_aside(&self.path(name))?;
+            }
+        }
+        if COMPOSE_FILES.iter().any(|name| self.path(name).exists()) {
+            return Ok(());
+        }
+        // It has the values of all variables.
+        let mut file = os::private_file_options()
+            .create_new(true)
+            .open(self.path(COMPOSE_FILES[0]))?;
+        Ok(file.write_all(text.as_bytes())?)
+    }
+
+    /// Adds what is missing of a directory or a single file.
+    pub(super) async fn merge(
+        &self,
+        relative: &str,
+        is_file: bool,
+        tar: Stream<Bytes>,
+    ) -> Result<()> {
+        let (target, staging) = (
+            self.path(relative),
+            self.path(&format!(".orc-restore-{}", Id::random().short())),
+        );
+        self.create_parent(&target)?;
+        fs::create_dir_all(&staging, 0o755)?;
+        let moved = unpack(
+            tar,
+            &staging,
+            UnpackOptions {
+                keep_owners: os::is_root(),
+                rename: None,
+            },
+        )
+        .await
+        .and_then(|()| {
+            let sources = if is_file {
+                fs::list(&staging)?
+            } else {
+                vec![staging.clone()]
+            };
+            sources
+                .iter()
+                .try_for_each(|source| move_missing(source, &target))
+        });
+        moved
+            .and(fs::remove_dir_all(&staging))
+            .context(|| format!("write {}", target.display()))
+    }
+}
+
+fn move_missing(source: &Path, target: &Path) -> Result<()> {
+    match target.symlink_metadata() {
+        Err(_) => std::fs::rename(source, target)?,
+        Ok(existing) if existing.is_dir() && source.symlink_metadata()?.is_dir() => {
+            for child in fs::list(source)? {
+                move_missing(&child, &target.join(child.file_name().unwrap_or_default()))?;
+            }
+        }
+        Ok(_) => {}
+    }
+    Ok(())
+}
+
+fn set_aside(path: &Path) -> Result<()> {
+    let old = path.with_added_extension(format!("old-{}", Id::random().short()));
+    std::fs::rename(path, &old)?;
+    out::note(&escape::line(&format!(
+        "Kept the previous {} as {}",
+        path.display(),
+        old.display()
+    )));
+    Ok(())
+}

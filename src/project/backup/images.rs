@@ -1,0 +1,93 @@
+//! Gives a restored project the images that its data was written with.
+
+use std::collections::BTreeMap;
+
+use futures_util::TryStreamExt;
+use orc_base::{Context, Result};
+use orc_compose::model::Project;
+use orc_host::Host;
+use orc_host::backup::ItemKind;
+use orc_ui::{escape, out};
+
+use crate::backup::session::Session;
+use crate::connection::Connection;
+
+/// Loads or pulls the images. Returns the ID or digest reference for each service.
+pub(super) async fn fetch(
+    connection: &dyn Connection,
+    session: &Session,
+) -> Result<BTreeMap<String, String>> {
+    let (host, mut images) = (connection.host().await?, BTreeMap::new());
+    for (index, item) in session.manifest.items.iter().enumerate() {
+        let ItemKind::Image { id, services } = &item.kind else {
+            continue;
+        };
+        if host.inspect_image(id).await.is_err() {
+            let load = async {
+                host.load_images(session.read(index).await?)
+                    .await?
+                    .try_collect::<Vec<_>>()
+                    .await
+            };
+            load.await.context(|| format!("copy {}", item.title()))?;
+        }
+        images.extend(services.iter().map(|service| (service.clone(), id.clone())));
+    }
+    for (service, digest) in &session.manifest.digests {
+        if host.inspect_image(digest).await.is_err() {
+            out::note(&escape::line(&format!("Pulling {digest}")));
+            let pull = async {
+                host.pull_image(digest, None, connection.credentials(digest).await)
+                    .await?
+                    .try_collect::<Vec<_>>()
+                    .await
+            };
+            if let Err(error) = pull.await {
+                out::warning(&format!(
+                    "service {service} uses the current image of its tag instead: {error}"
+                ));
+                continue;
+            }
+        }
+        images.insert(service.clone(), digest.clone());
+    }
+    Ok(images)
+}
+
+/// Tags the images, but moves no tag that other projects may use. Such a service is pinned instead.
+pub(super) async fn assign(
+    host: &dyn Host,
+    project: &mut Project,
+    images: &BTreeMap<String, String>,
+) -> Result<()> {
+    for service in project
+        .services
+        .values_mut()
+        .chain(project.disabled.values_mut())
+    {
+        let Some(image) = images.get(&service.name) else {
+            continue;
+        };
+        let (name, id) = (
+            service.image_name(&project.name),
+            host.inspect_image(image).await?.id,
+        );
+        let is_own =
+            service.build.is_some() || name == format!("{}-{}", project.name, service.name);
+        let current = host
+            .inspect_image(&name)
+            .await
+            .ok()
+            .map(|current| current.id);
+        service.pull_policy = None;
+        if current.as_ref() == Some(&id) {
+            continue;
+        }
+        if (current.is_none() || is_own) && !name.contains('@') {
+            host.tag_image(&id, &name).await?;
+        } else {
+            service.image = Some(image.clone());
+        }
+    }
+    Ok(())
+}

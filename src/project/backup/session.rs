@@ -1,0 +1,122 @@
+//! Follows the daemon's backup operations, and copies data from an open backup or snapshot.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::StreamExt;
+use orc_base::units::format_bytes;
+use orc_base::{Context, Error, Result};
+use orc_host::backup::{Backups, Event, Manifest, Origin};
+use orc_host::stream::{Bytes, Stream};
+use orc_host::swarm::{Availability, Node, NodeState};
+use orc_ui::{escape, out, terminal};
+
+/// Without a terminal, progress is a line this often.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The result of an operation. A session or replica exists until this is dropped.
+pub struct Finished {
+    pub id: String,
+    _events: Stream<Event>,
+}
+
+/// Prints an operation's progress to stderr.
+pub async fn follow(mut events: Stream<Event>) -> Result<Finished> {
+    let (mut printed, mut is_drawn) = (Instant::now(), false);
+    loop {
+        let event = events.next().await;
+        if std::mem::take(&mut is_drawn) {
+            out::error_bytes(format!("\r{:40}\r", "").as_bytes());
+        }
+        match event {
+            Some(Ok(Event::Step(text))) => out::note(&escape::line(&text)),
+            Some(Ok(Event::Warning(text))) => out::warning(&text),
+            Some(Ok(Event::Bytes { done, total })) => {
+                let text = if total == 0 {
+                    format_bytes(done)
+                } else {
+                    format!("{} of {}", format_bytes(done), format_bytes(total))
+                };
+                is_drawn = terminal::stderr_is_terminal();
+                if is_drawn {
+                    out::error_bytes(text.as_bytes());
+                } else if printed.elapsed() >= LINE_INTERVAL {
+                    printed = Instant::now();
+                    out::note(&text);
+                }
+            }
+            Some(Ok(Event::Failed(text))) => return Err(Error::conflict(text)),
+            Some(Ok(Event::Done(id))) => {
+                return Ok(Finished {
+                    id,
+                    _events: events,
+                });
+            }
+            Some(Err(_)) | None => {
+                return Err(Error::unavailable(
+                    "lost the connection to the daemon: no data was lost; run the command again",
+                ));
+            }
+        }
+    }
+}
+
+/// An open backup or snapshot.
+pub struct Session {
+    pub manifest: Manifest,
+    source: Arc<dyn Backups>,
+    opened: Finished,
+    /// Another daemon that receives the data, through this client.
+    receiver: Option<Arc<dyn Backups>>,
+}
+
+impl Session {
+    pub async fn open(
+        source: Arc<dyn Backups>,
+        origin: Origin,
+        receiver: Option<Arc<dyn Backups>>,
+    ) -> Result<Self> {
+        let opened = follow(source.open(origin).await?).await?;
+        Ok(Self {
+            manifest: source.manifest(&opened.id).await?,
+            source,
+            opened,
+            receiver,
+        })
+    }
+
+    pub async fn read(&self, item: usize) -> Result<Stream<Bytes>> {
+        out::note(&escape::line(&format!(
+            "Copying {}",
+            self.manifest.items[item].title()
+        )));
+        self.source.read(&self.opened.id, item).await
+    }
+
+    /// Copies an item into a replica on `node`.
+    pub(super) async fn stage(&self, item: usize, node: &str) -> Result<Finished> {
+        let title = self.manifest.items[item].title();
+        let staged = async {
+            follow(match &self.receiver {
+                Some(receiver) => receiver.stage_archive(self.read(item).await?, node).await?,
+                None => {
+                    out::note(&escape::line(&format!("Copying {title}")));
+                    self.source.stage(&self.opened.id, item, node).await?
+                }
+            })
+            .await
+        };
+        staged.await.context(|| format!("copy {title}"))
+    }
+}
+
+/// The node for data that was on `former`: that one if it can run tasks, or else preferably `local`.
+pub(super) fn choose_node(nodes: &[Node], former: &str, local: &str) -> String {
+    let usable = nodes.iter().filter(|node| {
+        node.state == NodeState::Ready && node.spec.availability == Availability::Active
+    });
+    usable
+        .max_by_key(|node| (node.name == former, node.name == local))
+        .map_or(local, |node| &node.name)
+        .to_owned()
+}

@@ -1,0 +1,4 @@
+//! Registers a project's backups and standby copies with the daemon.
+
+pub(crate) mod definition;
+pub mod settings;

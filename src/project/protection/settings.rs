@@ -1,0 +1,323 @@
+//! Turns a project's `x-orc-backup` and `x-orc-standby` into the daemon's policies.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use orc_base::{Context, Error, Kind, Result, fs, os, text};
+use orc_compose::model::Project;
+use orc_compose::model::protection::{self, BACKUP, BackupSettings, STANDBY};
+use orc_compose::output::render::{self, Format};
+use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
+use orc_host::swarm::standby::StandbyRequest;
+use orc_host::volume::snapshot::FREEZE_TIMEOUT;
+use orc_ui::out;
+use serde_json::Value;
+
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::options::environment;
+use crate::deploy::revisions;
+use crate::protection::definition;
+use crate::scoped::check::require_socket;
+use crate::target::location::Location;
+
+const MAX_PASSWORD_BYTES: u64 = 64 << 10;
+
+/// As in restic, a byte order mark and surrounding white space are not part of the password.
+pub fn read_password(path: &Path) -> Result<String> {
+    let bytes =
+        fs::read_limited(path, MAX_PASSWORD_BYTES).context(|| "read the backup password")?;
+    let password = text::decode(&path.display().to_string(), &bytes)?
+        .trim()
+        .to_owned();
+    if password.is_empty() {
+        return Err(Error::invalid(format!(
+            "the password file {} is empty",
+            path.display()
+        )));
+    }
+    Ok(password)
+}
+
+/// Takes the S3 credentials from the variables that restic reads.
+pub fn repository(
+    location: backup::Location,
+    password: String,
+    variables: &BTreeMap<String, String>,
+) -> Result<Repository> {
+    let is_s3 = matches!(location, backup::Location::S3 { .. });
+    let get = |name: &str| {
+        variables
+            .get(name)
+            .map(|value| value.trim().to_owned())
+            .filter(|value| is_s3 && !value.is_empty())
+    };
+    let credentials = match (get("AWS_ACCESS_KEY_ID"), get("AWS_SECRET_ACCESS_KEY")) {
+        (Some(key_id), Some(secret)) => Some(S3Credentials {
+            key_id,
+            secret,
+            token: get("AWS_SESSION_TOKEN"),
+        }),
+        (None, None) => None,
+        _ => {
+            return Err(Error::invalid(
+                "set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            ));
+        }
+    };
+    Ok(Repository {
+        location,
+        password,
+        region: get("AWS_DEFAULT_REGION").or(get("AWS_REGION")),
+        credentials,
+    })
+}
+
+/// The project's `x-orc-backup`, with absolute paths.
+pub fn read(project: &Project) -> Result<Option<BackupSettings>> {
+    let mut settings = BackupSettings::parse(&render::value(project, &[BACKUP]))?;
+    if let Some(settings) = &mut settings {
+        settings.password_file = project.resolve_path(&settings.password_file);
+        if let backup::Location::Directory(path) = &mut settings.repository.0 {
+            *path = os::daemon_path(project.resolve_path(path));
+        }
+    }
+    Ok(settings)
+}
+
+pub fn policy(settings: &BackupSettings, scope: Scope, repository: Repository) -> Result<Policy> {
+    let freeze_timeout = settings
+        .freeze_timeout
+        .map_or(FREEZE_TIMEOUT, |time| time.0.0);
+    Ok(Policy {
+        scope,
+        repository,
+        schedule: settings.schedule()?,
+        keep: settings.keep()?,
+        freeze_timeout,
+    })
+}
+
+fn scope(context: &ProjectContext<'_>) -> Result<Scope> {
+    Ok(Scope::Project(
+        definition::describe(
+            context.project,
+            context.target.location() == Location::Cluster,
+        )?
+        .into(),
+    ))
+}
+
+/// The project as it was last deployed, which is what its data belongs to.
+pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
+    let (project, last) = (
+        context.project,
+        revisions::read(context).await?.revisions.pop(),
+    );
+    let has_files = !project.files.is_empty();
+    if has_files
+        && last.as_ref().is_none_or(|last| {
+            render::render(project, Format::Yaml, &[], true).is_ok_and(|text| text == last.text)
+        })
+    {
+        return scope(context);
+    }
+    if let Some(policy) = stored_policy(context).await? {
+        return Ok(policy.scope);
+    }
+    // Another user's revision could name any of this user's files as a secret.
+    match last.filter(|last| last.author.is_none() && last.working_dir.is_dir()) {
+        Some(last) => {
+            scope(&context.with_project(&last.definition(&project.name, &environment())?))
+        }
+        None if has_files => scope(context),
+        None => Err(Error::not_found(format!(
+            "the files of project {} were not found: run the command in its directory",
+            project.name
+        ))),
+    }
+}
+
+/// `None` also for a daemon or a connection that has no backups.
+async fn stored_policy(context: &ProjectContext<'_>) -> Result<Option<Policy>> {
+    if context.connection.is_scoped() {
+        return Ok(None);
+    }
+    match context
+        .connection
+        .backups()
+        .await?
+        .policy(&Scope::project_subject(&context.project.name))
+        .await
+    {
+        Err(error) if error.kind() == Kind::Unsupported => Ok(None),
+        policy => policy,
+    }
+}
+
+/// What `up` registers with the daemon.
+pub(crate) struct Protection {
+    policy: Option<Policy>,
+    standbys: StandbyRequest,
+}
+
+impl Protection {
+    /// Fails before anything is deployed if the settings cannot take effect.
+    pub(crate) async fn prepare(context: &ProjectContext<'_>) -> Result<Self> {
+        let project = context.project;
+        let mut this = Self {
+            policy: None,
+            standbys: StandbyRequest {
+                project: project.name.clone(),
+                volumes: BTreeMap::new(),
+            },
+        };
+        if let Some(settings) = read(project)? {
+            require_socket(context.connection, BACKUP)?;
+            context
+                .connection
+                .backups()
+                .await?
+                .policies()
+                .await
+                .context(|| BACKUP)?;
+            let repository = repository(
+                settings.repository.0.clone(),
+                read_password(&settings.password_file)?,
+                &project.environment,
+            )?;
+            this.policy = Some(policy(&settings, scope(context)?, repository)?);
+        }
+        for (key, volume) in &project.volumes {
+            if let Some(settings) =
+                protection::standby(&render::value(project, &["volumes", key, STANDBY]))?
+            {
+                require_socket(context.connection, STANDBY)?;
+                this.standbys.volumes.insert(volume.name.clone(), settings);
+            }
+        }
+        Ok(this)
+    }
+
+    pub(crate) async fn apply(self, context: &ProjectContext<'_>) -> Result<()> {
+        if context.options.dry_run || context.connection.is_scoped() {
+            return Ok(());
+        }
+        match self.policy {
+            Some(policy) => context
+                .connection
+                .backups()
+                .await?
+                .set_policy(policy)
+                .await
+                .context(|| "the project is up, but its backups are not scheduled")?,
+            None => unregister(context).await?,
+        }
+        if context.target.location() == Location::Host {
+            for name in self.standbys.volumes.keys() {
+                out::warning(&format!(
+                    "volume {name}: {STANDBY} has no effect on a single host"
+                ));
+            }
+            return Ok(());
+        }
+        match context
+            .connection
+            .membership()
+            .await?
+            .volumes()
+            .await?
+            .set_standbys(&self.standbys)
+            .await
+        {
+            Err(error) if error.kind() == Kind::Unsupported && self.standbys.volumes.is_empty() => {
+                Ok(())
+            }
+            result => {
+                result.context(|| "the project is up, but its standby copies are not configured")
+            }
+        }
+    }
+}
+
+/// For `stack deploy`.
+pub fn warn_ignored(project: &Project) {
+    let has = |path: &[&str]| !render::value(project, path).is_null();
+    if has(&[BACKUP])
+        || project
+            .volumes
+            .keys()
+            .any(|key| has(&["volumes", key, STANDBY]))
+    {
+        out::warning(&format!(
+            "{BACKUP} and {STANDBY} are ignored in a stack: use `orc up --cluster`"
+        ));
+    }
+}
+
+/// Gives a restored project the settings of the user's Compose file, so that an old backup does not turn off the
+/// protection that was added since.
+pub fn keep_current(definition: &mut ProjectDefinition, own: &Project) -> Result<()> {
+    let set = |parent: Option<&mut Value>, key: &str, value: Value| match parent
+        .and_then(Value::as_object_mut)
+    {
+        Some(members) if value.is_null() => drop(members.remove(key)),
+        Some(members) => drop(members.insert(key.to_owned(), value)),
+        None => {}
+    };
+    // On a new host, the password file may have to come from the backup.
+    if read(own)?.is_none_or(|settings| settings.password_file.exists()) {
+        if let Some(path) = definition.compose[BACKUP]["password_file"].as_str()
+            && own.resolve_path(path.as_ref()).exists()
+        {
+            definition.files.remove(path);
+        }
+        set(
+            Some(&mut definition.compose),
+            BACKUP,
+            render::value(own, &[BACKUP]),
+        );
+    }
+    for key in own.volumes.keys() {
+        set(
+            definition.compose.pointer_mut(&format!("/volumes/{key}")),
+            STANDBY,
+            render::value(own, &["volumes", key, STANDBY]),
+        );
+    }
+    Ok(())
+}
+
+/// After a rollback, backups hold the older definition but keep their settings.
+pub(crate) async fn update_definition(context: &ProjectContext<'_>) -> Result<()> {
+    let Some(policy) = stored_policy(context).await? else {
+        return Ok(());
+    };
+    context
+        .connection
+        .backups()
+        .await?
+        .set_policy(Policy {
+            scope: scope(context)?,
+            ..policy
+        })
+        .await
+}
+
+pub(crate) async fn unregister(context: &ProjectContext<'_>) -> Result<()> {
+    let Some(policy) = stored_policy(context).await? else {
+        return Ok(());
+    };
+    context
+        .connection
+        .backups()
+        .await?
+        .remove_policy(&policy.scope.subject())
+        .await?;
+    if policy.schedule.is_some() {
+        out::note(&format!(
+            "Backups of project {} are no longer scheduled",
+            context.project.name
+        ));
+    }
+    Ok(())
+}
