@@ -65,7 +65,10 @@ impl ReadRequest {
             | ["docker", "containers", _, "json"]
             | ["docker", "system", "df"]
             | ["docker", "orc", "cluster"]
-            | ["docker", "orc", "v1", "cluster", "volumes"] => (None, Some(Secrets::ByName)),
+            | ["docker", "orc", "v1", "backups", "policies"]
+            | ["docker", "orc", "v1", "cluster", "standbys" | "volumes"] => {
+                (None, Some(Secrets::ByName))
+            }
             ["kube", "api" | "apis"] => (Some(JSON), None),
             ["kube", "api", _, rest @ ..] | ["kube", "apis", _, _, rest @ ..] => {
                 let secrets = match rest {

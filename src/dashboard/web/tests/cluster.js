@@ -83,8 +83,11 @@ test("a stuck rollout of a Deployment is shown, and can be undone", async () => 
   onManager(`kubectl create deployment app --image=example/busybox:1 -- httpd -f
              kubectl rollout status deployment app
              kubectl patch deployment app -p '{"spec":{"template":{"spec":{"nodeSelector":{"disk":"ssd"}}}}}'`);
+  onManager("orc volume standby --interval 1h shop_data");
+  await eventually(() => onManager("orc volume ls --cluster | grep standby"));
   await link(page, "Cluster").click();
   await shows(page, "raft leader n1");
+  await shows(region(page, "Volumes"), /standby, \w+ old/);
   await shows(region(page, "Volumes"), "shop_data");
   await shows(region(page, "Rollouts"), "0 of 1");
   await look(page, "cluster");

@@ -171,6 +171,19 @@ test("images and volumes show their size, and can be removed", async () => {
   assert.equal(sh("orc volume ls -q"), "shop_data");
 });
 
+test("a failed backup is shown, but not its password", async () => {
+  sh(`mkdir mail; cd mail; echo password >key
+      echo '{x-orc-backup: {repository: /dev/null/repo, password_file: key}, services: {app: {image: "example/busybox:1", command: "true"}}}' >compose.yaml
+      orc up -d; ! orc backup create`);
+  await page.reload();
+  await shows(region(page, "Backups").getByRole("row").filter({ hasText: "project/mail" }), "Failed");
+  assert.equal(
+    status(`-H 'Authorization: Bearer ${ui.token}' ${ui.origin}/api/docker/orc/v1/backups/policies/project%2Fmail`),
+    "403",
+  );
+  sh("cd mail; orc down");
+});
+
 const HANDSHAKE = "-H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=='";
 const status = (words) => sh(`curl -s -m 20 -o /dev/null -w '%{http_code}' ${words}`);
 

@@ -310,6 +310,8 @@ function linked(problem: T.Problem, instances: Map<string, Instance>): Problem {
   const pages: Record<string, string> = {
     node: "/cluster",
     route: "/routes",
+    backup: "/storage",
+    volume: "/cluster",
     service: path(problem.cluster ? "namespaces" : "projects", project),
   };
   return {

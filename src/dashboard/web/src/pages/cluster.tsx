@@ -25,7 +25,10 @@ async function placements(): Promise<Placement[]> {
     spec: { storageClassName?: string; claimRef?: { namespace: string; name: string }; nfs?: { server: string } };
     status?: { phase: string };
   };
-  const [named, persistent] = await Promise.all([
+  type Standby = { volume: string; project: string; copies: { node: string; time: string }[] };
+  const [standbys, named, persistent] = await Promise.all([
+    // An older daemon has no standby copies.
+    get<Standby[]>("docker/orc/v1/cluster/standbys").catch((): Standby[] => []),
     get<Named[]>("docker/orc/v1/cluster/volumes"),
     get<{ items: Volume[] }>("kube/api/v1/persistentvolumes", {
       fields: within("items", ["metadata.name", "metadata.labels", "spec", "status"]),
@@ -43,7 +46,16 @@ async function placements(): Promise<Placement[]> {
       state: status?.phase.toLowerCase() ?? "",
       owner: spec.claimRef?.namespace ?? "",
     })),
-  ];
+    ...standbys.flatMap(({ volume, project, copies }) => {
+      const claim = claimed.find(({ metadata }) => metadata.name === volume)?.spec.claimRef;
+      return copies.map(({ node, time }) => ({
+        name: claim?.name ?? volume,
+        node,
+        state: `standby, ${format.age(time)} old`,
+        owner: claim?.namespace ?? project,
+      }));
+    }),
+  ].toSorted((a, b) => a.name.localeCompare(b.name));
 }
 
 function Tasks({ instances }: { instances: Instance[] }): VNode {

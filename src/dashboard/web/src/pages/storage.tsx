@@ -4,6 +4,7 @@ import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 
 import { Action } from "../components/actions";
+import { Backups } from "../components/backups";
 import { Await, Heading, Section, Table } from "../components/basics";
 import { get, persist, sleep, stream } from "../data/api";
 import { isManager, store } from "../data/store";
@@ -155,6 +156,7 @@ export function Storage(): VNode {
         {isManager() && <span class="muted">On node {store.membership?.name}</span>}
       </Heading>
       <Await loaded={loaded}>{(usage) => <Tables usage={usage} />}</Await>
+      <Backups />
     </>
   );
 }

@@ -1,0 +1,47 @@
+// The backup schedules of the host and its cluster.
+
+import type { VNode } from "preact";
+
+import { get } from "../data/api";
+import * as format from "../format";
+import { useLoad } from "../hooks";
+import { Await, Section, Table } from "./basics";
+
+interface Policy {
+  subject: string;
+  repository: string;
+  schedule: string | null;
+  last_success: string | null;
+  error: string | null;
+  is_overdue: boolean;
+}
+
+function status(policy: Policy): string {
+  if (policy.error) return `Failed: ${policy.error}`;
+  if (policy.is_overdue) return "Overdue";
+  return policy.last_success ? "OK" : "Pending";
+}
+
+export function Backups(): VNode {
+  const loaded = useLoad("backups", () => get<Policy[]>("docker/orc/v1/backups/policies"), { everyMs: 15_000 });
+  return (
+    <Section title="Backups">
+      <Await loaded={loaded}>
+        {(rows) => (
+          <Table
+            rows={rows}
+            id={(policy) => policy.subject}
+            empty="Nothing is backed up. Add x-orc-backup to a Compose file."
+            columns={[
+              ["Subject", (policy) => policy.subject],
+              ["Repository", (policy) => policy.repository, "wide"],
+              ["Schedule", (policy) => policy.schedule ?? "on request", "wide"],
+              ["Last backup", (policy) => (policy.last_success ? `${format.age(policy.last_success)} ago` : "never")],
+              ["Status", status],
+            ]}
+          />
+        )}
+      </Await>
+    </Section>
+  );
+}
