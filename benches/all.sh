@@ -11,6 +11,7 @@ cd "$(dirname "$0")/.."
 benchmarks=(
     Containers host-{run,compose,memory} rootless start compose dns host-{scale,cycles}
     Images pull build
+    Backups backup
     Routes proxy cluster-{wake,overlay}
     Dashboard dashboard
     Clusters cluster-{apiserver,admission,load,failover,vip,loss} sched store
