@@ -8,6 +8,8 @@ use serde::de::DeserializeOwned;
 
 /// Enough for the block checksums of a 3 TiB file.
 const MAX_FRAME_BYTES: u32 = 1 << 30;
+/// About ten million files.
+const MAX_LIST_BYTES: u64 = 2 << 30;
 const LIST_MAGIC: &[u8; 12] = b"orc-list-v1\n";
 
 pub(crate) fn write(out: &mut dyn Write, value: &impl Serialize) -> Result<()> {
@@ -60,5 +62,12 @@ pub fn read_list<T: DeserializeOwned, C: FromIterator<T>>(input: &mut dyn Read) 
             "unknown snapshot format: run the same version of orc on both nodes",
         ));
     }
-    std::iter::from_fn(|| read::<Option<T>>(input).transpose()).collect()
+    let mut input = input.take(MAX_LIST_BYTES);
+    let list = std::iter::from_fn(|| read::<Option<T>>(&mut input).transpose()).collect();
+    if input.limit() == 0 {
+        return Err(Error::exhausted(format!(
+            "the list of files exceeds {MAX_LIST_BYTES} bytes"
+        )));
+    }
+    list
 }

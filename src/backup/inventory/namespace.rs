@@ -11,6 +11,20 @@ use crate::progress::Reporter;
 
 const TRANSIENT_KINDS: [&str; 3] = ["CSIStorageCapacity", "Event", "Lease"];
 
+fn is_service(object: &Object) -> bool {
+    let pods: [&[&str]; 3] = [
+        &[],
+        &["spec", "template"],
+        &["spec", "jobTemplate", "spec", "template"],
+    ];
+    object.label(orc_host::swarm::STACK).is_some()
+        || pods.iter().any(|pod| {
+            object
+                .at(&[pod, &["metadata", "annotations", "orc.dev/extras"][..]].concat())
+                .is_some()
+        })
+}
+
 fn is_derived(object: &Object, all: &[Object]) -> bool {
     let is_finished = matches!(object.text(&["status", "phase"]), "Succeeded" | "Failed")
         || ["Complete", "Failed"]
@@ -73,18 +87,7 @@ pub(crate) async fn describe(
         all.extend(items);
     }
     // Their named volumes are not claims, and a copy would share them with the original.
-    if let Some(service) = all.iter().find(|object| {
-        object
-            .at(&[
-                "spec",
-                "template",
-                "metadata",
-                "annotations",
-                "orc.dev/extras",
-            ])
-            .is_some()
-            || object.label(orc_host::swarm::STACK).is_some()
-    }) {
+    if let Some(service) = all.iter().find(|object| is_service(object)) {
         return Err(Error::unsupported(format!(
             "{} {} belongs to a Compose project or Swarm service: use the project instead",
             service.kind(),
