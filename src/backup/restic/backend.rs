@@ -3,7 +3,7 @@
 //! `rustic_core` skips a file that it cannot read or store, and still saves the snapshot. The backend therefore
 //! remembers the first failure, and refuses to write a snapshot after it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use orc_base::failpoint::failpoint;
@@ -26,8 +26,9 @@ pub(super) struct Backend {
     location: String,
     reporter: Reporter,
     failure: Mutex<Option<Error>>,
-    /// The index files that a backup deduplicates against.
-    indexes: Mutex<Vec<Id>>,
+    /// The index files that a backup deduplicates against, and the packs that it wrote.
+    needed: Mutex<Vec<Id>>,
+    locks: Mutex<BTreeMap<Id, Bytes>>,
     only_key: Mutex<Option<Id>>,
     /// Recently read parts of packs, with their offsets.
     windows: Mutex<VecDeque<(Id, u32, Bytes)>>,
@@ -61,7 +62,8 @@ impl Backend {
             location: repository.location.to_string(),
             reporter,
             failure: Mutex::default(),
-            indexes: Mutex::default(),
+            needed: Mutex::default(),
+            locks: Mutex::default(),
             windows: Mutex::default(),
             only_key: Mutex::default(),
         })
@@ -70,7 +72,7 @@ impl Backend {
     /// Forgets the failure of an earlier attempt. Call it before reading the index.
     pub(super) fn begin_backup(&self) -> RusticResult<()> {
         *self.failure.lock() = None;
-        *self.indexes.lock() = self.list(FileType::Index)?;
+        *self.needed.lock() = self.list(FileType::Index)?;
         Ok(())
     }
 
@@ -120,17 +122,36 @@ impl Backend {
         })
     }
 
-    /// `rustic_core` takes no lock. A prune replaces index files, and may have removed blobs that the new
-    /// snapshot refers to.
-    fn check_not_pruned(&self) -> RusticResult<()> {
-        let present = BTreeSet::from_iter(self.list(FileType::Index)?);
-        if self.indexes.lock().iter().all(|id| present.contains(id)) {
+    /// A prune replaces index files and removes packs, which the new snapshot may refer to.
+    pub(super) fn check_not_pruned(&self) -> RusticResult<()> {
+        let present =
+            BTreeSet::from_iter([self.list(FileType::Index)?, self.list(FileType::Pack)?].concat());
+        if self.needed.lock().iter().all(|id| present.contains(id)) {
             return Ok(());
         }
         self.record(Err(Error::new(
             Kind::Expired,
             "another program pruned the repository during the backup",
         )))
+    }
+
+    /// Also works after a failure.
+    pub(super) fn discard_snapshot(&self, id: &Id) -> Result<()> {
+        self.store.remove(&path(FileType::Snapshot, id))
+    }
+
+    /// Fetches restic's locks. `rustic_core` has no file type for them, so it can then read them as snapshots.
+    pub(super) fn fetch_locks(&self) -> Result<Vec<Id>> {
+        let mut locks = BTreeMap::new();
+        for (name, _) in self.store.list("locks")? {
+            match self.store.read(&format!("locks/{name}"), None) {
+                Err(error) if error.kind() == Kind::NotFound => {}
+                content => locks.extend(name.parse::<Id>().ok().zip(Some(content?))),
+            }
+        }
+        let ids = locks.keys().copied().collect();
+        *self.locks.lock() = locks;
+        Ok(ids)
     }
 
     fn read(&self, kind: FileType, id: &Id, range: Option<std::ops::Range<u64>>) -> Result<Bytes> {
@@ -168,6 +189,9 @@ impl ReadBackend for Backend {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        if let Some(lock) = self.locks.lock().get(id) {
+            return Ok(lock.clone());
+        }
         self.record(self.read(kind, id, None))
     }
 
@@ -220,6 +244,8 @@ impl WriteBackend for Backend {
         if kind == FileType::Snapshot {
             self.record(self.check())?;
             self.check_not_pruned()?;
+        } else if kind == FileType::Pack {
+            self.needed.lock().push(*id);
         }
         let written = self.store.write(
             &path(kind, id),

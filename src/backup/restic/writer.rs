@@ -15,11 +15,16 @@ use orc_snapshot::SnapshotEntry;
 use parking_lot::Mutex;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
-use rustic_core::{BackupOptions, IndexedIdsStatus, ReadSource, ReadSourceEntry, RusticResult};
+use rustic_core::{
+    BackupOptions, FileType, IndexedIdsStatus, ReadSource, ReadSourceEntry, RusticResult,
+};
 
 use crate::restic::backend::Backend;
 use crate::restic::nodes::{timestamp, to_node};
 use crate::restic::repository::{Repository, TAG_PREFIX, describe};
+
+/// As in restic, which renews its locks every 5 minutes.
+const STALE_LOCK_AGE: std::time::Duration = std::time::Duration::from_mins(30);
 
 /// Returns the next part of a file, given the index of its entry and an offset.
 pub(crate) type ReadAt = Arc<dyn Fn(usize, u64) -> Result<Bytes> + Send + Sync>;
@@ -134,15 +139,45 @@ impl Writer {
             .summary
             .as_ref()
             .map(|summary| (summary.total_files_processed, summary.total_bytes_processed));
-        if let Some(backup) = describe(&saved).filter(|_| stored == Some(expected)) {
-            return Ok(backup);
+        let complete = describe(&saved).filter(|_| stored == Some(expected)).ok_or_else(|| {
+            Error::internal(format!(
+                "the backup is incomplete: expected {expected:?} files and bytes, but stored {stored:?}"
+            ))
+        });
+        // A prune that missed the new snapshot either still holds its lock, or has finished.
+        let verified = check_unlocked(&self.repository, &self.backend, time)
+            .and_then(|()| self.backend.explain(self.backend.check_not_pruned()))
+            .and(complete);
+        if verified.is_err() {
+            self.backend.discard_snapshot(&saved.id)?;
         }
-        self.backend
-            .explain(self.repository.delete_snapshots(&[saved.id]))?;
-        Err(Error::internal(format!(
-            "the backup is incomplete: expected {expected:?} files and bytes, but stored {stored:?}"
-        )))
+        verified
     }
+}
+
+/// `rustic_core` ignores the exclusive lock of `restic prune`.
+fn check_unlocked(
+    repository: &rustic_core::Repository<IndexedIdsStatus>,
+    backend: &Backend,
+    now: Time,
+) -> Result<()> {
+    #[derive(serde::Deserialize)]
+    struct Lock {
+        time: Time,
+        exclusive: bool,
+    }
+
+    for id in backend.fetch_locks()? {
+        let lock: Lock = serde_json::from_slice(
+            &backend.explain(repository.cat_file(FileType::Snapshot, id.to_hex().as_str()))?,
+        )?;
+        if lock.exclusive && now.since(lock.time) < STALE_LOCK_AGE {
+            return Err(Error::conflict(
+                "restic has locked the repository: wait for it to finish, or run `restic unlock`",
+            ));
+        }
+    }
+    Ok(())
 }
 
 struct Inputs {
