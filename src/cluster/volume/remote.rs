@@ -66,15 +66,29 @@ impl ClusterClient {
         let mut attempts = 1..MAX_ATTEMPTS;
         loop {
             let (actions, result) = plan(&self.read(kinds).await?, self.clock.now())?;
-            if actions.is_empty() {
+            if self.try_commit(&actions, &mut attempts).await? {
                 return Ok(result);
             }
-            match commit(&*self.objects, &actions).await {
-                Err(error)
-                    if matches!(error.kind(), Kind::Conflict | Kind::NotFound)
-                        && attempts.next().is_some() => {}
-                committed => return committed.map(|_| result),
+        }
+    }
+
+    /// Returns `false` after a conflict, as long as `attempts` remain.
+    pub(super) async fn try_commit(
+        &self,
+        actions: &[Action],
+        attempts: &mut std::ops::Range<usize>,
+    ) -> Result<bool> {
+        if actions.is_empty() {
+            return Ok(true);
+        }
+        match commit(&*self.objects, actions).await {
+            Err(error)
+                if matches!(error.kind(), Kind::Conflict | Kind::NotFound)
+                    && attempts.next().is_some() =>
+            {
+                Ok(false)
             }
+            committed => committed.map(|_| true),
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::format::Format;
-use orc_base::{Context, Kind, Result, Time};
+use orc_base::{Context, Result, Time};
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::snapshot::StandbyAction;
@@ -18,7 +18,6 @@ use crate::cache::Cache;
 use crate::object::ResourceExt;
 use crate::operation::Action;
 use crate::reference::Ref;
-use crate::swarm::commit::commit;
 use crate::volume::record::{NodeStatus, VolumeRecord};
 use crate::volume::remote::{ClusterClient, MAX_ATTEMPTS};
 
@@ -241,14 +240,8 @@ impl ClusterClient {
                     .into_iter()
                     .filter_map(|(volume, record)| write(volume, record, &objects)),
             );
-            if actions.is_empty() {
+            if self.try_commit(&actions, &mut attempts).await? {
                 return Ok(result);
-            }
-            match commit(&*self.objects, &actions).await {
-                Err(error)
-                    if matches!(error.kind(), Kind::Conflict | Kind::NotFound)
-                        && attempts.next().is_some() => {}
-                committed => return committed.map(|_| result),
             }
         }
     }
