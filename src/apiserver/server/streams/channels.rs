@@ -14,6 +14,7 @@ use bytes::Bytes;
 use orc_base::{Error, Result};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
 
 use crate::server::streams::terminal::{self, ClientEnds, Input, RequestedStreams};
 use crate::server::streams::websocket::{self, MAX_MESSAGE, Reader, Writer};
@@ -41,8 +42,13 @@ const CLOSE: u8 = 255;
 /// Keeps proxies from closing an idle stream.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
+/// client-go starts to read before it has registered its streams, discards what arrives in between, and does not
+/// signal when it is ready. A kubelet takes about this long to start a process, which hides the race.
+const V5_OUTPUT_DELAY: Duration = Duration::from_millis(50);
+
 struct Output<S> {
     writer: Mutex<Writer<S>>,
+    not_before: Instant,
     is_base64: bool,
 }
 
@@ -61,6 +67,12 @@ where
     let (writer, mut reader) = websocket::open(io).await;
     let output = Output {
         writer: Mutex::new(writer),
+        not_before: Instant::now()
+            + if protocol == V5 {
+                V5_OUTPUT_DELAY
+            } else {
+                Duration::ZERO
+            },
         is_base64: protocol.contains("base64"),
     };
     let (
@@ -71,8 +83,7 @@ where
             stderr,
         },
     ) = terminal::open(streams);
-    // Some older clients wait for a first message. v5 clients do not, and kubectl logs a warning when one
-    // arrives before it has registered its streams.
+    // Some older clients wait for a first message.
     if protocol != V5 {
         output
             .send(if streams.stdout { STDOUT } else { ERROR }, &[])
@@ -101,6 +112,7 @@ where
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Output<S> {
     async fn send(&self, channel: u8, bytes: &[u8]) -> Result<()> {
+        tokio::time::sleep_until(self.not_before).await;
         let writer = &mut *self.writer.lock().await;
         if self.is_base64 {
             return websocket::send_text(
@@ -210,6 +222,22 @@ mod tests {
         let v4 = session(V4).await;
         assert_eq!(v4[..3], [0x82, 1, STDOUT]);
         assert_eq!(v4[3..], session(V5).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn v5_clients_get_time_to_register_their_streams() {
+        let (mut client, server) = tokio::io::duplex(1 << 16);
+        let start = Instant::now();
+        let run = |_| async { Ok(0) };
+        tokio::spawn(serve(
+            server,
+            V5,
+            RequestedStreams::default(),
+            run,
+            std::future::pending(),
+        ));
+        client.read_u8().await.unwrap();
+        assert!(start.elapsed() >= V5_OUTPUT_DELAY);
     }
 
     #[tokio::test]
