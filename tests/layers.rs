@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("linux", &["base"]),
     ("tls", &["base"]),
+    ("grpc", &["base"]),
     ("host", &["base"]),
     ("identity", &["base"]),
     ("spec", &["base", "host"]),
@@ -47,6 +48,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "base",
             "build",
             "dockerfile",
+            "grpc",
             "host",
             "identity",
             "image",
@@ -65,7 +67,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "buildkit",
         &[
-            "archive", "base", "docker", "host", "image", "linux", "registry", "spec",
+            "archive", "base", "docker", "grpc", "host", "image", "linux", "registry", "spec",
         ],
     ),
     ("compose", &["base", "identity", "host", "spec"]),
@@ -79,7 +81,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "cluster",
         &[
-            "base", "identity", "tls", "host", "spec", "kube", "swarm", "ingress",
+            "base", "identity", "tls", "host", "spec", "kube", "swarm", "ingress", "grpc",
         ],
     ),
     (

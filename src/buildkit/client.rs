@@ -22,10 +22,10 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_util::io::ReaderStream;
 
-use crate::grpc::{Channel, decode, encode, receiver_stream};
 use crate::proto::session::{BytesMessage, CredentialsResponse, IdRequest};
 use crate::rendezvous::Rendezvous;
 use crate::{receive, send};
+use orc_grpc::{Channel, decode, encode, receiver_stream};
 
 const FILE_SYNC: &str = "/moby.filesync.v1.FileSync/DiffCopy";
 const FILE_SEND: &str = "/moby.filesync.v1.FileSend/DiffCopy";

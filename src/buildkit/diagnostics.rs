@@ -9,8 +9,8 @@ use orc_host::image::build::{BuildEvent, StepState};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::grpc::{encode, status};
 use crate::proto::gateway::{Any, RpcStatus};
+use orc_grpc::{encode, status};
 
 const SOURCE_TYPE: &str = "github.com/moby/buildkit/errdefs.Source+json";
 

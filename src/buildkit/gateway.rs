@@ -11,7 +11,6 @@ use rustix::fs::{FileType, Mode, OFlags};
 use tokio::sync::{Mutex, mpsc};
 use tonic::Status;
 
-use crate::grpc::{Call, Messages, reply, status};
 use crate::proto::gateway::{
     ApiCap, FileRequest, PongResponse, Ref, ReturnRequest, SolveRequest, SolveResponse,
     SolveResult, StatFileResponse,
@@ -19,6 +18,7 @@ use crate::proto::gateway::{
 use crate::proto::session::BytesMessage;
 use crate::solver::Solver;
 use crate::{frontend, llb, send};
+use orc_grpc::{Call, Messages, reply, status};
 
 const FRONTEND_CAPS: [&str; 13] = [
     "solve.base",

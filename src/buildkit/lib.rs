@@ -20,7 +20,6 @@ mod exporters;
 mod file_mode;
 mod frontend;
 mod gateway;
-mod grpc;
 mod llb;
 mod progress;
 mod proto;

@@ -10,10 +10,10 @@ use orc_host::stream::Output;
 use orc_spec::digest::Digest;
 use tokio::sync::mpsc;
 
-use crate::grpc::encode;
 use crate::proto::control::{
     StatusResponse, Timestamp, Vertex, VertexLog, VertexStatus, VertexWarning,
 };
+use orc_grpc::encode;
 
 /// Maximum number of updates queued for the client. When the queue is full, the engine truncates the output
 /// of steps.

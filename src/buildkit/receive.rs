@@ -23,10 +23,10 @@ use rustix::fs::FileType;
 use tokio::sync::mpsc;
 
 use crate::file_mode;
-use crate::grpc::{decode, encode};
 use crate::proto::session::{
     PACKET_DATA, PACKET_ERR, PACKET_FIN, PACKET_REQ, PACKET_STAT, Packet, Stat,
 };
+use orc_grpc::{decode, encode};
 
 /// Memory limit for the list of entries; enough for about two million.
 const MAX_LISTING_BYTES: usize = 512 << 20;

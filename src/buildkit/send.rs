@@ -20,8 +20,8 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
 use crate::file_mode;
-use crate::grpc::{decode, encode, receiver_stream};
 use crate::proto::session::{PACKET_DATA, PACKET_ERR, PACKET_FIN, PACKET_REQ, Packet, Stat};
+use orc_grpc::{decode, encode, receiver_stream};
 
 const CHUNK_BYTES: usize = 256 << 10;
 const QUEUED_PACKETS: usize = 8;

@@ -17,7 +17,6 @@ use tonic::Status;
 
 use crate::frontend::{self, Options};
 use crate::gateway::Gateway;
-use crate::grpc::{self, Call, Channel, Messages, encode, receiver_stream, reply, status};
 use crate::progress::Progress;
 use crate::proto::control::{
     Backend, DiskUsageResponse, InfoResponse, ListWorkersResponse, SolveRequest, SolveResponse,
@@ -27,6 +26,7 @@ use crate::proto::gateway::SolveRequest as FrontendRequest;
 use crate::rendezvous::{RENDEZVOUS_TIMEOUT, Rendezvous};
 use crate::solver::Solver;
 use crate::{cache, diagnostics, llb, tunnel, worker};
+use orc_grpc::{Call, Channel, Messages, encode, receiver_stream, reply, status};
 
 const CONTROL: &str = "/moby.buildkit.v1.Control/";
 const GATEWAY: &str = "/moby.buildkit.v1.frontend.LLBBridge/";
@@ -177,7 +177,7 @@ impl BuildKit for Service {
     async fn serve_control(&self, connection: Box<dyn Connection>) -> Result<()> {
         let service = self.clone();
         let handler = move |call: Call| service.clone().handle(call).boxed();
-        grpc::serve(connection, Arc::new(handler)).await
+        orc_grpc::serve(connection, Arc::new(handler)).await
     }
 
     async fn serve_session(&self, id: String, connection: Box<dyn Connection>) -> Result<()> {

@@ -18,10 +18,10 @@ use crate::client::Client;
 use crate::diagnostics::Diagnostics;
 use crate::exporters::{self, Exporter, FinishedBuild};
 use crate::frontend::Options;
-use crate::grpc::{Channel, status};
 use crate::progress::Progress;
 use crate::proto::control::SolveRequest;
 use crate::rendezvous::Rendezvous;
+use orc_grpc::{Channel, status};
 
 /// The state of one `Solve` call.
 pub(crate) struct Solver {

@@ -8,8 +8,8 @@ use orc_docker::buildkit::Connection;
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::Status;
 
-use crate::grpc::{Messages, decode, encode, status};
 use crate::proto::session::BytesMessage;
+use orc_grpc::{Messages, decode, encode, status};
 
 const CHUNK_BYTES: usize = 32 << 10;
 

@@ -13,12 +13,12 @@ use orc_host::Images;
 use orc_host::fake::FakeHost;
 use orc_host::image::build::{BuildRequest, BuildSpec, ContextSource, DockerfileSource};
 
-use crate::grpc::{Channel, decode, encode};
 use crate::proto::control::{
     Backend, Definition, SolveRequest, SolveResponse, StatusRequest, StatusResponse,
 };
 use crate::proto::gateway::{self, PongResponse, ReturnRequest, RpcStatus};
 use crate::{Service, frontend, llb};
+use orc_grpc::{Channel, decode, encode};
 
 const SOLVE: &str = "/moby.buildkit.v1.Control/Solve";
 const STATUS: &str = "/moby.buildkit.v1.Control/Status";

@@ -16,19 +16,19 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use crate::client::Client;
-use crate::grpc::{self, Call, Channel, Handler, Messages, encode, reply};
 use crate::proto::session::{
     BytesMessage, CredentialsResponse, IdRequest, PACKET_DATA, PACKET_ERR, Packet, Stat,
 };
 use crate::rendezvous::{Registration, Rendezvous};
 use crate::send;
+use orc_grpc::{Call, Channel, Handler, Messages, encode, reply};
 
 /// `fs.ModeSymlink` in Go.
 const SYMLINK: u32 = 0x0800_0000;
 
 async fn connect(handler: Handler) -> (Client, Registration<Channel>) {
     let (client_io, server_io) = tokio::io::duplex(64 << 10);
-    tokio::spawn(grpc::serve(Box::new(server_io), handler));
+    tokio::spawn(orc_grpc::serve(Box::new(server_io), handler));
     let (channel, driver) = Channel::connect(Box::new(client_io)).await.unwrap();
     tokio::spawn(driver);
     let sessions = Rendezvous::new("session");

@@ -15,7 +15,7 @@ use orc_host::Host;
 use orc_host::container::sandbox::{Connection, Destination};
 use orc_host::exec::ExecSpec;
 
-use crate::agent::probe::{grpc, http};
+use crate::agent::probe::http;
 
 /// How much of a command's output is kept.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
@@ -109,7 +109,7 @@ pub(crate) async fn run_handler(
         Handler::Grpc(port, service) => {
             let port = resolve_port(target.container, &IntOrString::Int(port))?;
             let connection = connect(target, None, port).await?;
-            grpc::check(connection, service).await
+            orc_grpc::health::check(connection, service).await
         }
     }
 }

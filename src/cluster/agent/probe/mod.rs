@@ -2,7 +2,6 @@
 //!
 //! `schedule` decides when to probe and evaluates the results. `handler` runs a probe or a lifecycle hook.
 
-pub(crate) mod grpc;
 pub(crate) mod handler;
 pub(crate) mod http;
 pub(crate) mod schedule;

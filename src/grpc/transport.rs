@@ -1,4 +1,4 @@
-//! gRPC on a connection that is already open, as server and as client.
+//! The server and the client.
 //!
 //! Every method is treated as a bidirectional stream of encoded messages, which is the same on the wire.
 //! That way tonic's generic code is instantiated once.
@@ -17,9 +17,8 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use orc_base::{Error, Kind, Result};
-use orc_docker::buildkit::Connection;
-use orc_host::stream::Stream;
 use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -31,23 +30,27 @@ const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// `bake` keeps three calls open for each target, and targets wait for each other.
 const MAX_STREAMS: u32 = 4096;
 
+pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
+
 /// The encoded messages that a server receives or sends.
-pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
+pub type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
 /// Drives a connection until it ends.
-pub(crate) type Driver = BoxFuture<'static, Result<()>>;
+pub type Driver = BoxFuture<'static, Result<()>>;
 
 /// A call that a server received.
-pub(crate) struct Call {
+pub struct Call {
     /// `/package.Service/Method`
-    pub(crate) method: String,
-    pub(crate) headers: HeaderMap,
-    pub(crate) messages: Messages,
+    pub method: String,
+    pub headers: HeaderMap,
+    pub messages: Messages,
 }
 
 impl Call {
     /// The next message of the request.
-    pub(crate) async fn message<M: Message + Default>(&mut self) -> Result<M, Status> {
+    pub async fn message<M: Message + Default>(&mut self) -> Result<M, Status> {
         let bytes = self.messages.try_next().await?;
         let bytes = bytes.ok_or_else(|| Status::invalid_argument("missing request message"))?;
         M::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
@@ -55,11 +58,10 @@ impl Call {
 }
 
 /// Handles calls. The future is dropped when the client cancels.
-pub(crate) type Handler =
-    Arc<dyn Fn(Call) -> BoxFuture<'static, Result<Messages, Status>> + Send + Sync>;
+pub type Handler = Arc<dyn Fn(Call) -> BoxFuture<'static, Result<Messages, Status>> + Send + Sync>;
 
 /// Serves calls until the connection ends.
-pub(crate) fn serve(connection: Box<dyn Connection>, handler: Handler) -> Driver {
+pub fn serve(connection: impl Connection, handler: Handler) -> Driver {
     let service =
         hyper::service::service_fn(move |request| handle_request(handler.clone(), request));
     let served = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -104,13 +106,11 @@ impl tonic::server::StreamingService<Bytes> for Method {
 
 /// The client side of a connection.
 #[derive(Clone)]
-pub(crate) struct Channel(SendRequest<Body>);
+pub struct Channel(SendRequest<Body>);
 
 impl Channel {
-    pub(crate) fn connect(
-        connection: Box<dyn Connection>,
-    ) -> BoxFuture<'static, Result<(Self, Driver)>> {
-        let io = TokioIo::new(connection);
+    pub fn connect(connection: impl Connection) -> BoxFuture<'static, Result<(Self, Driver)>> {
+        let io = TokioIo::new(Box::new(connection) as Box<dyn Connection>);
         let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), io);
         let connected = handshake.map_ok(|(sender, connection)| {
             let driver: Driver = Box::pin(connection.map_err(|error| connection_error(&error)));
@@ -121,12 +121,12 @@ impl Channel {
 
     /// Calls a method once the returned stream is polled. From then on `requests` are sent in the
     /// background.
-    pub(crate) fn call(
+    pub fn call(
         &self,
         method: &'static str,
         headers: HeaderMap,
         requests: BoxStream<'static, Bytes>,
-    ) -> Stream<Bytes> {
+    ) -> BoxStream<'static, Result<Bytes>> {
         let origin = Uri::from_static("http://localhost");
         let mut grpc = tonic::client::Grpc::with_origin(self.clone(), origin)
             .max_decoding_message_size(MAX_MESSAGE_BYTES);
@@ -140,7 +140,7 @@ impl Channel {
     }
 
     /// Calls a method with one request and one response.
-    pub(crate) async fn unary(
+    pub async fn unary(
         &self,
         method: &'static str,
         headers: HeaderMap,
@@ -149,6 +149,24 @@ impl Channel {
         let mut responses = self.call(method, headers, stream::iter([request]).boxed());
         let response = responses.try_next().await?;
         response.ok_or_else(|| Error::invalid(format!("{method} returned no message")))
+    }
+}
+
+/// Makes one unary call, and closes the connection.
+pub async fn call_once<R: Message + Default>(
+    connection: impl Connection,
+    method: &'static str,
+    request: &impl Message,
+) -> Result<R> {
+    let (channel, driver) = Channel::connect(connection).await?;
+    // If the connection fails, so does the call.
+    let driver = async {
+        let _ = driver.await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        response = channel.unary(method, HeaderMap::new(), encode(request)) => decode(response?),
+        never = driver => never,
     }
 }
 
@@ -214,26 +232,26 @@ impl Decoder for RawCodec {
     }
 }
 
-pub(crate) fn encode(message: &impl Message) -> Bytes {
+pub fn encode(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-pub(crate) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
+pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
     M::decode(bytes).map_err(|error| Error::invalid(format!("invalid gRPC message: {error}")))
 }
 
 /// The response of a unary method.
-pub(crate) fn reply(message: &impl Message) -> Messages {
+pub fn reply(message: &impl Message) -> Messages {
     stream::iter([Ok(encode(message))]).boxed()
 }
 
 /// Streams the messages of a channel until all its senders are dropped.
-pub(crate) fn receiver_stream(mut queue: mpsc::Receiver<Bytes>) -> BoxStream<'static, Bytes> {
+pub fn receiver_stream(mut queue: mpsc::Receiver<Bytes>) -> BoxStream<'static, Bytes> {
     stream::poll_fn(move |cx| queue.poll_recv(cx)).boxed()
 }
 
 /// Always `Unknown`, as in BuildKit: buildx prints other codes, and derives exit codes from them.
-pub(crate) fn status(error: impl std::fmt::Display) -> Status {
+pub fn status(error: impl std::fmt::Display) -> Status {
     Status::unknown(error.to_string())
 }
 
