@@ -48,6 +48,11 @@ impl Dirs {
         &self.run
     }
 
+    /// Replaces `/var/lib/kubelet` where this daemon cannot use that.
+    pub fn kubelet(&self) -> PathBuf {
+        self.run.join("kubelet")
+    }
+
     /// What this daemon's things in the kernel are called beside those of other daemons: `orc`, and with
     /// another run root `orc_1a2b3c4d`.
     pub fn tag(&self) -> String {

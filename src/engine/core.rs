@@ -261,6 +261,23 @@ impl Core {
             uses.then(|| record.name.to_string())
         })
     }
+
+    /// A container that has the device at `path`, which is how block volumes are used.
+    pub(crate) fn device_user(&self, path: &str) -> Option<String> {
+        let mut records = self
+            .containers
+            .all()
+            .into_iter()
+            .map(|container| container.record());
+        let user = records.find(|record| {
+            record
+                .spec
+                .devices
+                .iter()
+                .any(|device| device.source == path)
+        })?;
+        Some(user.name.to_string())
+    }
 }
 
 /// Makes a requested cgroup parent relative to orc's cgroup `root`, with no leading or trailing slash.

@@ -187,7 +187,7 @@ impl Engine {
         let (deferred, deferred_rx) = mpsc::unbounded_channel();
         let core = Arc::new(Core {
             networks: Networks::open(&store).context(|| "load networks")?,
-            volumes: Volumes::open(&store).context(|| "load volumes")?,
+            volumes: Volumes::open(&store, "/".as_ref()).context(|| "load volumes")?,
             events: EventBus::new(options.clock.clone()),
             containers: Registry::default(),
             sandboxes: Sandboxes::default(),

@@ -28,6 +28,7 @@ use orc_host::stream::{Attached, Begin, Bytes, LogLine, LogOptions, Stream, Term
 use orc_host::system::Info;
 use orc_host::system::doctor::{BlockedPort, Check};
 use orc_host::system::proxy::Proxies;
+use orc_host::volume::csi::{self, CsiNode};
 use orc_host::volume::{Volume, VolumeContent, VolumeSpec};
 
 use crate::builder::builds;
@@ -560,13 +561,19 @@ impl orc_host::Volumes for Engine {
     async fn remove_volume(&self, name: &str, force: bool) -> Result<()> {
         let (core, name) = (self.core.clone(), name.to_owned());
         blocking(move || {
-            let removed = core.volumes.remove(&name, |name| core.volume_user(name));
+            let device = core.volumes.get(&name).unwrap_or_default().mountpoint;
+            let removed = core.volumes.remove(&name, |name| {
+                core.volume_user(name).or_else(|| core.device_user(&device))
+            });
             match removed {
                 Ok(volume) => core.emit_volume("destroy", &name, &volume.driver),
                 // The only way to remove the record if the plugin is permanently gone.
                 Err(error) if force && error.kind() == orc_base::Kind::Unavailable => {
-                    let _guard = core.volumes.plugins.lock_name(&name);
-                    core.volumes.plugins.remove_record(&name)?;
+                    let driver = core.volumes.get(&name).map(|volume| volume.driver);
+                    core.volumes.driver_of(&name).forget(&name)?;
+                    if driver.is_ok_and(|driver| driver == csi::DRIVER) {
+                        core.emit_volume("destroy", &name, csi::DRIVER);
+                    }
                 }
                 Err(error) if force && error.kind() == orc_base::Kind::NotFound => {}
                 Err(error) => return Err::<(), Error>(error),
@@ -588,6 +595,10 @@ impl orc_host::Volumes for Engine {
 
     async fn list_known_volumes(&self) -> Result<Vec<Volume>> {
         Ok(self.core.volumes.list())
+    }
+
+    fn csi(&self) -> Option<&dyn CsiNode> {
+        Some(self)
     }
 
     async fn write_volume(&self, name: &str, content: &VolumeContent) -> Result<()> {

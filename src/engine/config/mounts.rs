@@ -196,7 +196,7 @@ fn resolve_mount(mount: &Mount, core: &Core, owner: &Id) -> Result<spec::Mount> 
             // Creates the volume only if it was removed before the container's record was saved.
             core.volumes.get_or_create(&spec, false, core.now())?;
             let source = core.volumes.mount(name, owner)?;
-            let readonly = *read_only || core.volumes.is_read_only(name)?;
+            let readonly = *read_only || core.volumes.local.is_read_only(name)?;
             if let Some(subpath) = subpath.as_ref().filter(|path| !path.is_empty()) {
                 return Ok(spec::Mount::Subpath {
                     directory: source,

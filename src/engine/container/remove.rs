@@ -99,7 +99,12 @@ fn remove_volumes(core: &Core, record: &crate::state::records::ContainerRecord) 
         let find_user = |name: &str| core.volume_user_except(name, Some(&record.id));
         match core.volumes.remove(name, find_user) {
             Ok(volume) => core.emit_volume("destroy", name, &volume.driver),
-            Err(error) if core.volumes.plugins.get(name).is_some() => {
+            Err(error)
+                if core
+                    .volumes
+                    .get(name)
+                    .is_ok_and(|volume| volume.driver != orc_host::volume::LOCAL) =>
+            {
                 tracing::warn!(%error, "keeping anonymous volume {name}");
             }
             Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Conflict) => {}

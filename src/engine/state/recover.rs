@@ -356,7 +356,7 @@ async fn remove_orphans(core: &Arc<Core>, unloaded: Unloaded, sandboxes: &[Id]) 
     errors.extend(remove_orphaned_namespaces(core, &owned).await.err());
     unmount_in_background(core, core.volumes.plugins.mounted());
     let inner = core.clone();
-    let volumes = blocking(move || inner.volumes.unmount_unused());
+    let volumes = blocking(move || inner.volumes.local.unmount_unused());
     errors.extend(volumes.await.err());
     let inner = core.clone();
     let snapshots = blocking(move || {

@@ -47,7 +47,7 @@ impl Engine {
     ) -> Result<()> {
         let (core, volume) = (self.core.clone(), volume.to_owned());
         blocking(move || {
-            let _guard = core.volumes.plugins.lock_name(&format!("standby/{volume}"));
+            let _guard = core.volumes.names.lock(&format!("standby/{volume}"));
             work(StandbyCopy::new(&core, &volume)?)
         })
         .await

@@ -46,6 +46,7 @@ impl Engine {
             let replace = |volume: &Volume| replace(&core, volume);
             if core
                 .volumes
+                .local
                 .install(&replica.directory, &spec, core.now(), replace)?
             {
                 core.emit_volume("create", &spec.name, LOCAL);
@@ -96,7 +97,7 @@ impl VolumeData for Engine {
     async fn retain_volume(&self, name: &str, labels: &BTreeMap<String, String>) -> Result<()> {
         let (core, name, labels) = (self.core.clone(), name.to_owned(), labels.clone());
         blocking(move || {
-            if core.volumes.convert_to_named(&name, labels)? {
+            if core.volumes.local.convert_to_named(&name, labels)? {
                 core.emit_volume("create", &name, LOCAL);
             }
             Ok(())

@@ -1,89 +1,70 @@
-//! The engine's volumes, and the `local` driver.
-//!
-//! A volume is the directory `volumes/<name>` with a synced record. Its data is in `_data`, or wherever its
-//! options specify (`backing.rs`). A volume's own file system is mounted on `_data` while a running container
-//! uses it. The users of a mount are tracked in memory and rediscovered by the next daemon.
-//!
-//! The first container that mounts an empty volume populates it from its image. The copy is staged and moved
-//! in only when complete, so after a crash the volume is either empty or fully populated.
+//! The volumes of all drivers, which share one set of names.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use orc_base::failpoint::failpoint;
-use orc_base::fs;
-use orc_base::{Context, Error, Id, Kind, Name, Result, Time};
-use orc_host::volume::{LOCAL, STAYS, Volume, VolumeContent, VolumeSpec};
+use orc_base::{Context, Error, Id, Kind, Name, Result, Time, fs};
+use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeSpec, csi};
 use orc_linux::root::Root;
-use rustix::fs::{CWD, FileType, Mode, OFlags, RenameFlags};
+use rustix::fs::{FileType, Mode, OFlags};
 
-use crate::container::names::escape;
-use crate::state::records::{FORMAT, VolumeRecord};
-use crate::state::store::{REMOVING_FILE, Store};
-use crate::volume::backing::{self, Backing, parse_backing};
+use crate::state::store::Store;
+use crate::volume::backing::{Backing, parse_backing};
 use crate::volume::copy;
+use crate::volume::csi::volumes::CsiVolumes;
+use crate::volume::driver::{Records, VolumeDriver, not_found};
+use crate::volume::local::{LocalVolumes, label_if_anonymous};
+use crate::volume::name_locks::NameLocks;
 use crate::volume::plugin::volumes::PluginVolumes;
 use crate::volume::projection::write_content;
 
-/// Holds a copy that is in progress.
-const STAGING_DIR: &str = "filling";
-/// Holds a complete copy that has not been moved into `_data` yet.
-const STAGED_DIR: &str = "filled";
-/// The label by which Docker's clients recognize an anonymous volume.
-const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
-
 pub(crate) struct Volumes {
     store: Store,
-    /// The volumes of the local driver.
-    records: Mutex<BTreeMap<String, VolumeRecord>>,
-    /// The volumes of all other drivers.
+    pub(crate) local: LocalVolumes,
     pub(crate) plugins: PluginVolumes,
-    /// Held while a volume is populated, so that two containers do not both populate it.
-    populate_lock: Mutex<()>,
-    /// For each volume with its own file system, the containers and leases that use it.
-    mount_owners: Mutex<BTreeMap<String, BTreeSet<Id>>>,
+    pub(crate) csi: CsiVolumes,
+    /// Serializes the changes to a name, whichever driver has it.
+    pub(crate) names: Arc<NameLocks>,
 }
 
 impl Volumes {
-    /// Loads all volumes, and completes or removes operations that a crash interrupted.
-    pub(crate) fn open(store: &Store) -> Result<Self> {
-        let (records, leftovers) = store.volumes()?;
-        let (mut records, plugin_records): (Vec<_>, Vec<_>) = records
-            .into_iter()
-            .partition(|record| record.volume.driver == LOCAL);
-        for path in leftovers {
-            let data = path.join("_data");
-            if backing::is_mounted(&data)? {
-                backing::unmount_or_detach(&data)?;
-            }
-            fs::remove_dir_all(&path)?;
-        }
-        for record in &mut records {
-            label_if_anonymous(&mut record.volume);
-            // The record holds an absolute path, and the data root may have been moved since.
-            if let Ok(Backing::Managed | Backing::Mounted(_)) =
-                parse_backing(&record.volume.options)
-            {
-                let data = store.volume_data(&record.volume.name);
-                record.volume.mountpoint = data.display().to_string();
-            }
-            let directory = store.volume_dir(&record.volume.name);
-            fs::remove_dir_all(&directory.join(STAGING_DIR))?;
-            fs::remove_file(&directory.join(REMOVING_FILE))?;
-            commit_staged(&directory)?;
-        }
-        let records = records
-            .into_iter()
-            .map(|record| (record.volume.name.clone(), record));
+    /// Loads all volumes without contacting a plugin. Plugins are discovered under `host_root`.
+    pub(crate) fn open(store: &Store, host_root: &Path) -> Result<Self> {
+        let (mut records, leftovers) = store.volumes()?;
+        let mut take = |driver: &str| {
+            Vec::from_iter(records.extract_if(.., |record| record.volume.driver == driver))
+        };
+        let names = Arc::<NameLocks>::default();
         Ok(Self {
             store: store.clone(),
-            records: Mutex::new(records.collect()),
-            plugins: PluginVolumes::new(store, plugin_records),
-            populate_lock: Mutex::new(()),
-            mount_owners: Mutex::default(),
+            local: LocalVolumes::open(store, take(LOCAL), leftovers)?,
+            csi: CsiVolumes::new(store, take(csi::DRIVER)),
+            plugins: PluginVolumes::new(Records::new(store, records), names.clone(), host_root),
+            names,
         })
+    }
+
+    fn drivers(&self) -> [&dyn VolumeDriver; 3] {
+        [&self.plugins, &self.csi, &self.local]
+    }
+
+    pub(super) fn driver(&self, driver: &str) -> &dyn VolumeDriver {
+        match driver {
+            "" | LOCAL => &self.local,
+            csi::DRIVER => &self.csi,
+            _ => &self.plugins,
+        }
+    }
+
+    /// Only a plugin can have a volume without a record.
+    pub(crate) fn driver_of(&self, name: &str) -> &dyn VolumeDriver {
+        let recorded = self
+            .drivers()
+            .into_iter()
+            .find(|driver| driver.records().lock().contains_key(name));
+        recorded.unwrap_or(&self.plugins)
     }
 
     /// Creates a volume, or returns the existing one with that name. `anonymous` means that the name was
@@ -108,7 +89,7 @@ impl Volumes {
             ..Volume::default()
         };
         label_if_anonymous(&mut volume);
-        let _guard = self.plugins.lock_name(&name);
+        let _guard = self.names.lock(&name);
         match self.get(&name) {
             Ok(existing) if spec.driver.is_empty() => return Ok((existing, false)),
             Ok(existing) if existing.driver != spec.driver => {
@@ -123,47 +104,7 @@ impl Volumes {
             }
             _ => {}
         }
-        if matches!(volume.driver.as_str(), "" | LOCAL) {
-            self.create_local(volume)
-        } else {
-            self.plugins
-                .create(volume)
-                .context(|| format!("create volume {name}"))
-        }
-    }
-
-    fn create_local(&self, volume: Volume) -> Result<(Volume, bool)> {
-        let name = volume.name.clone();
-        let mut records = self.lock();
-        if let Some(record) = records.get(&name) {
-            if !volume.options.is_empty() && record.volume.options != volume.options {
-                tracing::warn!("volume {name} already exists and keeps its options");
-            }
-            return Ok((record.volume.clone(), false));
-        }
-        let data = match parse_backing(&volume.options)? {
-            Backing::Managed | Backing::Mounted(_) => self.store.volume_data(&name),
-            Backing::Directory { path, .. } => path,
-        };
-        let record = VolumeRecord {
-            format: FORMAT,
-            volume: Volume {
-                mountpoint: data.display().to_string(),
-                driver: LOCAL.into(),
-                ..volume
-            },
-            mounts: BTreeSet::new(),
-        };
-        let directory = self.store.volume_dir(&name);
-        // The directory may hold the data of a volume whose record is damaged, which must not be removed.
-        let is_new = !directory.exists();
-        let result = self.create_on_disk(&directory, &record);
-        if result.is_err() && is_new {
-            let _ = fs::remove_dir_all(&directory);
-        }
-        result.context(|| format!("create volume {name}"))?;
-        records.insert(name, record.clone());
-        Ok((record.volume, true))
+        self.driver(&volume.driver).create(volume)
     }
 
     /// Returns the volume with this name, creating it if needed. Also returns whether it is new.
@@ -187,378 +128,124 @@ impl Volumes {
         }
     }
 
-    fn create_on_disk(&self, directory: &Path, record: &VolumeRecord) -> Result<()> {
-        fs::create_dir_all(directory, 0o700)?;
-        // As in Docker, a non-root container can write here only if the image or root grants it access.
-        fs::create_dir_all(&directory.join("_data"), 0o755)?;
-        fs::remove_file(&directory.join(REMOVING_FILE))?;
-        self.store.save_volume(record)
-    }
-
-    /// Atomically and durably makes `staged/_data` the data of the volume `spec`. `replace` decides whether
-    /// an existing volume's data may be replaced; the old data ends up in `staged`. Returns whether the
-    /// volume is new.
-    pub(crate) fn install(
-        &self,
-        staged: &Path,
-        spec: &VolumeSpec,
-        now: Time,
-        replace: impl FnOnce(&Volume) -> Result<()>,
-    ) -> Result<bool> {
-        let name = spec.name.parse::<Name>()?.to_string();
-        let (directory, data) = (self.store.volume_dir(&name), self.store.volume_data(&name));
-        rustix::fs::syncfs(open_dir(staged)?)?;
-        let mut records = self.lock();
-        if let Some(record) = records.get(&name) {
-            replace(&record.volume)?;
-            rustix::fs::renameat_with(
-                CWD,
-                staged.join("_data"),
-                CWD,
-                &data,
-                RenameFlags::EXCHANGE,
-            )?;
-            failpoint("install", "renamed");
-            return fs::sync_directory(&directory).map(|()| false);
-        }
-        // With this marker, recovery removes the directory until it has a record.
-        std::fs::File::create(staged.join(REMOVING_FILE))?;
-        rustix::fs::renameat_with(CWD, staged, CWD, &directory, RenameFlags::NOREPLACE)?;
-        failpoint("install", "renamed");
-        let record = VolumeRecord {
-            format: FORMAT,
-            volume: Volume {
-                mountpoint: data.display().to_string(),
-                name: name.clone(),
-                driver: LOCAL.into(),
-                labels: spec.labels.clone(),
-                created: now,
-                ..Volume::default()
-            },
-            mounts: BTreeSet::new(),
-        };
-        let saved = fs::sync_directory(&self.store.dirs().volumes())
-            .and_then(|()| self.store.save_volume(&record));
-        if saved.is_err() {
-            let _ = std::fs::rename(&directory, staged);
-        }
-        saved?;
-        records.insert(name, record);
-        fs::remove_file(&directory.join(REMOVING_FILE)).map(|()| true)
-    }
-
-    /// Turns an anonymous volume into a named one. Returns whether it was anonymous.
-    pub(crate) fn convert_to_named(
-        &self,
-        name: &str,
-        labels: BTreeMap<String, String>,
-    ) -> Result<bool> {
-        let mut records = self.lock();
-        let mut record = records.get(name).ok_or_else(|| not_found(name))?.clone();
-        if !std::mem::take(&mut record.volume.anonymous) {
-            return Ok(false);
-        }
-        record.volume.labels.remove(ANONYMOUS_LABEL);
-        record.volume.labels.extend(labels);
-        self.store.save_volume(&record)?;
-        records.insert(name.to_owned(), record);
-        Ok(true)
-    }
-
     /// A volume from its record, without contacting a plugin.
     pub(crate) fn get(&self, name: &str) -> Result<Volume> {
-        let volume = self.get_local(name).or_else(|| self.plugins.get(name));
-        volume.ok_or_else(|| not_found(name))
-    }
-
-    fn get_local(&self, name: &str) -> Option<Volume> {
-        self.lock().get(name).map(|record| record.volume.clone())
+        Ok(self.driver_of(name).records().record(name)?.volume)
     }
 
     /// One volume as its driver reports it. May wait for plugins.
     pub(crate) fn inspect(&self, name: &str) -> Result<Volume> {
-        match self.get_local(name) {
-            Some(volume) => Ok(volume),
-            None => self.plugins.inspect(name)?.ok_or_else(|| not_found(name)),
-        }
+        self.driver_of(name)
+            .inspect(name)?
+            .ok_or_else(|| not_found(name))
     }
 
     /// All recorded volumes, sorted by name.
     pub(crate) fn list(&self) -> Vec<Volume> {
-        self.list_with(self.plugins.recorded())
+        self.list_with(self.plugins.records().list())
     }
 
-    /// The local volumes and `others`, sorted by name. A local volume hides another with the same name.
-    pub(crate) fn list_with(&self, others: Vec<Volume>) -> Vec<Volume> {
-        let records = self.lock();
-        let local = records.values().map(|record| record.volume.clone());
-        let all = others.into_iter().chain(local);
+    /// Sorted by name. The volumes of other drivers hide those of plugins.
+    pub(crate) fn list_with(&self, plugin_volumes: Vec<Volume>) -> Vec<Volume> {
+        let all = [
+            plugin_volumes,
+            self.csi.records().list(),
+            self.local.records().list(),
+        ]
+        .into_iter()
+        .flatten();
         let by_name: BTreeMap<_, _> = all.map(|volume| (volume.name.clone(), volume)).collect();
         by_name.into_values().collect()
     }
 
     /// Rewrites the record at `path` from memory. Returns `false` if no volume has that file.
     pub(crate) fn rewrite(&self, path: &Path) -> Result<bool> {
-        let records = self.lock();
-        let mut all = records.values();
-        match all.find(|record| self.store.volume_file(&record.volume.name) == path) {
-            Some(record) => self.store.save_volume(record).map(|()| true),
-            None => {
-                drop(records);
-                let name = path.parent().and_then(Path::file_name).unwrap_or_default();
-                self.plugins.rewrite(&name.to_string_lossy())
-            }
-        }
+        let name = path
+            .parent()
+            .and_then(Path::file_name)
+            .unwrap_or_default()
+            .to_string_lossy();
+        let records = self.driver_of(&name).records().lock();
+        let record = records
+            .get(&*name)
+            .filter(|_| self.store.volume_file(&name) == path);
+        record.map_or(Ok(false), |record| {
+            self.store.save_volume(record).map(|()| true)
+        })
     }
 
-    /// Removes a volume and its data. Fails with `Conflict` if `find_user` returns a container that mounts it.
+    /// Fails with `Conflict` if `find_user` returns a container that mounts the volume.
     pub(crate) fn remove(
         &self,
         name: &str,
-        find_user: impl FnOnce(&str) -> Option<String>,
+        find_user: impl Fn(&str) -> Option<String>,
     ) -> Result<Volume> {
         let check_unused = || match find_user(name) {
             None => Ok(()),
-            Some(find_user) => Err(Error::conflict(format!(
-                "remove {name}: volume is in use by container {find_user}"
+            Some(user) => Err(Error::conflict(format!(
+                "remove {name}: volume is in use by container {user}"
             ))),
         };
-        let mut records = self.lock();
-        let Some(record) = records.get(name).cloned() else {
-            drop(records);
-            return self
-                .plugins
-                .remove(name, check_unused)?
-                .ok_or_else(|| not_found(name));
-        };
-        check_unused()?;
-        records.remove(name);
-        drop(records);
-        self.remove_from_disk(name)
-            .context(|| format!("remove volume {name}"))?;
-        Ok(record.volume)
+        self.driver_of(name)
+            .remove(name, &check_unused)?
+            .ok_or_else(|| not_found(name))
     }
 
-    /// Mounts a volume for `owner` if it has a plugin or its own file system, and returns its data directory.
     pub(crate) fn mount(&self, name: &str, owner: &Id) -> Result<PathBuf> {
-        let volume = self.get(name)?;
-        if volume.driver != LOCAL {
-            return self
-                .plugins
-                .mount(name, owner)
-                .context(|| format!("mount volume {name}"));
-        }
-        if let Backing::Mounted(filesystem) = parse_backing(&volume.options)? {
-            let mut mount_owners = self
-                .mount_owners
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            let data = self.store.volume_data(name);
-            if !backing::is_mounted(&data)? {
-                filesystem
-                    .mount(&data)
-                    .context(|| format!("mount volume {name}"))?;
-            }
-            mount_owners
-                .entry(name.to_owned())
-                .or_default()
-                .insert(owner.clone());
-        }
-        self.data_dir(name)
-    }
-
-    /// Writes directories and files into a volume. A volume with its own file system must be configured to
-    /// stay mounted, or the files would be lost.
-    pub(crate) fn write(&self, name: &str, content: &VolumeContent) -> Result<()> {
-        let volume = self.get(name)?;
-        if let Backing::Mounted(filesystem) = parse_backing(&volume.options)? {
-            if !filesystem.keep_mounted {
-                return Err(Error::unsupported(format!(
-                    "volume {name} is only mounted while a container uses it: create it with o={STAYS}"
-                )));
-            }
-            let _guard = self
-                .mount_owners
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
-            let data = self.store.volume_data(name);
-            if !backing::is_mounted(&data)? {
-                filesystem
-                    .mount(&data)
-                    .context(|| format!("mount volume {name}"))?;
-            }
-        }
-        // Concurrent updates would remove each other's version.
-        let _guard = self
-            .populate_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        write_content(&self.data_dir(name)?, content).context(|| format!("write to volume {name}"))
+        self.driver(&self.get(name)?.driver).mount(name, owner)
     }
 
     /// Records that an adopted container uses these volumes.
     pub(crate) fn adopt_mounts<'n>(&self, names: impl Iterator<Item = &'n str>, owner: &Id) {
-        let mut mount_owners = self
-            .mount_owners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
         for name in names {
-            self.plugins.adopt_mount(name, owner);
-            mount_owners
-                .entry(name.to_owned())
-                .or_default()
-                .insert(owner.clone());
+            self.driver_of(name).adopt_mount(name, owner);
         }
     }
 
     /// Releases all volumes of `owner`, and unmounts those that are no longer in use.
     pub(crate) fn release(&self, owner: &Id) -> Result<()> {
-        self.plugins.unmount_stale(&self.plugins.deactivate(owner));
-        let mut mount_owners = self
-            .mount_owners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let mut errors = Vec::new();
-        mount_owners.retain(|name, owners| {
-            if !owners.remove(owner) || !owners.is_empty() {
-                return !owners.is_empty();
-            }
-            errors.extend(self.unmount_unless_kept(name).err());
-            false
-        });
-        Error::all(errors)
+        Error::all(
+            self.drivers()
+                .into_iter()
+                .filter_map(|driver| driver.release(owner).err()),
+        )
     }
 
-    /// Unmounts the unused volumes that the previous daemon left mounted.
-    pub(crate) fn unmount_unused(&self) -> Result<()> {
-        let mount_owners = self
-            .mount_owners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let unused = self.list().into_iter().filter(|volume| {
-            !volume.options.is_empty() && !mount_owners.contains_key(&volume.name)
-        });
-        Error::all(unused.filter_map(|volume| self.unmount_unless_kept(&volume.name).err()))
-    }
-
-    /// Unmounts an unused volume, unless it is configured to stay mounted.
-    fn unmount_unless_kept(&self, name: &str) -> Result<()> {
-        let keep_mounted = match self
-            .get(name)
-            .and_then(|volume| parse_backing(&volume.options))
-        {
-            Ok(Backing::Mounted(filesystem)) => filesystem.keep_mounted,
-            _ => false,
-        };
-        match keep_mounted {
-            true => Ok(()),
-            false => self.unmount(name),
-        }
-    }
-
-    fn unmount(&self, name: &str) -> Result<()> {
-        let data = self.store.volume_data(name);
-        match backing::is_mounted(&data)? {
-            true => backing::unmount_or_detach(&data).context(|| format!("volume {name}")),
-            false => Ok(()),
-        }
-    }
-
-    /// Unmounts first, so that nothing on a mounted file system is deleted. Then removes the record before
-    /// the data, so that the next daemon completes an interrupted removal.
-    fn remove_from_disk(&self, name: &str) -> Result<()> {
-        self.unmount(name)?;
-        let directory = self.store.volume_dir(name);
-        let record = directory.join("volume.json");
-        // On a full disk even a rename can fail. Leftovers of a crash are then reported rather than removed.
-        if std::fs::rename(&record, directory.join(REMOVING_FILE)).is_err() {
-            fs::remove_file(&record)?;
-        }
-        match Root::open(&self.store.dirs().volumes()) {
-            Ok(root) => {
-                // Remove the data first and the marker last.
-                let _ = root.remove_all(format!("{name}/_data"));
-                root.remove_all(name)
-            }
-            Err(error) if error.kind() == Kind::NotFound => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Whether the volume is read-only, regardless of a container's mount options.
-    pub(crate) fn is_read_only(&self, name: &str) -> Result<bool> {
-        let backing = parse_backing(&self.get_local(name).unwrap_or_default().options)?;
-        Ok(matches!(
-            backing,
-            Backing::Directory {
-                read_only: true,
-                ..
-            }
-        ))
-    }
-
-    /// The data directory of a local volume.
     pub(crate) fn data_dir(&self, name: &str) -> Result<PathBuf> {
-        let volume = self.get(name)?;
-        if volume.driver != LOCAL {
-            return Err(Error::unsupported(format!(
-                "the data of volume {name} is managed by plugin {}",
-                volume.driver
-            )));
+        self.driver_of(name).data_dir(name)
+    }
+
+    /// Writes directories and files into a volume.
+    pub(crate) fn write(&self, name: &str, content: &VolumeContent) -> Result<()> {
+        if self.get(name)?.driver == LOCAL {
+            self.local.mount_permanently(name)?;
         }
-        let data = PathBuf::from(&volume.mountpoint);
-        match data.is_dir() {
-            true => Ok(data),
-            false => Err(Error::not_found(format!(
-                "volume {name}: {} is not a directory",
-                data.display()
-            ))),
-        }
+        // Concurrent updates would remove each other's version.
+        let _guard = self.names.lock(name);
+        write_content(&self.data_dir(name)?, content).context(|| format!("write to volume {name}"))
     }
 
     /// Populates an empty volume from the directory `target` of an image, if that exists.
     pub(crate) fn populate(&self, name: &str, image: &Root, target: &str) -> Result<()> {
         let volume = self.get(name)?;
-        let directory = self.store.volume_dir(name);
-        let data = directory.join("_data");
         if !volume.owns_data() {
             return self.populate_in_place(&volume, image, target);
         }
-        let _guard = self
-            .populate_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if !fs::list(&data)?.is_empty() {
-            return Ok(());
+        // Two containers must not both populate it.
+        let _guard = self.names.lock(name);
+        if fs::list(&self.store.volume_data(name))?.is_empty()
+            && let Some(source) = open_image_dir(image, target)?
+        {
+            self.local.populate(name, &source, target)?;
         }
-        let Some(source) = open_image_dir(image, target)? else {
-            return Ok(());
-        };
-        let staging = directory.join(STAGING_DIR);
-        fs::remove_dir_all(&staging)?;
-        fs::create_dir_all(&staging, 0o700)?;
-        let copied = open_dir(&staging).and_then(|copy| {
-            copy::copy_contents(source.as_fd(), copy.as_fd())?;
-            // A volume is populated only once, so files truncated by a power failure would stay truncated.
-            if !fs::list(&staging)?.is_empty() {
-                rustix::fs::syncfs(&copy)?;
-            }
-            Ok(())
-        });
-        if let Err(error) = copied {
-            let _ = fs::remove_dir_all(&staging);
-            return Err(error.within(format!("populate volume {name} from {target} in the image")));
-        }
-        std::fs::rename(&staging, directory.join(STAGED_DIR))?;
-        failpoint("fill", "copied");
-        commit_staged(&directory).context(|| format!("populate volume {name}"))
+        Ok(())
     }
 
     /// Fills a volume whose data is outside the data root, where a copy cannot be staged.
     fn populate_in_place(&self, volume: &Volume, image: &Root, target: &str) -> Result<()> {
         let (name, is_local) = (&volume.name, volume.driver == LOCAL);
         let is_volatile = matches!(parse_backing(&volume.options), Ok(Backing::Mounted(filesystem)) if filesystem.is_volatile());
-        if is_local && (is_volatile || self.is_read_only(name)?) {
+        if is_local && (is_volatile || self.local.is_read_only(name)?) {
             return Ok(());
         }
         let Some(source) = open_image_dir(image, target)? else {
@@ -566,7 +253,16 @@ impl Volumes {
         };
         let owner = Id::random();
         let copied = self.mount(name, &owner).and_then(|data| {
-            let _guard = self.plugins.lock_name(name);
+            // Each pod has its own name for a CSI volume.
+            let handle = volume
+                .options
+                .get("handle")
+                .filter(|_| volume.driver == csi::DRIVER);
+            let _guard = self.names.lock(handle.unwrap_or(name));
+            if handle.is_some() {
+                // A new ext4 has this empty directory, which a database would take for data. fsck recreates it.
+                let _ = std::fs::remove_dir(data.join("lost+found"));
+            }
             if std::fs::read_dir(&data)?.next().is_some() {
                 return Ok(());
             }
@@ -584,27 +280,6 @@ impl Volumes {
             other => other,
         }
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VolumeRecord>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Moves a staged copy into `_data` entry by entry, because another container may have `_data` mounted.
-fn commit_staged(directory: &Path) -> Result<()> {
-    let (filled, data) = (directory.join(STAGED_DIR), directory.join("_data"));
-    if !filled.is_dir() {
-        return Ok(());
-    }
-    for path in fs::list(&filled)? {
-        if let Some(name) = path.file_name() {
-            std::fs::rename(&path, data.join(name))?;
-            failpoint("fill", "moved");
-        }
-    }
-    // Only the directory's own owner, mode and attributes are left to copy.
-    copy::copy_contents(open_dir(&filled)?.as_fd(), open_dir(&data)?.as_fd())?;
-    fs::remove_dir_all(&filled)
 }
 
 /// Opens the directory `target` of an image. Returns `None` if it is missing or not a directory, in which
@@ -622,26 +297,14 @@ fn open_image_dir(image: &Root, target: &str) -> Result<Option<OwnedFd>> {
     Ok(Some(rustix::fs::openat(&entry, ".", flags, Mode::empty())?))
 }
 
-fn open_dir(path: &Path) -> Result<OwnedFd> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(rustix::fs::open(path, flags, Mode::empty())?)
-}
-
-fn label_if_anonymous(volume: &mut Volume) {
-    if volume.anonymous {
-        volume.labels.entry(ANONYMOUS_LABEL.into()).or_default();
-    }
-}
-
-fn not_found(name: &str) -> Error {
-    Error::not_found(format!("get {}: no such volume", escape(name)))
-}
-
 #[cfg(test)]
 mod tests {
     use orc_base::dirs::Dirs;
+    use orc_host::volume::STAYS;
 
     use super::*;
+    use crate::volume::backing;
+    use crate::volume::local::{STAGED_DIR, STAGING_DIR};
 
     fn volumes() -> (tempfile::TempDir, Volumes) {
         let dir = tempfile::tempdir().unwrap();
@@ -651,7 +314,7 @@ mod tests {
 
     fn reopen(dir: &Path) -> Volumes {
         let dirs = Dirs::new(dir.join("data"), dir.join("run"));
-        Volumes::open(&Store::open(&dirs).unwrap()).unwrap()
+        Volumes::open(&Store::open(&dirs).unwrap(), dir).unwrap()
     }
 
     fn named_spec(name: &str) -> VolumeSpec {
@@ -770,7 +433,7 @@ mod tests {
         let (volume, _) = volumes.create(&bind, false, Time::EPOCH).unwrap();
         assert_eq!(volume.mountpoint, device);
         assert_eq!(volumes.data_dir("v").unwrap(), dir.path());
-        assert!(volumes.is_read_only("v").unwrap());
+        assert!(volumes.local.is_read_only("v").unwrap());
         volumes.remove("v", |_| None).unwrap();
         assert!(
             dir.path().exists(),
@@ -809,13 +472,13 @@ mod tests {
         // After a daemon restart, the volume stays mounted only if it is still in use.
         let volumes = reopen(dir.path());
         volumes.adopt_mounts(["v"].into_iter(), &second);
-        volumes.unmount_unused().unwrap();
+        volumes.local.unmount_unused().unwrap();
         assert!(mounted());
         volumes.release(&second).unwrap();
         assert!(!mounted() && fs::list(data).unwrap().is_empty());
         volumes.mount("v", &first).unwrap();
         let volumes = reopen(dir.path());
-        volumes.unmount_unused().unwrap();
+        volumes.local.unmount_unused().unwrap();
         assert!(!mounted());
 
         let kept_spec = with_options(&[("type", "tmpfs"), ("device", "tmpfs"), ("o", STAYS)]);
@@ -829,7 +492,7 @@ mod tests {
         volumes.mount("v", &first).unwrap();
         volumes.release(&first).unwrap();
         let volumes = reopen(dir.path());
-        volumes.unmount_unused().unwrap();
+        volumes.local.unmount_unused().unwrap();
         assert!(data.join("sub").is_dir(), "the volume should stay mounted");
 
         let invalid = with_options(&[("type", "tmpfs"), ("o", "size=much")]);

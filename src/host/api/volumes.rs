@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use orc_base::{Error, Result};
 
+use crate::volume::csi::CsiNode;
 use crate::volume::{Volume, VolumeContent, VolumeSpec};
 
 /// Local and plugin volumes.
@@ -22,6 +23,11 @@ pub trait Volumes: Send + Sync {
     /// The volumes that this host has created or used. Never waits for a plugin.
     async fn list_known_volumes(&self) -> Result<Vec<Volume>> {
         self.list_volumes().await
+    }
+
+    /// `None` if this host cannot run CSI drivers.
+    fn csi(&self) -> Option<&dyn CsiNode> {
+        None
     }
 
     /// Writes directories and files into a volume. The files are replaced atomically, even while running

@@ -17,10 +17,8 @@ use orc_base::{Context, Error, Kind, Result};
 use serde_json::Value;
 use tokio::net::UnixStream;
 
-/// The timeout of calls that only read.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
-/// The timeout of calls that may attach or format a disk.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
+use crate::volume::rpc::{CHANGE_TIMEOUT, QUERY_TIMEOUT, block_on};
+
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const MAX_ERROR_CHARS: usize = 1000;
 const MEDIA_TYPE: &str = "application/vnd.docker.plugins.v1.2+json";
@@ -44,18 +42,7 @@ impl Client {
     }
 
     fn call(&self, method: &str, arguments: &Value, timeout: Duration) -> Result<Value> {
-        let exchange = || -> Result<(StatusCode, Bytes)> {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()?;
-            runtime.block_on(async {
-                let response = tokio::time::timeout(timeout, self.post(method, arguments)).await;
-                response.map_err(|_| Error::timeout(format!("no response within {timeout:?}")))?
-            })
-        };
-        // A runtime cannot be started on a thread that already drives one.
-        std::thread::scope(|scope| scope.spawn(exchange).join())
-            .unwrap_or_else(|_| Err(Error::internal("the call panicked: this is a bug in orc")))
+        block_on(timeout, self.post(method, arguments))
             .and_then(|(status, body)| parse(status, &body))
             .context(|| format!("plugin {}: {method}", self.name))
     }

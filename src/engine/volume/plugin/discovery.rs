@@ -11,17 +11,17 @@ use crate::volume::plugin::client::json_str;
 
 /// Directories and file extensions, in order of precedence.
 const LOCATIONS: [(&str, &[&str]); 3] = [
-    ("/run/docker/plugins", &["sock"]),
-    ("/etc/docker/plugins", &["spec", "json"]),
-    ("/usr/lib/docker/plugins", &["spec", "json"]),
+    ("run/docker/plugins", &["sock"]),
+    ("etc/docker/plugins", &["spec", "json"]),
+    ("usr/lib/docker/plugins", &["spec", "json"]),
 ];
 const MAX_SPEC_BYTES: u64 = 64 << 10;
 
 /// The names of all installed plugins, of any type.
-pub(super) fn names() -> BTreeSet<String> {
+pub(super) fn names(root: &Path) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (directory, _) in LOCATIONS {
-        for path in fs::list(Path::new(directory)).unwrap_or_default() {
+        for path in fs::list(&root.join(directory)).unwrap_or_default() {
             let name = if path.is_dir() {
                 path.file_name()
             } else {
@@ -29,7 +29,7 @@ pub(super) fn names() -> BTreeSet<String> {
             };
             let name = name.and_then(|name| name.to_str());
             names.extend(
-                name.filter(|name| find_file(name).is_some())
+                name.filter(|name| find_file(root, name).is_some())
                     .map(str::to_owned),
             );
         }
@@ -38,10 +38,10 @@ pub(super) fn names() -> BTreeSet<String> {
 }
 
 /// The socket of a plugin. `NotFound` if it is not installed.
-pub(super) fn socket(name: &str) -> Result<PathBuf> {
-    let Some(path) = find_file(name) else {
+pub(super) fn socket(root: &Path, name: &str) -> Result<PathBuf> {
+    let Some(path) = find_file(root, name) else {
         return Err(Error::not_found(format!(
-            "plugin \"{}\" not found: start it on this host, with its socket in {}",
+            "plugin \"{}\" not found: start it on this host, with its socket in /{}",
             excerpt(name),
             LOCATIONS[0].0
         )));
@@ -49,12 +49,12 @@ pub(super) fn socket(name: &str) -> Result<PathBuf> {
     read_socket_path(&path).context(|| format!("read {}", path.display()))
 }
 
-fn find_file(name: &str) -> Option<PathBuf> {
+fn find_file(root: &Path, name: &str) -> Option<PathBuf> {
     name.parse::<Name>().ok()?;
     let mut candidates = Vec::new();
     for (directory, extensions) in LOCATIONS {
         for extension in extensions {
-            let (directory, file) = (Path::new(directory), format!("{name}.{extension}"));
+            let (directory, file) = (root.join(directory), format!("{name}.{extension}"));
             candidates.extend([directory.join(&file), directory.join(name).join(file)]);
         }
     }

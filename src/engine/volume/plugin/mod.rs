@@ -2,5 +2,4 @@
 
 mod client;
 mod discovery;
-mod name_locks;
 pub(crate) mod volumes;

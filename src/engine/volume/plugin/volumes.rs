@@ -5,19 +5,19 @@
 //! stale, and is released by the next operation on the volume or by the next daemon.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use orc_base::{Error, Id, Kind, Result, Time, fs};
+use orc_base::{Context, Error, Id, Kind, Result, Time};
 use orc_host::volume::Volume;
 use serde_json::{Value, json};
 
 use crate::state::records::{FORMAT, VolumeRecord};
-use crate::state::store::Store;
+use crate::volume::driver::{CheckUnused, Records, VolumeDriver, lock};
+use crate::volume::name_locks::NameLocks;
 use crate::volume::plugin::client::{Client, json_field, json_str};
 use crate::volume::plugin::discovery;
-use crate::volume::plugin::name_locks::{NameGuard, NameLocks};
 
 /// After a boot, containers may start before their plugin. Docker also waits 15 s for it.
 const MOUNT_RETRIES: u32 = 30;
@@ -39,34 +39,25 @@ struct Plugin {
 }
 
 pub(crate) struct PluginVolumes {
-    store: Store,
-    records: Mutex<BTreeMap<String, VolumeRecord>>,
+    /// The directory under which plugins are discovered.
+    host_root: PathBuf,
+    records: Records,
     /// The mount points in use, by mount ID and volume.
     active: Mutex<BTreeMap<(Id, String), PathBuf>>,
     activations: Mutex<BTreeMap<String, Activation>>,
-    names: NameLocks,
+    names: Arc<NameLocks>,
 }
 
 impl PluginVolumes {
     /// Loads the records without contacting any plugin.
-    pub(crate) fn new(store: &Store, records: Vec<VolumeRecord>) -> Self {
-        let records = records.into_iter();
+    pub(crate) fn new(records: Records, names: Arc<NameLocks>, host_root: &Path) -> Self {
         Self {
-            store: store.clone(),
-            records: Mutex::new(
-                records
-                    .map(|record| (record.volume.name.clone(), record))
-                    .collect(),
-            ),
+            host_root: host_root.to_owned(),
+            records,
             active: Mutex::default(),
             activations: Mutex::default(),
-            names: NameLocks::default(),
+            names,
         }
-    }
-
-    /// Serializes the changes to a volume name, whichever driver has it.
-    pub(crate) fn lock_name(&self, name: &str) -> NameGuard<'_> {
-        self.names.lock(name)
     }
 
     /// The volume drivers that have been activated.
@@ -76,25 +67,9 @@ impl PluginVolumes {
         activations.into_keys().collect()
     }
 
-    /// The volume from its record, without contacting the plugin.
-    pub(crate) fn get(&self, name: &str) -> Option<Volume> {
-        lock(&self.records)
-            .get(name)
-            .map(|record| record.volume.clone())
-    }
-
-    /// All volumes that have a record.
-    pub(crate) fn recorded(&self) -> Vec<Volume> {
-        let records = lock(&self.records);
-        records
-            .values()
-            .map(|record| record.volume.clone())
-            .collect()
-    }
-
     /// The volumes of all plugins. For a plugin that does not respond, the records are used instead.
     pub(crate) fn list(&self) -> Vec<Volume> {
-        let (mut listed, mut recorded) = (Vec::new(), self.recorded());
+        let (mut listed, mut recorded) = (Vec::new(), self.records.list());
         for plugin in self.installed() {
             match plugin.client.query("VolumeDriver.List", &json!({})) {
                 Ok(response) => {
@@ -111,35 +86,17 @@ impl PluginVolumes {
             }
         }
         listed.retain(|volume| {
-            let record = self.get(&volume.name);
+            let record = self.records.get(&volume.name);
             record.is_none_or(|record| record.driver == volume.driver)
         });
         listed.extend(recorded);
         listed
     }
 
-    /// Queries the volume's plugin or, if there is no record, all plugins.
-    pub(crate) fn inspect(&self, name: &str) -> Result<Option<Volume>> {
-        if let Some(volume) = self.get(name) {
-            return self.fetch(&self.plugin_for_volume(&volume)?, name);
-        }
-        Ok(self.installed().find_map(|plugin| {
-            self.fetch(&plugin, name)
-                .inspect_err(|error| tracing::warn!(%error, "cannot look for volume {name}"))
-                .ok()?
-        }))
-    }
-
-    /// Creates a volume unless its plugin already has it. Also returns whether it is new to this engine. The
-    /// caller must hold the name's lock.
-    pub(crate) fn create(&self, requested: Volume) -> Result<(Volume, bool)> {
+    fn try_create(&self, requested: Volume) -> Result<(Volume, bool)> {
         let (plugin, name) = (self.plugin(&requested.driver)?, requested.name.clone());
-        let has_record = self.get(&name).is_some();
-        if !has_record && self.store.volume_data(&name).exists() {
-            return Err(Error::conflict(
-                "a local volume with a damaged record has this name",
-            ));
-        }
+        let has_record = self.records.get(&name).is_some();
+        self.records.check_no_local_data(&name)?;
         let mountpoint = match self.fetch(&plugin, &name)? {
             Some(volume) if has_record => return Ok((volume, false)),
             Some(volume) => volume.mountpoint,
@@ -154,11 +111,12 @@ impl PluginVolumes {
             global: plugin.global,
             ..requested
         };
-        fs::create_dir_all(&self.store.volume_dir(&name), 0o700)?;
-        let mounts = lock(&self.records)
+        let mounts = self
+            .records
+            .lock()
             .get(&name)
             .map(|record| record.mounts.clone());
-        self.save(VolumeRecord {
+        self.records.save(VolumeRecord {
             format: FORMAT,
             volume: volume.clone(),
             mounts: mounts.unwrap_or_default(),
@@ -166,38 +124,8 @@ impl PluginVolumes {
         Ok((volume, true))
     }
 
-    /// Removes a volume from its plugin, unless `check_unused` fails. `None` if no plugin has it.
-    pub(crate) fn remove(
-        &self,
-        name: &str,
-        check_unused: impl FnOnce() -> Result<()>,
-    ) -> Result<Option<Volume>> {
-        let _guard = self.lock_name(name);
-        check_unused()?;
-        if lock(&self.active).keys().any(|(_, volume)| volume == name) {
-            return Err(Error::conflict(format!("remove {name}: volume is in use")));
-        }
-        self.release_stale(name)?;
-        let volume = self.inspect(name)?;
-        if let Some(volume) = &volume {
-            let client = self.plugin_for_volume(volume)?.client;
-            client.change("VolumeDriver.Remove", &json!({ "Name": name }))?;
-        }
-        self.remove_record(name)?;
-        Ok(volume)
-    }
-
-    /// Removes the record of a volume and leaves its data with the plugin.
-    pub(crate) fn remove_record(&self, name: &str) -> Result<()> {
-        if lock(&self.records).remove(name).is_some() {
-            fs::remove_dir_all(&self.store.volume_dir(name))?;
-        }
-        Ok(())
-    }
-
-    /// Mounts a volume for `owner`, unless it already is, and returns the mount point.
-    pub(crate) fn mount(&self, name: &str, owner: &Id) -> Result<PathBuf> {
-        let _guard = self.lock_name(name);
+    fn mount_with_retries(&self, name: &str, owner: &Id) -> Result<PathBuf> {
+        let _guard = self.names.lock(name);
         for _ in 0..MOUNT_RETRIES {
             match self.try_mount(name, owner) {
                 Err(error) if error.kind() == Kind::Unavailable => {
@@ -215,17 +143,17 @@ impl PluginVolumes {
             return Ok(path.clone());
         }
         self.release_stale(name)?;
-        let mut record = self.record(name)?;
+        let mut record = self.records.record(name)?;
         let client = self.plugin_for_volume(&record.volume)?.client;
         record.mounts.insert(owner.clone());
-        self.save(record.clone())?;
+        self.records.save(record.clone())?;
         let mounted = client.change("VolumeDriver.Mount", &json!({ "Name": name, "ID": owner }));
         if mounted
             .as_ref()
             .is_err_and(|error| error.kind() != Kind::Timeout)
         {
             record.mounts.remove(owner);
-            self.save(record.clone())?;
+            self.records.save(record.clone())?;
         }
         let mountpoint = json_str(&mounted?, "Mountpoint").to_owned();
         let path = PathBuf::from(&mountpoint);
@@ -239,16 +167,9 @@ impl PluginVolumes {
         }
         if record.volume.mountpoint != mountpoint {
             record.volume.mountpoint = mountpoint;
-            self.save(record)?;
+            self.records.save(record)?;
         }
         Ok(path)
-    }
-
-    /// Marks the mount of an adopted container as in use.
-    pub(crate) fn adopt_mount(&self, name: &str, owner: &Id) {
-        if let Some(volume) = self.get(name) {
-            lock(&self.active).insert((owner.clone(), volume.name), volume.mountpoint.into());
-        }
     }
 
     /// Marks the mounts of `owner` as stale, and returns their volumes for [`Self::unmount_stale`].
@@ -260,7 +181,7 @@ impl PluginVolumes {
 
     /// The volumes that have a recorded mount.
     pub(crate) fn mounted(&self) -> Vec<String> {
-        let records = lock(&self.records);
+        let records = self.records.lock();
         let mounted = records
             .iter()
             .filter(|(_, record)| !record.mounts.is_empty());
@@ -270,7 +191,7 @@ impl PluginVolumes {
     /// Unmounts the stale mounts of these volumes. Failures are logged and retried later.
     pub(crate) fn unmount_stale(&self, names: &[String]) {
         for name in names {
-            let _guard = self.lock_name(name);
+            let _guard = self.names.lock(name);
             if let Err(error) = self.release_stale(name) {
                 tracing::warn!(%error, "cannot unmount volume {name}; retrying when it is next used");
             }
@@ -278,7 +199,7 @@ impl PluginVolumes {
     }
 
     fn release_stale(&self, name: &str) -> Result<()> {
-        let Ok(mut record) = self.record(name) else {
+        let Ok(mut record) = self.records.record(name) else {
             return Ok(());
         };
         for id in record.mounts.clone() {
@@ -295,26 +216,8 @@ impl PluginVolumes {
                 Err(error) => return Err(error),
             }
             record.mounts.remove(&id);
-            self.save(record.clone())?;
+            self.records.save(record.clone())?;
         }
-        Ok(())
-    }
-
-    /// Rewrites a record from memory. Returns `false` if there is none.
-    pub(crate) fn rewrite(&self, name: &str) -> Result<bool> {
-        let _guard = self.lock_name(name);
-        self.record(name)
-            .map_or(Ok(false), |record| self.save(record).map(|()| true))
-    }
-
-    fn record(&self, name: &str) -> Result<VolumeRecord> {
-        let record = lock(&self.records).get(name).cloned();
-        record.ok_or_else(|| Error::not_found(format!("get {name}: no such volume")))
-    }
-
-    fn save(&self, record: VolumeRecord) -> Result<()> {
-        self.store.save_volume(&record)?;
-        lock(&self.records).insert(record.volume.name.clone(), record);
         Ok(())
     }
 
@@ -343,7 +246,7 @@ impl PluginVolumes {
 
     /// Combines what a plugin reports with the record.
     fn to_volume(&self, plugin: &Plugin, name: &str, reported: &Value) -> Volume {
-        let recorded = self.get(name).unwrap_or_default();
+        let recorded = self.records.get(name).unwrap_or_default();
         Volume {
             name: name.to_owned(),
             driver: plugin.client.name.clone(),
@@ -358,11 +261,13 @@ impl PluginVolumes {
 
     /// The volume plugins that respond to the handshake.
     fn installed(&self) -> impl Iterator<Item = Plugin> {
-        discovery::names().into_iter().filter_map(|name| {
-            self.plugin(&name)
-                .inspect_err(|error| tracing::debug!(%error, "skipping plugin"))
-                .ok()
-        })
+        discovery::names(&self.host_root)
+            .into_iter()
+            .filter_map(|name| {
+                self.plugin(&name)
+                    .inspect_err(|error| tracing::debug!(%error, "skipping plugin"))
+                    .ok()
+            })
     }
 
     /// The plugin of an existing volume. A missing plugin is `Unavailable`, because `NotFound` would suggest
@@ -378,7 +283,7 @@ impl PluginVolumes {
     fn plugin(&self, name: &str) -> Result<Plugin> {
         let client = Client {
             name: name.to_owned(),
-            socket: discovery::socket(name)?,
+            socket: discovery::socket(&self.host_root, name)?,
         };
         let socket_mtime = client
             .socket
@@ -403,6 +308,73 @@ impl PluginVolumes {
     }
 }
 
+impl VolumeDriver for PluginVolumes {
+    fn records(&self) -> &Records {
+        &self.records
+    }
+
+    /// Queries the volume's plugin or, if there is no record, all plugins.
+    fn inspect(&self, name: &str) -> Result<Option<Volume>> {
+        if let Some(volume) = self.records.get(name) {
+            return self.fetch(&self.plugin_for_volume(&volume)?, name);
+        }
+        Ok(self.installed().find_map(|plugin| {
+            self.fetch(&plugin, name)
+                .inspect_err(|error| tracing::warn!(%error, "cannot look for volume {name}"))
+                .ok()?
+        }))
+    }
+
+    fn create(&self, requested: Volume) -> Result<(Volume, bool)> {
+        let action = format!("create volume {}", requested.name);
+        self.try_create(requested).context(|| action)
+    }
+
+    fn mount(&self, name: &str, owner: &Id) -> Result<PathBuf> {
+        self.mount_with_retries(name, owner)
+            .context(|| format!("mount volume {name}"))
+    }
+
+    fn adopt_mount(&self, name: &str, owner: &Id) {
+        if let Some(volume) = self.records.get(name) {
+            lock(&self.active).insert((owner.clone(), volume.name), volume.mountpoint.into());
+        }
+    }
+
+    fn remove(&self, name: &str, check_unused: CheckUnused<'_>) -> Result<Option<Volume>> {
+        let _guard = self.names.lock(name);
+        check_unused()?;
+        if lock(&self.active).keys().any(|(_, volume)| volume == name) {
+            return Err(Error::conflict(format!("remove {name}: volume is in use")));
+        }
+        self.release_stale(name)?;
+        let volume = self.inspect(name)?;
+        if let Some(volume) = &volume {
+            let client = self.plugin_for_volume(volume)?.client;
+            client.change("VolumeDriver.Remove", &json!({ "Name": name }))?;
+        }
+        self.records.remove(name)?;
+        Ok(volume)
+    }
+
+    fn release(&self, owner: &Id) -> Result<()> {
+        self.unmount_stale(&self.deactivate(owner));
+        Ok(())
+    }
+
+    fn data_dir(&self, name: &str) -> Result<PathBuf> {
+        let driver = self.records.record(name)?.volume.driver;
+        Err(Error::unsupported(format!(
+            "the data of volume {name} is managed by plugin {driver}"
+        )))
+    }
+
+    fn forget(&self, name: &str) -> Result<()> {
+        let _guard = self.names.lock(name);
+        self.records.remove(name)
+    }
+}
+
 fn activate(client: &Client, socket_mtime: Option<SystemTime>) -> Result<Activation> {
     let manifest = client.query("Plugin.Activate", &json!({}))?;
     let mut implements = json_field(&manifest, "Implements")
@@ -423,8 +395,4 @@ fn activate(client: &Client, socket_mtime: Option<SystemTime>) -> Result<Activat
         is_volume_driver,
         global,
     })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
