@@ -47,6 +47,19 @@ pub(crate) fn apply(
         if !is_within_depth_limit(operation, &value) {
             return Err(too_deep());
         }
+        // Unlike the RFC, kube-apiserver reads an object's missing member as null. CSI's snapshotter relies on that.
+        if let Some((parent, key)) = operation.path().split_back()
+            && let Ok(Value::Object(parent)) = parent.resolve_mut(&mut value)
+            && !parent.contains_key(&*key.decoded())
+        {
+            match operation {
+                PatchOperation::Test(test) if test.value.is_null() => continue,
+                PatchOperation::Replace(_) => {
+                    parent.insert(key.decoded().into(), Value::Null);
+                }
+                _ => {}
+            }
+        }
         let single = std::slice::from_ref(operation);
         json_patch::patch(&mut value, single).map_err(|error| {
             let resource = kind.group_resource();
@@ -116,6 +129,17 @@ mod tests {
         ]);
         let expected = json!({ "a": [2, 3], "d": [2, 3], "e": { "x": null } });
         assert_eq!(patched(value, operations).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_missing_member_is_null() {
+        let operations = json!([
+            { "op": "test", "path": "/a", "value": null },
+            { "op": "replace", "path": "/b", "value": 1 },
+        ]);
+        assert_eq!(patched(json!({}), operations).unwrap(), json!({ "b": 1 }));
+        let nested = json!([{ "op": "replace", "path": "/a/b", "value": 1 }]);
+        assert_eq!(patched(json!({}), nested).unwrap_err().code(), 422);
     }
 
     #[test]
