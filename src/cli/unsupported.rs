@@ -165,7 +165,7 @@ const ROOT_CA_REASON: &str =
 const GENERIC_RESOURCES_REASON: &str =
     "nodes have no user-defined resources: use node labels and `--constraint`";
 const CLUSTER_VOLUMES_REASON: &str =
-    "CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`";
+    "Swarm's cluster volumes are not supported: use `x-orc-storage`, or `orc volume move`";
 
 /// Maps management commands to their top-level equivalents.
 const ALIASES: &[(&str, &str)] = &[

@@ -290,7 +290,7 @@ mod tests {
         );
         check(
             "volume update --availability drain x",
-            "`orc volume update` is not supported: CSI volumes are not supported: see `orc volume ls --cluster` and `orc volume move`",
+            "`orc volume update` is not supported: Swarm's cluster volumes are not supported: use `x-orc-storage`, or `orc volume move`",
         );
         check(
             "build --isolation=hyperv .",

@@ -130,6 +130,12 @@ pub async fn find_volume(
         copies => copies?,
     };
     copies.retain(|copy| copy.name == name && copy.node_status != "removed");
+    if let Some(copy) = copies.iter().find(|copy| copy.has_storage_class()) {
+        return Err(orc_base::Error::unsupported(format!(
+            "volume {name} is claim {}: use tar in a container that mounts it, or a VolumeSnapshot",
+            copy.claim
+        )));
+    }
     let best = copies
         .iter()
         .filter(|copy| copy.state <= VolumeState::Available);

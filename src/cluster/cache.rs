@@ -21,7 +21,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{
+    CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
+};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_base::{Context, Error, Result, Time};
@@ -111,6 +113,10 @@ pub struct Cache {
     pub claims: Table<PersistentVolumeClaim>,
     pub stateful_sets: Table<StatefulSet>,
     pub storage_classes: Table<StorageClass>,
+    pub csi_drivers: Table<CSIDriver>,
+    pub csi_nodes: Table<CSINode>,
+    pub storage_capacities: Table<CSIStorageCapacity>,
+    pub attachments: Table<VolumeAttachment>,
     pub cluster_roles: Table<ClusterRole>,
     pub cron_jobs: Table<CronJob>,
     pub disruption_budgets: Table<PodDisruptionBudget>,
@@ -308,6 +314,14 @@ impl Cache {
             put(&mut self.stateful_sets, target, object)
         } else if kind == Kind::of::<StorageClass>() {
             put(&mut self.storage_classes, target, object)
+        } else if kind == Kind::of::<CSIDriver>() {
+            put(&mut self.csi_drivers, target, object)
+        } else if kind == Kind::of::<CSINode>() {
+            put(&mut self.csi_nodes, target, object)
+        } else if kind == Kind::of::<CSIStorageCapacity>() {
+            put(&mut self.storage_capacities, target, object)
+        } else if kind == Kind::of::<VolumeAttachment>() {
+            put(&mut self.attachments, target, object)
         } else if kind == Kind::of::<ClusterRole>() {
             put(&mut self.cluster_roles, target, object)
         } else if kind == Kind::of::<CronJob>() {

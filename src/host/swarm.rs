@@ -19,6 +19,7 @@ use crate::network::{Network, NetworkSpec};
 use crate::stream::{Bytes, LogOptions, Stream};
 
 pub mod autoscale;
+pub mod claims;
 mod nodes;
 mod service;
 pub mod slot_volumes;

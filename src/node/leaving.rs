@@ -46,17 +46,39 @@ pub(crate) async fn pod_containers(host: &dyn Host) -> Result<Vec<Container>> {
 }
 
 async fn remove_pods(host: &dyn Host) -> Result<()> {
-    for container in pod_containers(host).await? {
+    // CSI drivers run as pods, and have to outlive the pods that use their volumes.
+    let mut published = host.list_known_volumes().await?;
+    published.retain(|volume| volume.driver == orc_host::volume::csi::DRIVER);
+    let (users, others) = pod_containers(host)
+        .await?
+        .into_iter()
+        .partition(|container| {
+            published.iter().any(|volume| {
+                volume.labels.get(POD_UID_LABEL) == container.spec.labels.get(POD_UID_LABEL)
+            })
+        });
+    remove_containers(host, users).await?;
+    for volume in published {
+        if let Err(error) = host.remove_volume(&volume.name, true).await {
+            tracing::warn!(%error, "cannot unpublish volume {}", volume.name);
+        }
+    }
+    remove_containers(host, others).await?;
+    for sandbox in host.list_sandboxes().await? {
+        if sandbox.spec.labels.contains_key(POD_UID_LABEL) {
+            host.remove_sandbox(&sandbox.id).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn remove_containers(host: &dyn Host, containers: Vec<Container>) -> Result<()> {
+    for container in containers {
         let options = RemoveOptions {
             force: true,
             volumes: !orc_cluster::agent::keeps_volumes(&container),
         };
         host.remove_container(&container.id, options).await?;
-    }
-    for sandbox in host.list_sandboxes().await? {
-        if sandbox.spec.labels.contains_key(POD_UID_LABEL) {
-            host.remove_sandbox(&sandbox.id).await?;
-        }
     }
     Ok(())
 }

@@ -18,7 +18,12 @@ fn transcript(name: &str) -> String {
 fn run_transcript(lab: &Lab, target: &str, name: &str) {
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", crate::REPOSITORY).env("TARGET", target);
-    let preludes = ["backup_prelude", "handover_prelude", "standby_prelude"];
+    let preludes = [
+        "backup_prelude",
+        "csi_prelude",
+        "handover_prelude",
+        "standby_prelude",
+    ];
     let common = preludes
         .into_iter()
         .find(|prelude| prelude.split('_').next() == name.split('_').next());
@@ -170,6 +175,17 @@ mod data_loss {
     #[ignore = "slow: `make backups`"]
     fn standby_faults() {
         cluster("standby_faults");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups`"]
+    fn csi_faults() {
+        cluster("csi_faults");
+    }
+
+    #[test]
+    fn csi_pods() {
+        cluster("csi_pods");
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub(crate) enum NodeCondition {
     },
     /// The node holds the data of a local PersistentVolume.
     HoldsVolume { volume: String, node: String },
+    /// The VolumeAttachment is not for another node.
+    OwnsAttachment { name: String, node: String },
     /// A pod on the node uses the object.
     UsesObject {
         /// `secrets`, `configmaps`, `persistentvolumeclaims` or `serviceaccounts`.

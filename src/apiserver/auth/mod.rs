@@ -12,6 +12,7 @@ pub mod jwt;
 pub(crate) mod abac;
 pub(crate) mod default_roles;
 pub(crate) mod node;
+pub(crate) mod node_storage;
 pub(crate) mod oidc;
 pub(crate) mod policy_rule;
 pub(crate) mod rbac;

@@ -71,6 +71,19 @@ pub(crate) fn decide(node: &str, attributes: &Attributes) -> Decision {
                 node: node.to_owned(),
             })
         }
+        ("", "persistentvolumeclaims", "status") if attributes.verb == "patch" => {
+            require_used_on_node(node, attributes)
+        }
+        ("storage.k8s.io", "csidrivers", "") => allow_if(is_read),
+        ("storage.k8s.io", "csinodes", "") => allow_if(
+            attributes.verb == "create" || is_own && (attributes.verb == "get" || is_write),
+        ),
+        ("storage.k8s.io", "volumeattachments", "") if attributes.verb == "get" => {
+            Decision::AllowIf(NodeCondition::OwnsAttachment {
+                name: attributes.name.clone(),
+                node: node.to_owned(),
+            })
+        }
         ("", "serviceaccounts", "token") if attributes.verb == "create" => {
             require_used_on_node(node, attributes)
         }
@@ -138,10 +151,28 @@ pub(crate) fn uses(pod: &Object, node: &str, resource: &str, name: &str) -> bool
     match resource {
         "serviceaccounts" => spec.get("serviceAccountName").and_then(Value::as_str) == Some(name),
         "secrets" => {
-            let keys = ["secretRef", "secretKeyRef", "imagePullSecrets", "secret"];
+            let keys = [
+                "secretRef",
+                "secretKeyRef",
+                "imagePullSecrets",
+                "secret",
+                "nodePublishSecretRef",
+            ];
             references(spec, &keys, "secretName", name)
         }
-        "persistentvolumeclaims" => references(spec, &["persistentVolumeClaim"], "claimName", name),
+        "persistentvolumeclaims" => {
+            let is_ephemeral = |volume: &Value| {
+                volume["ephemeral"].is_object()
+                    && name
+                        == format!(
+                            "{}-{}",
+                            pod.name(),
+                            volume["name"].as_str().unwrap_or_default()
+                        )
+            };
+            references(spec, &["persistentVolumeClaim"], "claimName", name)
+                || pod.list(&["spec", "volumes"]).iter().any(is_ephemeral)
+        }
         "configmaps" => references(
             spec,
             &["configMapRef", "configMapKeyRef", "configMap"],

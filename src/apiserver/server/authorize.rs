@@ -3,10 +3,12 @@
 
 use crate::auth::decision::{Attributes, Decision, NodeCondition};
 use crate::auth::rbac::Policy;
-use crate::auth::{node, rules};
+use crate::auth::{node, node_storage, rules};
 use crate::local::LocalObjects;
 use orc_kube::Object;
-use orc_kube::kinds::{LEASE, NODE, PERSISTENT_VOLUME, POD};
+use orc_kube::kinds::{
+    CSI_NODE, LEASE, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT,
+};
 use orc_kube::node_keys::WIREGUARD_KEY;
 use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
@@ -74,6 +76,13 @@ async fn condition_holds(objects: &dyn Objects, condition: &NodeCondition) -> Re
                 Err(status) => Err(status),
             }
         }
+        NodeCondition::OwnsAttachment { name, node } => match objects
+            .get(&Target::new(&VOLUME_ATTACHMENT, "", name), "")
+            .await
+        {
+            Err(status) if status.reason() == Reason::NotFound => Ok(true),
+            found => Ok(found?.text(&["spec", "nodeName"]) == node),
+        },
         NodeCondition::UsesObject {
             resource,
             namespace,
@@ -88,7 +97,9 @@ async fn condition_holds(objects: &dyn Objects, condition: &NodeCondition) -> Re
                 .list(&Scope::namespaced(&POD, namespace), &options)
                 .await?;
             let uses = |pod| node::uses(pod, node, resource, name);
-            Ok(pods.items.iter().any(uses))
+            Ok(pods.items.iter().any(uses)
+                || resource == "secrets"
+                    && node_storage::needs_secret(objects, node, namespace, name).await?)
         }
     }
 }
@@ -116,6 +127,20 @@ pub(super) async fn check_write(
     {
         return node::check_mirror_pod(node_name, pod)
             .map_err(|reason| forbidden(attributes, reason));
+    }
+    if target.kind == &PERSISTENT_VOLUME_CLAIM
+        && !matches!(write, NodeWrite::Patch(patch) if node_storage::reports_expansion(patch))
+    {
+        return Err(forbidden(
+            attributes,
+            "a node may only report the expansion of a claim",
+        ));
+    }
+    if target.kind == &CSI_NODE && target.name != node_name {
+        return Err(forbidden(
+            attributes,
+            "a node may only modify its own CSINode",
+        ));
     }
     let is_own_kind = target.kind == &NODE || target.kind == &LEASE;
     if is_own_kind && target.name != node_name {
@@ -165,5 +190,6 @@ pub(super) async fn check_write(
             .await?;
         node::check_own_key(next, &nodes.items).map_err(|reason| forbidden(attributes, &reason))?;
     }
-    node::check_own_node(current.as_ref(), next).map_err(|reason| forbidden(attributes, &reason))
+    let next = node_storage::without_new_topology(objects, current.as_ref(), next).await?;
+    node::check_own_node(current.as_ref(), &next).map_err(|reason| forbidden(attributes, &reason))
 }

@@ -34,6 +34,7 @@ fn is_derived(object: &Object, all: &[Object]) -> bool {
         _ if object.is_being_deleted() => true,
         "PersistentVolumeClaim" => {
             object.text(&["spec", "storageClassName"]) == orc_kube::volume_keys::SERVICE_VOLUMES
+                || object.controller().is_some_and(|owner| owner.kind == "Pod")
         }
         // An operator would generate another password than the restored data has.
         "Secret" => object.text(&["type"]) == "kubernetes.io/service-account-token",

@@ -42,7 +42,8 @@ pub(super) fn item(volume: Volume, node: &str, per_node: bool) -> Option<Item> {
 
 /// The copies that services use.
 pub(super) async fn current_copies(daemon: &Daemon) -> Result<Vec<ClusterVolume>> {
-    let all = daemon.membership.volumes().await?.cluster_volumes().await?;
+    let mut all = daemon.membership.volumes().await?.cluster_volumes().await?;
+    all.retain(|copy| !copy.has_storage_class());
     let by_name = all.chunk_by(|a, b| a.name == b.name).flat_map(|copies| {
         let is_used = copies
             .iter()

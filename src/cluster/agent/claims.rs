@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
-use k8s_openapi::api::core::v1::Volume;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Volume};
 use orc_base::{Error, Kind, Result};
 use orc_host::volume::VolumeContent;
 use orc_kube::kinds::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
@@ -22,17 +22,28 @@ use crate::agent::desired::DesiredPod;
 use crate::agent::shared::Shared;
 use crate::agent::translate::volumes::{self, Backing};
 use crate::object::ResourceExt;
+use crate::volume::claims;
 use crate::volume::record::RESTORED;
 
 /// How long to wait after a failed watch or deletion.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// Resolves a claim to the storage behind it. A local volume is created on first use, and never recreated.
-pub(super) async fn prepare(deps: &AgentDeps, desired: &DesiredPod, name: &str) -> Result<Backing> {
-    let target = Target::new(&PERSISTENT_VOLUME_CLAIM, desired.pod.namespace(), name);
-    let claim = deps.objects.get(&target, "").await?;
+/// Reads the claim of a pod's volume, and the PersistentVolume that is bound to it.
+pub(super) async fn read(
+    deps: &AgentDeps,
+    desired: &DesiredPod,
+    source: &Volume,
+) -> Result<(PersistentVolumeClaim, Object)> {
+    let name = claims::claim_name(&desired.pod, source).unwrap_or_default();
+    let target = Target::new(&PERSISTENT_VOLUME_CLAIM, desired.pod.namespace(), &name);
+    let claim: PersistentVolumeClaim = deps.objects.get(&target, "").await?.to()?;
+    if !claims::may_use(&desired.pod, source, &claim) {
+        return Err(Error::conflict(format!(
+            "persistentvolumeclaim {name:?} was not created for this pod"
+        )));
+    }
     let unbound = || Error::conflict(format!("persistentvolumeclaim {name:?} is not bound"));
-    let bound = Some(claim.text(&["spec", "volumeName"])).filter(|name| !name.is_empty());
+    let bound = claims::volume_name(&claim);
     let volume = deps
         .objects
         .get(
@@ -44,8 +55,17 @@ pub(super) async fn prepare(deps: &AgentDeps, desired: &DesiredPod, name: &str) 
     if volume.text(&["spec", "claimRef", "uid"]) != claim.uid() {
         return Err(unbound());
     }
-    if let Some(handle) = local_handle(&volume) {
-        create(deps, desired, &volume, handle).await?;
+    Ok((claim, volume))
+}
+
+/// The storage behind a volume without a CSI driver. A local volume is created on first use, and never recreated.
+pub(super) async fn prepare(
+    deps: &AgentDeps,
+    desired: &DesiredPod,
+    volume: &Object,
+) -> Result<Backing> {
+    if let Some(handle) = local_handle(volume) {
+        create(deps, desired, volume, handle).await?;
         return Ok(Backing::Persistent(handle.to_owned()));
     }
     let path = volume.text(&["spec", "local", "path"]).to_owned();
@@ -58,7 +78,7 @@ pub(super) async fn prepare(deps: &AgentDeps, desired: &DesiredPod, name: &str) 
     let source = |kind| volume.at(&["spec", kind]);
     if source("hostPath").or(source("nfs")).is_none() {
         return Err(Error::unsupported(format!(
-            "persistentvolume {:?} has an unsupported type: use hostPath, local, nfs or a local storage class",
+            "persistentvolume {:?} has an unsupported type: use csi, hostPath, local, nfs or a local storage class",
             volume.name()
         )));
     }

@@ -11,6 +11,7 @@ use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::Stream;
+use orc_host::volume::csi;
 use tokio::sync::Notify;
 
 use crate::agent::attempt::{Attempt, LIFECYCLE_EVENTS};
@@ -37,7 +38,9 @@ pub(crate) async fn observe(host: &dyn Host) -> Result<BTreeMap<String, Observed
     }
     for volume in host.list_known_volumes().await? {
         if let Some(uid) = volume.labels.get(naming::UID) {
-            pods.entry(uid.clone()).or_default().has_volumes = true;
+            let pod = pods.entry(uid.clone()).or_default();
+            pod.has_volumes = true;
+            pod.has_csi_volumes |= volume.driver == csi::DRIVER;
         }
     }
     Ok(pods)
@@ -105,10 +108,14 @@ fn dispatch(event: &Event, pods: &PodWorkers, node_changed: &Notify) {
                 pods.send_if_present(uid, |inbox| inbox.mark_changed(&event.id));
             }
         }
-        // Per-pod volumes are not part of the node's status.
+        // Of the per-pod volumes, only those of CSI drivers are part of the node's status.
         Subject::Volume
             if matches!(event.action.as_str(), "create" | "destroy")
-                && !event.id.starts_with("k8s_") =>
+                && (!event.id.starts_with("k8s_")
+                    || event
+                        .attributes
+                        .get("driver")
+                        .is_some_and(|driver| driver == csi::DRIVER)) =>
         {
             node_changed.notify_one();
         }

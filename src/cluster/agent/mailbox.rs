@@ -15,6 +15,7 @@ pub(crate) struct ObservedPod {
     pub(crate) sandbox: Option<Sandbox>,
     pub(crate) attempts: Vec<Attempt>,
     pub(crate) has_volumes: bool,
+    pub(crate) has_csi_volumes: bool,
 }
 
 /// The updates that the worker has not processed yet.

@@ -41,6 +41,8 @@ pub(crate) struct PodState {
     /// The pod's engine containers, by ID.
     pub(crate) attempts: BTreeMap<String, Attempt>,
     pub(crate) has_volumes: bool,
+    /// CSI volumes may be published. Unlike the others, they are released when the pod completes.
+    pub(crate) has_csi_volumes: bool,
     pub(crate) transient: TransientState,
 }
 

@@ -74,6 +74,7 @@ impl Agent {
             "reclaim",
             node::reclaim::run(shared.clone(), changed.clone()),
         );
+        tasks.spawn("CSI drivers", node::csi::run(shared.clone()));
         let pods = Arc::new(PodWorkers::new(shared.clone()));
         tasks.spawn(
             "disk limits",

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
 use orc_host::system::Info;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
 use crate::agent::config::AgentDeps;
@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) static_pods: StaticPods,
     /// The last measurement of the host.
     pub(crate) host_info: watch::Sender<Info>,
+    /// Signals that a pod has mounted the kubelet's directory, so that a CSI driver may register.
+    pub(crate) kubelet_dir_used: Notify,
     held_pressure: Mutex<BTreeMap<Resource, Option<Instant>>>,
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
@@ -54,6 +56,7 @@ impl Shared {
             create_permits: Semaphore::new(deps.settings.max_concurrent_creates.max(1)),
             static_pods: StaticPods::default(),
             host_info: watch::Sender::new(Info::default()),
+            kubelet_dir_used: Notify::new(),
             held_pressure: Mutex::default(),
             services: Mutex::default(),
             capacity: Mutex::default(),

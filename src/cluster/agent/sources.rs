@@ -26,7 +26,7 @@ pub(crate) async fn read(
     Ok(try_join_all(reads).await?.into_iter().collect())
 }
 
-async fn read_one(
+pub(crate) async fn read_one(
     objects: &dyn Objects,
     namespace: &str,
     source_kind: SourceKind,

@@ -18,6 +18,7 @@ use crate::agent::naming::AttemptMeta;
 use crate::agent::pod_state::{Backoff, InFlight, OperationKey, PodState};
 use crate::agent::probe::schedule::ProbeState;
 use crate::agent::restart::{self, RestartDecision};
+use crate::agent::translate::volumes;
 use crate::object::ResourceExt as _;
 
 /// Initial and maximum backoff after a failed image pull, as in the kubelet.
@@ -51,6 +52,12 @@ impl PodState {
                 }
                 InFlight::Active
             }
+            Operation::SyncVolumes => {
+                self.has_csi_volumes |= self.desired_pod().is_some_and(|desired| {
+                    volumes::mounted_volumes(desired).any(volumes::is_external)
+                });
+                InFlight::Active
+            }
             _ => InFlight::Active,
         };
         self.transient.in_flight.insert(operation.key(), in_flight);
@@ -77,6 +84,7 @@ impl PodState {
                     .err()
             }
             (Some(Outcome::SandboxRemoved(Ok(()))), _) => {
+                self.has_csi_volumes = false;
                 self.sandbox = None;
                 None
             }
@@ -112,6 +120,7 @@ impl PodState {
                 self.sandbox = None;
                 self.attempts.clear();
                 self.has_volumes = false;
+                self.has_csi_volumes = false;
                 None
             }
             (Some(Outcome::Deleted(Ok(_))), _) => {

@@ -119,6 +119,7 @@ impl Worker {
         if let Some(observed) = inbox.observed {
             self.state.sandbox = observed.sandbox;
             self.state.has_volumes = observed.has_volumes;
+            self.state.has_csi_volumes = observed.has_csi_volumes;
             for attempt in observed.attempts {
                 self.state.observe(attempt, now);
             }

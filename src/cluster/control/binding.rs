@@ -19,12 +19,13 @@ use crate::control::{Controller, pods};
 use crate::object::ResourceExt;
 use crate::operation::{Action, Decision, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
-use crate::volume::claims::{self, is_bound, is_reserved_for};
+use crate::volume::claims::{self, SELECTED_NODE, is_bound, is_reserved_for};
+use crate::volume::csi;
 use crate::volume::record::affinity_by_name;
 
 /// The annotations that external provisioners wait for.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
-const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+const BETA_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
 
 /// Reconciles both claims and volumes.
 #[derive(Debug, Default)]
@@ -68,9 +69,9 @@ impl Controller for PersistentVolumeController {
                 .claims
                 .in_namespace(namespace)
                 .filter(|claim| claim.is_terminating());
-            let names = used.chain(terminating.map(|claim| claim.name()));
+            let names = used.chain(terminating.map(|claim| claim.name().into()));
             names
-                .map(|name| Ref::new::<PersistentVolumeClaim>(namespace, name))
+                .map(|name| Ref::new::<PersistentVolumeClaim>(namespace, &name))
                 .collect()
         } else if *kind == Kind::of::<PersistentVolumeClaim>() {
             [
@@ -166,8 +167,15 @@ fn operation(actions: Vec<Action>, cause: &str) -> Operation {
 fn sync_claim(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
     let object_ref = claim_ref(claim);
     if claim.is_terminating() {
+        // A pod that is deleted in the foreground waits for the claims that it owns.
+        let is_shut_down = |pod: &Pod| {
+            pod.meta().deletion_grace_period_seconds == Some(0)
+                && claim
+                    .controller()
+                    .is_some_and(|owner| owner.uid == pod.uid())
+        };
         let is_free =
-            claim.has_finalizer(PVC_PROTECTION) && claims::users(cache, claim).next().is_none();
+            claim.has_finalizer(PVC_PROTECTION) && claims::users(cache, claim).all(is_shut_down);
         return is_free.then(|| {
             operation(
                 vec![without_finalizer(object_ref, claim, PVC_PROTECTION)],
@@ -202,8 +210,12 @@ fn sync_claim(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation>
         });
     };
     let spec = volume.spec.as_ref()?;
-    let status =
-        json!({ "phase": "Bound", "accessModes": spec.access_modes, "capacity": spec.capacity });
+    let mut status = json!({ "phase": "Bound", "accessModes": spec.access_modes });
+    // After that, the resizer and the node report when a change has taken effect.
+    if !is_bound(claim) || csi::source(volume).is_none() {
+        status["capacity"] = json!(spec.capacity);
+        status["currentVolumeAttributesClassName"] = json!(spec.volume_attributes_class_name);
+    }
     if let Some(status) = diff_patch(&claim.status, status) {
         return Some(operation(
             vec![Action::status(object_ref, claim, status)],
@@ -226,6 +238,9 @@ fn sync_claim(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation>
 fn bind(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
     let (object_ref, class) = (claim_ref(claim), claims::class(cache, claim));
     let node = claims::users(cache, claim).find_map(|pod| cache.nodes.get("", pods::node(pod)?));
+    let node = node
+        .map(|node| &**node)
+        .or_else(|| claims::selected_node(cache, claim));
     let is_named = claims::volume_name(claim).is_some();
     let awaits_consumer = class.is_some_and(claims::waits_for_pod) && node.is_none() && !is_named;
     let usable = |volume: &&PersistentVolume| {
@@ -268,8 +283,7 @@ fn bind(cache: &Cache, claim: &PersistentVolumeClaim) -> Option<Operation> {
     }
     let class = class?;
     if class.provisioner != LOCAL_PROVISIONER {
-        let annotations =
-            json!({ PROVISIONER: class.provisioner, SELECTED_NODE: node.map(|node| node.name()) });
+        let annotations = json!({ PROVISIONER: class.provisioner, BETA_PROVISIONER: class.provisioner, SELECTED_NODE: node.map(ResourceExt::name) });
         let patch =
             json!({ "metadata": { "annotations": diff_patch(claim.annotations(), annotations)? } });
         return Some(operation(

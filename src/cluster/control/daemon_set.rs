@@ -11,6 +11,8 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use orc_base::Time;
+use orc_swarm::keys::DRAINED;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use crate::cache::{Cache, Change};
@@ -424,7 +426,7 @@ fn node_eligibility(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
         return (false, false);
     }
     let mut tolerations = pod.tolerations.clone().unwrap_or_default();
-    tolerations.extend(daemon_tolerations());
+    tolerations.extend(daemon_tolerations(pod));
     let has_untolerated = |effect: &str| {
         let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
         let mut taints = taints.into_iter().flatten().filter(|t| t.effect == effect);
@@ -438,9 +440,17 @@ fn node_eligibility(spec: &DaemonSetSpec, node: &Node) -> (bool, bool) {
     (may_stay && !has_untolerated("NoSchedule"), may_stay)
 }
 
-fn daemon_tolerations() -> impl Iterator<Item = Toleration> {
+fn daemon_tolerations(pod: &PodSpec) -> impl Iterator<Item = Toleration> {
+    // A drained node needs its CSI drivers to unmount the volumes of the pods that leave.
+    let mut host_paths = pod
+        .volumes
+        .iter()
+        .flatten()
+        .flat_map(|volume| &volume.host_path);
+    let is_plugin = host_paths.any(|source| source.path.starts_with("/var/lib/kubelet/plugins"));
     TOLERATED_TAINTS
         .into_iter()
+        .chain(is_plugin.then_some((DRAINED, "NoExecute")))
         .map(|(key, effect)| Toleration {
             key: Some(key.to_owned()),
             operator: Some("Exists".to_owned()),
@@ -462,9 +472,10 @@ fn pin_to_node(spec: &mut Value, node: &str) {
         }
         None => *terms = json!([{ "matchFields": [field] }]),
     }
-    let defaults: Vec<Value> = daemon_tolerations()
-        .map(|toleration| json!(toleration))
-        .collect();
+    let defaults: Vec<Value> =
+        daemon_tolerations(&PodSpec::deserialize(&*spec).unwrap_or_default())
+            .map(|toleration| json!(toleration))
+            .collect();
     match spec["tolerations"].as_array_mut() {
         Some(all) => {
             for toleration in defaults {

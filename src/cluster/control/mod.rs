@@ -4,6 +4,7 @@
 //! it may be called at any time, repeatedly, or by another process after a crash. The driver decides when to
 //! call it.
 
+pub mod attachment;
 pub mod autoscaled;
 pub mod binding;
 pub mod conditions;
@@ -19,6 +20,7 @@ pub mod load_balancer;
 pub mod mirroring;
 pub mod namespace;
 pub mod node;
+pub mod pod_claims;
 pub mod pod_gc;
 pub mod policy_peers;
 pub mod relocation;

@@ -137,10 +137,17 @@ fn orphan_reason(cache: &Cache, pod: &Pod) -> Option<String> {
     let Some(node) = cache.nodes.get("", name) else {
         return Some(format!("node {name} no longer exists"));
     };
-    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_ref());
-    let mut taints = taints.into_iter().flatten();
-    let is_out_of_service = taints.any(|taint| taint.key == OUT_OF_SERVICE);
-    (is_out_of_service && pod.is_terminating()).then(|| format!("node {name} is out of service"))
+    (is_out_of_service(node) && pod.is_terminating())
+        .then(|| format!("node {name} is out of service"))
+}
+
+/// Whether an administrator has confirmed that the node is off.
+pub(super) fn is_out_of_service(node: &Node) -> bool {
+    node.spec
+        .iter()
+        .flat_map(|spec| &spec.taints)
+        .flatten()
+        .any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 fn force_delete(pod: &Pod, cause: &str, decision: &mut Decision) {

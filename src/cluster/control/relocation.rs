@@ -207,7 +207,7 @@ impl Replicas<'_> {
             .all()
             .any(|node| is_better(node.name()) && is_node_ready(node))
             && self.is_stable(decision)
-            && mounts::pod_volumes(self.cache, pod).is_empty()
+            && !mounts::has_data(self.cache, pod)
             && handles_drain(self.cache, pod);
         let spec = is_due
             .then(|| service(self.cache, self.set))?
@@ -247,7 +247,7 @@ impl Replicas<'_> {
     }
 
     fn replace(&self, pod: &Pod, start_first: bool) -> Action {
-        if start_first && mounts::pod_volumes(self.cache, pod).is_empty() {
+        if start_first && !mounts::has_data(self.cache, pod) {
             set_relocating(pod, Some(self.now))
         } else {
             evict(pod)

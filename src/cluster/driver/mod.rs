@@ -27,6 +27,7 @@ use tracing::Instrument as _;
 
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
+use crate::control::attachment::AttachmentController;
 use crate::control::autoscaled::AutoscaleLabelController;
 use crate::control::binding::PersistentVolumeController;
 use crate::control::crd::CrdFinalizer;
@@ -40,6 +41,7 @@ use crate::control::load_balancer::LoadBalancerController;
 use crate::control::mirroring::MirroringController;
 use crate::control::namespace::NamespaceController;
 use crate::control::node::NodeController;
+use crate::control::pod_claims::PodClaimsController;
 use crate::control::pod_gc::PodGc;
 use crate::control::policy_peers::PolicyPeersController;
 use crate::control::relocation::RelocationController;
@@ -523,6 +525,8 @@ fn controllers(settings: &Settings) -> Vec<Box<dyn Controller>> {
         // First, so that a failover sees the volumes that it adopts.
         Box::new(VolumeController),
         Box::new(PersistentVolumeController),
+        Box::new(PodClaimsController),
+        Box::new(AttachmentController),
         Box::new(settings.nodes.clone()),
         Box::new(EndpointsController),
         Box::new(DeploymentController),

@@ -22,7 +22,7 @@ use crate::object::ResourceExt;
 use crate::operation::{Action, EventSpec, Operation};
 use crate::reference::{Kind, Ref};
 use crate::sched::{Assignments, PodInfo, decide, preempt};
-use crate::volume::{claims, placement};
+use crate::volume::{claim_placement, claims, placement};
 
 pub(crate) const SCHEDULER_NAME: &str = "default-scheduler";
 /// The maximum number of pods scheduled in one batch.
@@ -205,13 +205,26 @@ impl SchedulingQueue {
             };
             match placement.outcome {
                 Ok(chosen) => {
+                    let pod = cache.pods.get(&pod_info.namespace, &pod_info.name);
+                    let actions =
+                        pod.map(|pod| claim_placement::select_node(cache, pod, &chosen.node));
+                    if let Some(actions) = actions.filter(|actions| !actions.is_empty()) {
+                        // The pod keeps its room on the node until it is scheduled again.
+                        self.pending
+                            .insert(target, (now.plus(UNSCHEDULABLE_RETRY), true));
+                        result.updates.push(Operation {
+                            actions,
+                            cause: format!("pod {} fits on the node", pod_info.name),
+                            event: None,
+                        });
+                        continue;
+                    }
                     self.pending.remove(&target);
                     let text = format!(
                         "Successfully assigned {} to {}",
                         pod_info.namespaced_name(),
                         chosen.node
                     );
-                    let pod = cache.pods.get(&pod_info.namespace, &pod_info.name);
                     let volumes = pod.map(|pod| placement::bind(cache, pod, &chosen.node));
                     let event = Some(event(false, "Scheduled", text));
                     let mut actions = vec![Action::Bind {

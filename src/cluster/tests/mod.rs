@@ -2,6 +2,7 @@
 
 mod agent;
 mod cron_job;
+mod csi;
 mod daemon_set;
 mod deployment;
 mod job;

@@ -18,7 +18,9 @@ use k8s_openapi::api::core::v1::{
     ReplicationController, Service, ServiceAccount,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{
+    CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment,
+};
 use orc_base::Time;
 use serde_json::{Value, json};
 
@@ -29,7 +31,7 @@ use crate::reference::{Kind, Ref};
 /// The current time in every test.
 pub(super) const NOW: &str = "2026-01-01T00:10:00Z";
 
-const KINDS: [(&str, Kind, bool); 20] = [
+const KINDS: [(&str, Kind, bool); 24] = [
     ("ns", kind_of::<Namespace>(), false),
     ("node", kind_of::<Node>(), false),
     ("pod", kind_of::<Pod>(), true),
@@ -41,6 +43,10 @@ const KINDS: [(&str, Kind, bool); 20] = [
     ("pv", kind_of::<PersistentVolume>(), false),
     ("pvc", kind_of::<PersistentVolumeClaim>(), true),
     ("sc", kind_of::<StorageClass>(), false),
+    ("csidriver", kind_of::<CSIDriver>(), false),
+    ("csinode", kind_of::<CSINode>(), false),
+    ("capacity", kind_of::<CSIStorageCapacity>(), true),
+    ("va", kind_of::<VolumeAttachment>(), false),
     ("rev", kind_of::<ControllerRevision>(), true),
     ("job", kind_of::<Job>(), true),
     ("cj", kind_of::<CronJob>(), true),
@@ -179,6 +185,9 @@ fn set_field(object: &mut Value, short_kind: &str, token: &str) {
                 "tolerationSeconds": value.parse::<i64>().ok(),
             }),
         ),
+        Some(("", field)) => {
+            object[field] = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
+        }
         Some((part, path)) => {
             let value = serde_json::from_str(value).unwrap_or_else(|_| json!(value));
             let path =

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use orc_base::{Clock, Context, Error, Result};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
@@ -12,15 +12,18 @@ use orc_host::swarm::volumes::{
     ClusterVolume, ClusterVolumes, MoveEvent, PrepareRequest, PrepareResponse, VolumeState,
 };
 use orc_kube::Objects;
+use orc_kube::kinds::PERSISTENT_VOLUME_CLAIM;
 
 use crate::cache::Cache;
 use crate::control::pods;
 use crate::object::ResourceExt;
+use crate::operation::Action;
+use crate::reference::Ref;
 use crate::volume::mounts::{self, service_name};
 use crate::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
 use crate::volume::remote::{ClusterClient, Connect, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS};
 use crate::volume::standby_record::StandbyRecord;
-use crate::volume::{adopt, failover, moving, prepare, standby};
+use crate::volume::{adopt, claims, failover, moving, prepare, service_claims, standby};
 
 /// The cluster volume API.
 pub struct Volumes {
@@ -162,7 +165,7 @@ impl ClusterVolumes for Volumes {
                     .unwrap_or_default(),
             ),
         });
-        let mut copies: Vec<ClusterVolume> = copies.collect();
+        let mut copies: Vec<ClusterVolume> = copies.chain(service_claims::list(&cache)).collect();
         copies.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
         Ok(copies)
     }
@@ -184,9 +187,23 @@ impl ClusterVolumes for Volumes {
                 is_unused(cache, name)
             })
             .await?;
+        let delete_claim = |cache: &Cache, _| {
+            let claim = service_claims::find(cache, name);
+            let action = claim.map(|claim| {
+                Action::delete(
+                    Ref::new::<PersistentVolumeClaim>(claim.namespace(), claim.name()),
+                    claim,
+                )
+            });
+            Ok((Vec::from_iter(action), claim.is_some()))
+        };
+        let had_claim = self
+            .cluster
+            .transact(&[&PERSISTENT_VOLUME_CLAIM], delete_claim)
+            .await?;
         let cache = self.cluster.read(RECORD_KINDS).await?;
         let copies = VolumeRecord::copies_of(&cache, name);
-        if copies.is_empty() {
+        if copies.is_empty() && !had_claim {
             return Err(Error::not_found(format!(
                 "volume {name} not found in the cluster"
             )));
@@ -282,10 +299,12 @@ fn is_unused(cache: &Cache, volume: &str) -> Result<bool> {
         return Err(Error::conflict(format!("volume {volume} is being moved")));
     }
     let mut is_unused = true;
+    let claim_uid = service_claims::find(cache, volume).map(ResourceExt::uid);
     for pod in cache.pods.all() {
         if !mounts::pod_volumes(cache, pod)
             .iter()
             .any(|used| used.volume == volume)
+            && !claims::pod_claims(cache, pod).any(|claim| Some(claim.uid()) == claim_uid)
         {
             continue;
         }

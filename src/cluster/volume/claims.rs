@@ -1,18 +1,21 @@
-//! Determines which PersistentVolumes can satisfy a claim, and therefore which nodes can run its pods.
-//! Performs no I/O.
+//! Relates pods, claims, classes and volumes, and finds the volumes that can satisfy a claim. Performs no I/O.
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::StorageClass;
-use k8s_openapi::apimachinery::pkg::api::resource;
+use std::borrow::Cow;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
+use orc_kube::selector;
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
-use orc_kube::{Quantity, selector};
 
 use crate::cache::Cache;
 use crate::control::pods;
 use crate::object::ResourceExt;
 use crate::reference::Kind;
 use crate::sched::predicates::term_matches;
-use crate::sched::{CLAIM_PREFIX, PodInfo};
+use crate::volume::csi::bytes;
+
+/// The annotation that tells an external provisioner for which node a claim is. It removes it if that fails.
+pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Whether a change to an object of this kind can make a pod schedulable.
 pub(crate) fn is_storage(kind: Kind) -> bool {
@@ -20,17 +23,49 @@ pub(crate) fn is_storage(kind: Kind) -> bool {
         Kind::of::<PersistentVolume>(),
         Kind::of::<PersistentVolumeClaim>(),
         Kind::of::<StorageClass>(),
+        Kind::of::<CSIDriver>(),
+        Kind::of::<CSINode>(),
+        Kind::of::<CSIStorageCapacity>(),
     ]
     .contains(&kind)
 }
 
-/// The names of a pod's claims.
-pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = &str> {
-    let volumes = pod
-        .spec
-        .iter()
-        .flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|volume| Some(volume.persistent_volume_claim.as_ref()?.claim_name.as_str()))
+pub(crate) fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    pod.spec.iter().flat_map(|spec| &spec.volumes).flatten()
+}
+
+pub(crate) fn claim_name<'p>(pod: &Pod, volume: &'p Volume) -> Option<Cow<'p, str>> {
+    if volume.ephemeral.is_some() {
+        return Some(format!("{}-{}", pod.name(), volume.name).into());
+    }
+    Some(Cow::from(
+        &volume.persistent_volume_claim.as_ref()?.claim_name,
+    ))
+}
+
+pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
+    volumes(pod).filter_map(|volume| claim_name(pod, volume))
+}
+
+/// An ephemeral volume must not use another claim that happens to have its name.
+pub(crate) fn may_use(pod: &Pod, volume: &Volume, claim: &PersistentVolumeClaim) -> bool {
+    volume.ephemeral.is_none()
+        || claim
+            .controller()
+            .is_some_and(|owner| owner.uid == pod.uid())
+}
+
+/// Those of a pod's claims that exist.
+pub(crate) fn pod_claims<'c>(
+    cache: &'c Cache,
+    pod: &'c Pod,
+) -> impl Iterator<Item = &'c PersistentVolumeClaim> {
+    volumes(pod).filter_map(|volume| {
+        let claim = &**cache
+            .claims
+            .get(pod.namespace(), &claim_name(pod, volume)?)?;
+        may_use(pod, volume, claim).then_some(claim)
+    })
 }
 
 /// The scheduled pods that use a claim.
@@ -40,7 +75,11 @@ pub(crate) fn users<'w>(
 ) -> impl Iterator<Item = &'w Pod> {
     let pods = cache.pods.in_namespace(claim.namespace()).map(|pod| &**pod);
     pods.filter(|pod| {
-        pods::node(pod).is_some() && claim_names(pod).any(|name| name == claim.name())
+        pods::node(pod).is_some()
+            && volumes(pod).any(|volume| {
+                claim_name(pod, volume).is_some_and(|name| name == claim.name())
+                    && may_use(pod, volume, claim)
+            })
     })
 }
 
@@ -65,6 +104,33 @@ pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
         .volume_name
         .as_deref()
         .filter(|name| !name.is_empty())
+}
+
+pub(crate) fn bound_volume<'c>(
+    cache: &'c Cache,
+    claim: &PersistentVolumeClaim,
+) -> Option<&'c PersistentVolume> {
+    Some(cache.volumes.get("", volume_name(claim)?)?)
+}
+
+/// `None` for a local class, whose volume is created once the pod is bound.
+pub(crate) fn selected_node<'c>(
+    cache: &'c Cache,
+    claim: &PersistentVolumeClaim,
+) -> Option<&'c Node> {
+    let node = cache
+        .nodes
+        .get("", claim.annotations().get(SELECTED_NODE)?)?;
+    (class(cache, claim)?.provisioner != LOCAL_PROVISIONER).then_some(node)
+}
+
+pub(crate) fn requested_bytes(claim: &PersistentVolumeClaim) -> i64 {
+    bytes(
+        claim
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage")),
+    )
 }
 
 pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
@@ -132,11 +198,6 @@ pub(crate) fn is_reachable(volume: &PersistentVolume, node: &Node) -> bool {
     })
 }
 
-fn bytes(size: Option<&resource::Quantity>) -> i64 {
-    size.and_then(|size| size.0.parse().ok())
-        .map_or(0, Quantity::value)
-}
-
 /// The volumes that an unbound claim can bind to: one reserved for it first, then by increasing size.
 pub(crate) fn candidates<'w>(
     cache: &'w Cache,
@@ -145,11 +206,7 @@ pub(crate) fn candidates<'w>(
     let Some(claim_spec) = &claim.spec else {
         return Vec::new();
     };
-    let requests = claim_spec
-        .resources
-        .as_ref()
-        .and_then(|resources| resources.requests.as_ref());
-    let needed = bytes(requests.and_then(|requests| requests.get("storage")));
+    let needed = requested_bytes(claim);
     let rank = |volume: &'w PersistentVolume| {
         let spec = volume.spec.as_ref()?;
         let (is_reserved, size) = (
@@ -182,86 +239,4 @@ pub(crate) fn candidates<'w>(
         .collect();
     ranked.sort_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, volume)| volume).collect()
-}
-
-/// Restricts `pod_info` to the nodes that can serve the pod's claims, or returns the reason why the pod must
-/// wait.
-pub(crate) fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(), String> {
-    for name in claim_names(pod) {
-        let problem = |text: &str| format!("persistentvolumeclaim {name:?} {text}");
-        let claim = cache
-            .claims
-            .get(pod.namespace(), name)
-            .ok_or_else(|| problem("not found"))?;
-        if claim.is_terminating() {
-            return Err(problem("is being deleted"));
-        }
-        let other = users(cache, claim)
-            .find(|other| other.uid() != pod.uid() && !pods::is_terminated(other));
-        let mut modes = claim
-            .spec
-            .iter()
-            .flat_map(|spec| spec.access_modes.iter().flatten());
-        if let Some(other) = other.filter(|_| modes.any(|mode| mode == "ReadWriteOncePod")) {
-            return Err(problem(&format!(
-                "is ReadWriteOncePod and in use by pod {}",
-                other.name()
-            )));
-        }
-        let volumes = match class(cache, claim) {
-            _ if is_bound(claim) => Vec::from_iter(
-                volume_name(claim)
-                    .and_then(|name| cache.volumes.get("", name))
-                    .map(|item| &**item),
-            ),
-            Some(class)
-                if waits_for_pod(class) && other.is_none() && volume_name(claim).is_none() =>
-            {
-                let volumes = candidates(cache, claim);
-                if volumes.is_empty() && class.provisioner != "kubernetes.io/no-provisioner" {
-                    match unprovisionable_reason(claim)
-                        .filter(|_| class.provisioner == LOCAL_PROVISIONER)
-                    {
-                        Some(reason) => {
-                            return Err(problem(&format!("cannot be provisioned: {reason}")));
-                        }
-                        None => continue,
-                    }
-                }
-                volumes
-            }
-            _ => return Err(problem("is not bound")),
-        };
-        let nodes = cache
-            .nodes
-            .all()
-            .filter(|node| volumes.iter().any(|volume| is_reachable(volume, node)));
-        let nodes: Vec<String> = nodes.map(|node| node.name().to_owned()).collect();
-        if nodes.is_empty() {
-            return Err(problem(
-                "has no volume that a node of the cluster can reach",
-            ));
-        }
-        pod_info
-            .volumes
-            .push((format!("{CLAIM_PREFIX}{name}"), nodes));
-    }
-    Ok(())
-}
-
-/// The claims and volumes that scheduling this pod may consume. No other pod in the same batch may rely on
-/// them.
-pub(crate) fn contended_resources(cache: &Cache, pod: &Pod) -> Vec<String> {
-    let mut contended = Vec::new();
-    for claim in claim_names(pod).filter_map(|name| cache.claims.get(pod.namespace(), name)) {
-        contended.push(format!("claim {}", claim.uid()));
-        if !is_bound(claim) {
-            contended.extend(
-                candidates(cache, claim)
-                    .iter()
-                    .map(|volume| format!("volume {}", volume.uid())),
-            );
-        }
-    }
-    contended
 }

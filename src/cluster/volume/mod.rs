@@ -8,7 +8,9 @@
 
 pub(crate) mod adopt;
 mod api;
+pub(crate) mod claim_placement;
 pub(crate) mod claims;
+pub(crate) mod csi;
 mod failover;
 pub mod inventory;
 pub(crate) mod mounts;
@@ -18,6 +20,7 @@ pub(crate) mod prepare;
 pub(crate) mod record;
 mod remote;
 pub(crate) mod restore;
+pub(crate) mod service_claims;
 mod standby;
 mod standby_record;
 mod standby_sync;

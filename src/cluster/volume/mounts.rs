@@ -72,8 +72,7 @@ pub(crate) fn may_have_volumes(pod: &impl ResourceExt) -> bool {
 
 pub(crate) fn pod_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
     let mut uses = extras_volumes(cache, pod);
-    uses.extend(claims::claim_names(pod).filter_map(|name| {
-        let claim = cache.claims.get(pod.namespace(), name)?;
+    uses.extend(claims::pod_claims(cache, pod).filter_map(|claim| {
         let record = VolumeRecord::provisioned(cache, claims::volume_name(claim)?)?;
         claims::is_reserved_for(record.object, claim).then(|| VolumeUse {
             volume: record.volume.to_owned(),
@@ -85,23 +84,36 @@ pub(crate) fn pod_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
     uses
 }
 
-fn extras_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
-    if !may_have_volumes(pod) {
-        return Vec::new();
-    }
-    let Ok(Some(extras)) = Extras::from_annotations(pod.annotations()) else {
-        return Vec::new();
-    };
+fn extras(pod: &Pod) -> Option<(Answers, Vec<Mount>)> {
+    let extras = may_have_volumes(pod)
+        .then(|| Extras::from_annotations(pod.annotations()))?
+        .ok()??;
     let containers = std::iter::once(&extras).chain(&extras.sidecars);
-    let mounts: Vec<Mount> = containers
+    let mounts = containers
         .flat_map(|extras| extras.container.mounts.clone())
         .collect();
+    Some((extras.variables, mounts))
+}
+
+/// The mounts of a task that are not in its pod spec.
+pub(crate) fn extras_mounts(pod: &Pod) -> Vec<Mount> {
+    extras(pod).unwrap_or_default().1
+}
+
+fn extras_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
+    let Some((service_variables, mounts)) = extras(pod) else {
+        return Vec::new();
+    };
     let node = pods::node(pod);
     let mut values = variables::for_task(pod, node.unwrap_or_default());
     // Ignore task-specific variables: a volume named after its task is never reused.
     values.retain(|key, _| key == SLOT_VARIABLE || node.is_some() && key.starts_with(".Node."));
-    values.extend(extras.variables);
+    values.extend(service_variables);
     resolve(mounts.iter(), &values, sharing(cache, pod))
+}
+
+pub(crate) fn has_data(cache: &Cache, pod: &Pod) -> bool {
+    claims::claim_names(pod).next().is_some() || !pod_volumes(cache, pod).is_empty()
 }
 
 /// Whether a pod mounts per-slot anonymous volumes.

@@ -278,9 +278,8 @@ fn check_pod(cache: &Cache, pod: &Pod, target: &Node) -> Result<()> {
     if pod.controller().is_none() && pods::node(pod).is_some() {
         return reject("uses the volume, and no controller would recreate it: delete it first");
     }
-    for claim in claims::claim_names(pod).filter_map(|name| cache.claims.get(pod.namespace(), name))
-    {
-        let volume = claims::volume_name(claim).and_then(|name| cache.volumes.get("", name));
+    for claim in claims::pod_claims(cache, pod) {
+        let volume = claims::bound_volume(cache, claim);
         if volume.is_some_and(|volume| {
             VolumeRecord::read(volume).is_none() && !claims::is_reachable(volume, target)
         }) {

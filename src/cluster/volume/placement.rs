@@ -3,6 +3,8 @@
 //! A task runs only on a node that has its volumes. A volume that no node has is created where its first task
 //! is scheduled, and recorded in the transaction that binds the pod.
 
+use std::borrow::Cow;
+
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use orc_host::swarm::volumes::VolumeState;
 
@@ -12,17 +14,28 @@ use crate::object::ResourceExt;
 use crate::operation::Action;
 use crate::sched::PodInfo;
 use crate::sched::predicates::matches_node_affinity;
-use crate::volume::claims;
 use crate::volume::inventory::is_unconfirmed;
 use crate::volume::mounts::{self, Sharing, VolumeUse};
 use crate::volume::record::{self, MovePhase, NodeStatus, VolumeRecord};
 use crate::volume::restore::{describe_conflict, newer_copy};
+use crate::volume::{claim_placement, claims, service_claims};
 use orc_swarm::keys::SLOT;
 
 /// A pod's scheduling requirements including its volumes, or the reason why it must wait.
 pub(crate) fn pod_info_with_volumes(cache: &Cache, pod: &Pod) -> Result<PodInfo, String> {
     let mut pod_info = PodInfo::new(pod);
-    constrain(cache, pod, &mut pod_info).map(|()| pod_info)
+    // The replacement of a scheduled pod gets its own ephemeral volumes.
+    let mut pod = Cow::Borrowed(pod);
+    if pods::node(&pod).is_some() && claims::volumes(&pod).any(|volume| volume.ephemeral.is_some())
+    {
+        let volumes = pod
+            .to_mut()
+            .spec
+            .iter_mut()
+            .flat_map(|spec| &mut spec.volumes);
+        volumes.for_each(|volumes| volumes.retain(|volume| volume.ephemeral.is_none()));
+    }
+    constrain(cache, &pod, &mut pod_info).map(|()| pod_info)
 }
 
 /// Restricts `pod_info` to the nodes that hold the pod's volumes.
@@ -30,6 +43,9 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Res
     let Some(spec) = &pod.spec else {
         return Ok(());
     };
+    for mount in mounts::extras_mounts(pod) {
+        service_claims::check(cache, pod.namespace(), &mount).map_err(|error| error.to_string())?;
+    }
     for used in mounts::pod_volumes(cache, pod) {
         let copies = VolumeRecord::copies_of(cache, &used.volume);
         let mut moves = copies.iter().filter_map(|copy| copy.move_lease());
@@ -68,7 +84,12 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Res
             pod_info.volumes.push((used.volume, nodes));
         }
     }
-    claims::constrain(cache, pod, pod_info)
+    if let Some(node) = claim_predecessor(cache, pod) {
+        return Err(format!(
+            "waiting for the previous task to release its volumes on node {node}"
+        ));
+    }
+    claim_placement::constrain(cache, pod, pod_info)
 }
 
 /// A reachable node that has not reported its volumes since a restore.
@@ -97,11 +118,8 @@ fn stopping_predecessor<'w>(
         let is_sibling = mounts::service_name(other) == mounts::service_name(pod);
         // The pod from which the volume was adopted does not refer to it by name.
         let is_previous_owner = used.is_anonymous && is_sibling && !mounts::has_slot_volumes(other);
-        let is_same_slot = other.annotations().get(SLOT) == pod.annotations().get(SLOT);
-        // After a scale-down, a service's only task may have any slot.
-        let is_replaced = is_same_slot || desired_replicas(cache, other) == Some(0);
         is_previous_owner
-            || is_sibling && is_replaced && mounts::uses_volume(cache, other, &used.volume)
+            || replaces(cache, pod, other) && mounts::uses_volume(cache, other, &used.volume)
     };
     let reachable = sources
         .iter()
@@ -109,6 +127,30 @@ fn stopping_predecessor<'w>(
     let mut busy =
         reachable.filter(|copy| cache.pods_on(copy.node).any(|other| is_predecessor(other)));
     busy.next().map(|copy| copy.node)
+}
+
+/// The same for the claims of a task.
+fn claim_predecessor<'w>(cache: &'w Cache, pod: &'w Pod) -> Option<&'w str> {
+    let claims = claims::pod_claims(cache, pod).filter(|_| mounts::may_have_volumes(pod));
+    let others = claims.flat_map(|claim| claims::users(cache, claim));
+    others
+        .filter(|other| {
+            other.uid() != pod.uid() && is_stopping(cache, other) && replaces(cache, pod, other)
+        })
+        .filter_map(pods::node)
+        .find(|node| {
+            cache
+                .nodes
+                .get("", node)
+                .is_some_and(|node| NodeStatus::from_node(node).is_reachable())
+        })
+}
+
+fn replaces(cache: &Cache, pod: &Pod, other: &Pod) -> bool {
+    let is_same_slot = other.annotations().get(SLOT) == pod.annotations().get(SLOT);
+    // After a scale-down, a service's only task may have any slot.
+    mounts::service_name(other) == mounts::service_name(pod)
+        && (is_same_slot || desired_replicas(cache, other) == Some(0))
 }
 
 /// The desired replica count of a pod's ReplicaSet.
@@ -257,7 +299,7 @@ pub(crate) fn contended_volumes(cache: &Cache, pod: &Pod) -> Vec<String> {
         Sharing::Service | Sharing::Slot => !is_bound(&used.volume),
     });
     uses.map(|used| used.volume)
-        .chain(claims::contended_resources(cache, pod))
+        .chain(claim_placement::contended_resources(cache, pod))
         .collect()
 }
 

@@ -18,6 +18,7 @@ use crate::volume::inventory::{is_outdated, predates_0_3};
 use crate::volume::mounts::{self, Sharing, VolumeUse};
 use crate::volume::placement::{blocked_reason, sources, unconfirmed_node, unusable_reason};
 use crate::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
+use crate::volume::service_claims;
 use orc_swarm::id;
 use orc_swarm::lower::placement::affinity;
 
@@ -58,6 +59,9 @@ pub(crate) fn plan(
     } in &services
     {
         let name = &spec.name;
+        prepared
+            .warnings
+            .extend(service_claims::check_service(cache, spec)?);
         for used in uses.iter().filter(|used| used.sharing != Sharing::PerNode) {
             let conflict =
                 |reason: String| Error::conflict(reason).within(format!("service {name}"));

@@ -7,7 +7,7 @@ use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::volume::snapshot::NodeDaemon;
 use orc_kube::kinds::{
     DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD,
-    REPLICA_SET,
+    REPLICA_SET, STORAGE_CLASS,
 };
 use orc_kube::{ObjectKind, Objects};
 use tokio::time::Instant;
@@ -32,6 +32,7 @@ pub(super) const TASK_KINDS: &[&ObjectKind] = &[
     &DAEMON_SET,
     &JOB,
     &NAMESPACE,
+    &STORAGE_CLASS,
 ];
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);

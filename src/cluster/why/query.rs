@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Event;
 use orc_base::{Error, Result};
 use orc_kube::kinds::{
-    CORE_EVENT, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME,
-    PERSISTENT_VOLUME_CLAIM, POD, REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, STORAGE_CLASS,
+    CORE_EVENT, CSI_CAPACITY, CSI_DRIVER, CSI_NODE, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE,
+    PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, REPLICA_SET, REPLICATION_CONTROLLER,
+    STATEFUL_SET, STORAGE_CLASS,
 };
 use orc_kube::{ListOptions, ObjectKind, Objects, Scope};
 
@@ -16,7 +17,10 @@ use crate::why::explain::{explain_pods, without_pods};
 use crate::why::find::{NameQuery, find, workload};
 
 /// The kinds that affect scheduling. Kinds that contain secrets are not read.
-const KINDS_TO_READ: [&ObjectKind; 12] = [
+const KINDS_TO_READ: [&ObjectKind; 15] = [
+    &CSI_CAPACITY,
+    &CSI_DRIVER,
+    &CSI_NODE,
     &PERSISTENT_VOLUME,
     &NAMESPACE,
     &NODE,

@@ -13,7 +13,7 @@ use orc_host::swarm::autoscale::{self, Autoscale};
 use serde::de::{self, DeserializeOwned, Visitor};
 
 use crate::load::diagnostics::Diagnostics;
-use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings, STANDBY};
+use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings, STANDBY, STORAGE};
 use crate::model::schedule::ScheduleSettings;
 use crate::output::render::json;
 use crate::yaml::node::{Entry, FieldPath, Map, Node, Span};
@@ -24,7 +24,9 @@ const IDENTITY: &str = "x-orc-identity";
 const LINT: &str = "x-orc-lint";
 const ROUTE: &str = "x-orc-route";
 const SCHEDULE: &str = "x-orc-schedule";
-const KEYS: [&str; 7] = [AUTOSCALE, BACKUP, IDENTITY, LINT, ROUTE, SCHEDULE, STANDBY];
+const KEYS: [&str; 8] = [
+    AUTOSCALE, BACKUP, IDENTITY, LINT, ROUTE, SCHEDULE, STANDBY, STORAGE,
+];
 
 /// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
 pub(crate) fn unknown_key_warning(
@@ -38,7 +40,7 @@ pub(crate) fn unknown_key_warning(
                 parent.is_root() || parent.is_service() || parent.is_volume(),
                 "at the top level",
             ),
-            STANDBY => (
+            STANDBY | STORAGE => (
                 parent.is_volume(),
                 "under an entry of the top-level `volumes`",
             ),
@@ -148,15 +150,26 @@ impl Checker<'_> {
         self.check_value(volume, field_path, BACKUP, protection::is_backed_up)?;
         self.check_value(volume, field_path, STANDBY, protection::standby)?;
         let text = |key| volume.get(key).and_then(Node::text);
+        self.check_value(volume, field_path, STORAGE, protection::storage)?;
+        let is_plain = entries(volume.get("driver_opts")).next().is_none()
+            && text("driver").is_none_or(|driver| driver == "local")
+            && text("name").is_none_or(|name| !name.contains("{{"));
         if let Some(node) = value(volume, &[STANDBY])
-            && (entries(volume.get("driver_opts")).next().is_some()
-                || text("driver").is_some_and(|driver| driver != "local")
-                || text("name").is_some_and(|name| name.contains("{{")))
+            && (!is_plain || value(volume, &[STORAGE]).is_some())
         {
             self.error(
                 node,
                 &field_path.key(STANDBY),
                 "needs a local volume with a fixed name and without `driver_opts`",
+            )?;
+        }
+        if let Some(node) = value(volume, &[STORAGE])
+            && !is_plain
+        {
+            self.error(
+                node,
+                &field_path.key(STORAGE),
+                "needs a volume with a fixed name and without `driver` or `driver_opts`",
             )?;
         }
         Ok(())

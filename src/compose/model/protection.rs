@@ -1,4 +1,4 @@
-//! The `x-orc-backup` and `x-orc-standby` extensions.
+//! The `x-orc-backup`, `x-orc-standby` and `x-orc-storage` extensions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use orc_base::schedule::Schedule;
 use orc_base::{Context, Error, Result};
 use orc_host::backup::{Keep, Location};
 use orc_host::ingress::settings::{PositiveDuration, Scalar};
+use orc_host::swarm::claims::StorageRequest;
 use orc_host::swarm::standby::StandbySettings;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -16,6 +17,7 @@ use crate::model::schedule::ScheduleSettings;
 
 pub const BACKUP: &str = "x-orc-backup";
 pub const STANDBY: &str = "x-orc-standby";
+pub const STORAGE: &str = "x-orc-storage";
 
 /// An error begins with the path of the value.
 fn parse<T: DeserializeOwned>(value: &Value, example: &str) -> Result<Option<T>> {
@@ -129,6 +131,21 @@ pub fn is_backed_up(value: &Value) -> Result<bool> {
         Error::invalid("must be true or false: the settings belong at the top level")
     })?;
     Ok(flag.is_none_or(|flag| flag.0))
+}
+
+/// Checks a volume's `x-orc-storage`, and returns it as driver options.
+pub fn storage(value: &Value) -> Result<Option<BTreeMap<String, String>>> {
+    let Some(written) =
+        parse::<BTreeMap<String, Scalar<String>>>(value, "{class: fast, size: 10g}")?
+    else {
+        return Ok(None);
+    };
+    let options = written
+        .into_iter()
+        .map(|(key, value)| (key, value.0))
+        .collect();
+    StorageRequest::parse(&options)?;
+    Ok(Some(options))
 }
 
 /// Parses a volume's `x-orc-standby`.

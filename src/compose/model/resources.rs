@@ -65,12 +65,22 @@ pub struct Volume {
     pub driver: Option<String>,
     pub driver_opts: BTreeMap<String, String>,
     pub labels: BTreeMap<String, String>,
+    /// The options of its storage class, which apply on a cluster.
+    #[serde(rename = "x-orc-storage", deserialize_with = "storage")]
+    pub storage: Option<BTreeMap<String, String>>,
     /// The config hash.
     #[serde(skip)]
     pub hash: String,
     /// The config hash that older tools compute for the same configuration.
     #[serde(skip)]
     pub legacy_hash: String,
+}
+
+fn storage<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<BTreeMap<String, String>>, D::Error> {
+    crate::model::protection::storage(&Deserialize::deserialize(deserializer)?)
+        .map_err(serde::de::Error::custom)
 }
 
 /// The definition of a secret or config. It has exactly one source.

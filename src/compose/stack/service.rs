@@ -12,6 +12,7 @@ use orc_host::container::{
 use orc_host::exec::ExecSpec;
 use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::network::EndpointSpec;
+use orc_host::swarm::claims::CLAIM_DRIVER;
 use orc_host::swarm::{
     COMPOSE, FailureAction, Hooks, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
     SourceKind, TaskSpec, UpdatePolicy, autoscale,
@@ -481,6 +482,9 @@ fn mounts(
                     let named = volume.driver.as_deref().filter(|name| *name != "default");
                     *driver = orc_host::volume::plugin_name(named.unwrap_or_default()).to_owned();
                     options.extend(volume.driver_opts.clone());
+                    if let Some(storage) = &volume.storage {
+                        (*driver, *options) = (CLAIM_DRIVER.to_owned(), storage.clone());
+                    }
                 }
             }
             _ => {}

@@ -61,7 +61,7 @@ pub(crate) fn create_body(spec: &VolumeSpec) -> wire::CreateBody {
 pub(crate) fn spec(create_body: &wire::CreateBody) -> Result<VolumeSpec> {
     if !create_body.cluster_volume_spec.iter().all(is_zero_value) {
         return Err(Error::unsupported(
-            "`ClusterVolumeSpec` is not supported: orc has no CSI volumes; use a volume plugin",
+            "`ClusterVolumeSpec` is not supported: give the volume a storage class with `x-orc-storage`",
         ));
     }
     decode(create_body)

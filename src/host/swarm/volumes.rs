@@ -77,7 +77,7 @@ impl VolumeState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterVolume {
     pub name: String,
-    /// The node name.
+    /// The node name. Empty for a volume of a storage class.
     pub node: String,
     pub state: VolumeState,
     /// `ready`, `paused`, `drained`, `down`, `removed` or `volume-missing`.
@@ -92,6 +92,10 @@ pub struct ClusterVolume {
 }
 
 impl ClusterVolume {
+    pub fn has_storage_class(&self) -> bool {
+        self.node.is_empty()
+    }
+
     /// Whether its node is reachable and has the data.
     pub fn is_available(&self) -> bool {
         matches!(self.node_status.as_str(), "ready" | "paused" | "drained")

@@ -7,6 +7,7 @@ mod checks;
 mod columns;
 mod config;
 mod cron_job;
+mod csi;
 mod daemon_set;
 mod deployment;
 mod disruption_budget;
@@ -51,6 +52,7 @@ pub use certificate_request::{
 pub use columns::format_age;
 pub use config::{CONFIG_MAP, SECRET};
 pub use cron_job::CRON_JOB;
+pub use csi::{CSI_CAPACITY, CSI_DRIVER, CSI_NODE, VOLUME_ATTACHMENT};
 pub use daemon_set::DAEMON_SET;
 pub use deployment::DEPLOYMENT;
 pub use disruption_budget::DISRUPTION_BUDGET;
@@ -129,10 +131,10 @@ pub static KINDS: &[&ObjectKind] = &[
     &RUNTIME_CLASS,
     &DISRUPTION_BUDGET,
     &PRIORITY_CLASS,
-    &stored_only::CSI_DRIVER,
-    &stored_only::CSI_NODE,
-    &stored_only::CSI_CAPACITY,
-    &stored_only::VOLUME_ATTACHMENT,
+    &CSI_DRIVER,
+    &CSI_NODE,
+    &CSI_CAPACITY,
+    &VOLUME_ATTACHMENT,
     &stored_only::VOLUME_ATTRIBUTES,
     &stored_only::DEVICE_CLASS,
     &stored_only::RESOURCE_CLAIM,

@@ -21,14 +21,6 @@ pub(super) static POD_TEMPLATE: ObjectKind = ObjectKind {
     ..plain::<core::v1::PodTemplate>("podtemplate")
 };
 
-pub(super) static CSI_DRIVER: ObjectKind =
-    cluster_scoped(plain::<storage::v1::CSIDriver>("csidriver"));
-pub(super) static CSI_NODE: ObjectKind = cluster_scoped(plain::<storage::v1::CSINode>("csinode"));
-pub(super) static CSI_CAPACITY: ObjectKind =
-    plain::<storage::v1::CSIStorageCapacity>("csistoragecapacity");
-pub(super) static VOLUME_ATTACHMENT: ObjectKind = cluster_scoped(with_status::<
-    storage::v1::VolumeAttachment,
->("volumeattachment"));
 pub(super) static VOLUME_ATTRIBUTES: ObjectKind = ObjectKind {
     short_names: &["vac"],
     ..cluster_scoped(plain::<storage::v1::VolumeAttributesClass>(

@@ -2,7 +2,7 @@
 //! none of its ports, host names or schedules. Performs no I/O.
 
 use orc_base::{Error, Result};
-use orc_compose::model::protection::{BACKUP, STANDBY};
+use orc_compose::model::protection::{BACKUP, STANDBY, STORAGE};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, Scope};
@@ -69,7 +69,7 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
     }
     for (_, volume) in members_mut(compose, "/volumes") {
         volume["name"] = rename(volume["name"].as_str().unwrap_or_default()).into();
-        remove(volume, &["external", STANDBY]);
+        remove(volume, &["external", STANDBY, STORAGE]);
         if volume["driver_opts"]["type"] != "tmpfs" {
             remove(volume, &["driver", "driver_opts"]);
         }

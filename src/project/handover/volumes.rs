@@ -112,9 +112,9 @@ async fn remote_volumes(context: &ProjectContext<'_>) -> Result<Vec<RemoteVolume
         .flat_map(|replica| replica.volumes.values());
     let mut found = Vec::new();
     for name in BTreeSet::from_iter(declared.clone().map(|volume| &volume.name).chain(anonymous)) {
-        let live = copies
-            .iter()
-            .filter(|copy| copy.name == *name && copy.state != VolumeState::Obsolete);
+        let live = copies.iter().filter(|copy| {
+            copy.name == *name && copy.state != VolumeState::Obsolete && !copy.has_storage_class()
+        });
         let best = live
             .clone()
             .map(|copy| copy.state)
@@ -173,6 +173,30 @@ async fn remote_volumes(context: &ProjectContext<'_>) -> Result<Vec<RemoteVolume
 /// Fails if the project would not find its data after leaving `from`. With `lenient`, only warns.
 pub(super) async fn check(from: &ProjectContext<'_>, lenient: bool) -> Result<()> {
     let mut errors = Vec::new();
+    let is_leaving_cluster = from.target.location() == Location::Cluster;
+    for copy in cluster_volumes(from).await? {
+        let (name, mut declared) = (&copy.name, from.project.volumes.values());
+        let Some(volume) = declared.find(|volume| volume.name == *name) else {
+            continue;
+        };
+        let problem = if is_leaving_cluster && copy.has_storage_class() {
+            format!("is claim {}, which a single host cannot mount", copy.claim)
+        } else if !is_leaving_cluster
+            && volume.storage.is_some()
+            && !copy.has_storage_class()
+            && copy.state <= VolumeState::PerNode
+        {
+            format!(
+                "has data on node {}, and would be empty in its storage class",
+                copy.node
+            )
+        } else {
+            continue;
+        };
+        errors.push(Error::conflict(format!(
+            "volume {name} {problem}: copy the data to a volume of another name"
+        )));
+    }
     for RemoteVolume {
         copy,
         is_duplicate,

@@ -14,6 +14,7 @@ use orc_compose::stack::lower::LowerInputs;
 use orc_compose::state::labels;
 use orc_host::container::Mount;
 use orc_host::ingress::settings::ROUTE;
+use orc_host::swarm::claims::StorageRequest;
 use orc_host::swarm::{ServiceMode, ServiceSpec, SourceKind};
 use orc_kube::Object;
 use orc_swarm::lower::export::{self, compose_name};
@@ -25,7 +26,7 @@ use serde_json::{Value, json};
 use crate::kubernetes::network::{self, Ports};
 use crate::kubernetes::portable::make_portable;
 
-/// The storage that each PersistentVolumeClaim requests. A Compose file specifies no size.
+/// The storage that each PersistentVolumeClaim requests without `x-orc-storage`.
 const CLAIM_SIZE: &str = "1Gi";
 
 /// A converted project.
@@ -177,9 +178,11 @@ impl Builder<'_> {
                 ));
                 continue;
             }
-            warn(&format!(
-                "requests {CLAIM_SIZE} of storage: the Compose file specifies no size"
-            ));
+            if volume.storage.is_none() {
+                warn(&format!(
+                    "requests {CLAIM_SIZE} of storage: the Compose file specifies no size"
+                ));
+            }
             if populated {
                 warn("starts empty: Kubernetes does not populate volumes from the image");
             }
@@ -191,7 +194,17 @@ impl Builder<'_> {
             } else {
                 "ReadWriteMany"
             };
-            let spec = json!({ "accessModes": [mode], "resources": { "requests": { "storage": CLAIM_SIZE } } });
+            let mut spec = json!({ "accessModes": [mode], "resources": { "requests": { "storage": CLAIM_SIZE } } });
+            if let Some(request) = volume
+                .storage
+                .as_ref()
+                .map(StorageRequest::parse)
+                .transpose()?
+            {
+                spec["accessModes"][0] = request.access_mode.into();
+                spec["resources"]["requests"]["storage"] = request.quantity().into();
+                spec["storageClassName"] = request.class.into();
+            }
             let claim = object("v1", "PersistentVolumeClaim", spec);
             self.add(claim, &volume.name, Some((labels::VOLUME, key)))?;
         }

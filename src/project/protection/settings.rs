@@ -188,6 +188,16 @@ impl Protection {
             this.policy = Some(policy(&settings, scope(context)?, repository)?);
         }
         for (key, volume) in &project.volumes {
+            if this.policy.is_some()
+                && volume.storage.is_some()
+                && context.target.location() == Location::Cluster
+                && protection::is_backed_up(&render::value(project, &["volumes", key, BACKUP]))?
+            {
+                return Err(Error::unsupported(format!(
+                    "volume {} has a storage class, so backups cannot copy it: use its driver's snapshots or a dump hook, and give it `{BACKUP}: false`",
+                    volume.name
+                )));
+            }
             if let Some(settings) =
                 protection::standby(&render::value(project, &["volumes", key, STANDBY]))?
             {

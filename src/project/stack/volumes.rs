@@ -1,6 +1,7 @@
 //! Places, moves and removes the volumes of services on a cluster.
 
 use futures_util::future::join_all;
+use orc_host::swarm::claims::is_claim;
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Kind, Result};
@@ -26,7 +27,9 @@ pub async fn prepare(
     let request = PrepareRequest {
         services: services
             .iter()
-            .filter(|spec| has_local_volume(spec) || has_adopted_volumes(spec))
+            .filter(|spec| {
+                has_local_volume(spec) || spec.mounts().any(is_claim) || has_adopted_volumes(spec)
+            })
             .cloned()
             .collect(),
         allow_empty,

@@ -14,6 +14,7 @@ use orc_compose::state::task_containers;
 use orc_host::container::Container;
 use orc_host::event::{Event, EventFilter};
 use orc_host::stream::{LogOptions, Stream};
+use orc_host::swarm::claims::CLAIM_DRIVER;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::{LOCAL, Volume};
 use orc_ui::out;
@@ -181,8 +182,13 @@ impl Target for ClusterTarget {
         });
         copies.dedup_by(|a, b| a.name == b.name);
         let volumes = copies.into_iter().map(|copy| Volume {
+            driver: if copy.has_storage_class() {
+                CLAIM_DRIVER
+            } else {
+                LOCAL
+            }
+            .to_owned(),
             name: copy.name,
-            driver: LOCAL.to_owned(),
             ..Volume::default()
         });
         Ok(volumes.collect())

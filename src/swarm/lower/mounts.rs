@@ -8,11 +8,12 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
     CSIVolumeSource, ConfigMapVolumeSource, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
-    SecretVolumeSource, Volume, VolumeMount,
+    PersistentVolumeClaimVolumeSource, SecretVolumeSource, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use orc_base::Result;
 use orc_host::container::{Mount, Submounts};
+use orc_host::swarm::claims::{claim_name, storage_request};
 use orc_host::swarm::{SourceFile, SourceKind, TaskSpec};
 
 use crate::extras::is_template;
@@ -53,6 +54,11 @@ impl Mounts {
             }
             None => true,
         });
+        for mount in &remainder.mounts {
+            if let Some((volume, _)) = storage_request(mount)? {
+                converted.add_claim(claim_name(volume));
+            }
+        }
         if let Some(bytes) = remainder.shm_bytes.take() {
             let volume = memory_volume(Some(bytes));
             converted.add("shm", volume, volume_mount("/dev/shm", false));
@@ -89,6 +95,25 @@ impl Mounts {
             );
         }
         Ok(())
+    }
+
+    /// The mount itself stays in the extras, so that it has Docker's semantics.
+    fn add_claim(&mut self, claim_name: String) {
+        let persistent_volume_claim = Some(PersistentVolumeClaimVolumeSource {
+            claim_name,
+            read_only: None,
+        });
+        if self
+            .volumes
+            .iter()
+            .all(|other| other.persistent_volume_claim != persistent_volume_claim)
+        {
+            self.volumes.push(Volume {
+                name: format!("claim-{}", self.volumes.len() + 1),
+                persistent_volume_claim,
+                ..Volume::default()
+            });
+        }
     }
 
     fn add(&mut self, prefix: &str, mut volume: Volume, mut mount: VolumeMount) {

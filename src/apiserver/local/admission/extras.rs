@@ -3,6 +3,7 @@
 
 use orc_host::container::{ContainerSpec, Mount, Resources};
 use orc_host::exec::ExecSpec;
+use orc_host::swarm::claims::is_claim;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_kube::Object;
 use orc_kube::json::{fields, items};
@@ -123,7 +124,8 @@ fn is_confined(container: &ContainerSpec, namespace: &str) -> bool {
                 let name = &without_adopted(mount, name).unwrap_or_else(|| name.clone());
                 let is_own = name.contains('_')
                     && namespaces_of(name).iter().any(|owner| owner == namespace);
-                driver.is_empty() && options.is_empty() && (name.is_empty() || is_own)
+                (is_claim(mount) || driver.is_empty() && options.is_empty())
+                    && (name.is_empty() || is_own)
             }
         })
 }

@@ -41,6 +41,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &classes::RuntimeClass,
     &classes::DefaultClass,
     &storage::StorageProtection,
+    &storage::ClaimResize,
     &isolation::Isolation,
     &resize::PodResize,
     &pod_security::PodSecurity,

@@ -125,6 +125,12 @@ impl Collector {
         for template in templates
             .into_iter()
             .chain(object.list(&["spec", "volumeClaimTemplates"]))
+            .chain(
+                object
+                    .list(&["spec", "volumes"])
+                    .iter()
+                    .map(|volume| &volume["ephemeral"]["volumeClaimTemplate"]),
+            )
         {
             if template.is_object()
                 && let Ok(template) = Object::from_value(template.clone())

@@ -3,14 +3,15 @@
 //!
 //! The files form layers, and each imports only from the layers before its own:
 //!
-//! 1. `context`, `outcome`, `hooks`, `identity` and `inspect`: types and helpers.
-//! 2. `anonymous_volumes`, `drain`, `inputs`, `orphans` and `restored`: steps of operations.
+//! 1. `context`, `outcome`, `hooks`, `identity`, `inspect` and `token`: types and helpers.
+//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `orphans`, `restored` and `storage`: steps of operations.
 //! 3. `sandbox`, `projection`, `image`, `create`, `probe`, `stop` and `remove`: the operations.
 //! 4. `run`: dispatches an operation.
 
 pub(crate) mod anonymous_volumes;
 pub(crate) mod context;
 pub(crate) mod create;
+mod csi;
 mod drain;
 mod hooks;
 mod identity;
@@ -26,3 +27,5 @@ mod restored;
 pub(crate) mod run;
 mod sandbox;
 pub(crate) mod stop;
+mod storage;
+mod token;

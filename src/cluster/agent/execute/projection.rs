@@ -10,20 +10,16 @@ use futures_util::future::{try_join, try_join_all};
 use k8s_openapi::api::core::v1::Volume;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::volume::{VolumeContent, VolumeFile, VolumeSpec};
-use orc_kube::Object;
 use orc_kube::pki::workload;
-use serde_json::json;
 
-use crate::agent::claims;
 use crate::agent::desired::DesiredPod;
 use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::identity;
 use crate::agent::execute::inputs::gather_inputs;
 use crate::agent::execute::outcome::Failure;
+use crate::agent::execute::{identity, storage, token};
 use crate::agent::projected::{Projected, TokenRequest};
 use crate::agent::translate::content;
 use crate::agent::translate::volumes::{self, Backing};
-use crate::object::ResourceExt;
 
 /// Creates the pod's volumes and writes their projected content.
 pub(crate) async fn volumes(ctx: &OperationContext) -> Option<Result<Projected, Failure>> {
@@ -82,16 +78,14 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
     let tokens = tokens
         .map(|(desired, (token, _))| (desired.clone(), token.clone()))
         .collect();
+    // These come last, so that a driver that is down cannot let the tokens expire.
+    remaining.sort_by_key(|volume| volumes::is_external(volume));
     for volume in &remaining {
         let name = &volume.name;
-        if let Some(claim) = &volume.persistent_volume_claim {
-            if !projected.claims.contains_key(name) {
-                let backing = claims::prepare(&ctx.shared.deps, desired, &claim.claim_name).await;
-                projected.claims.insert(
-                    name.clone(),
-                    backing.context(|| format!("volume {name:?}"))?,
-                );
-            }
+        if volumes::is_external(volume) {
+            storage::sync(&ctx.shared, desired, volume, &mut projected)
+                .await
+                .context(|| format!("volume {name:?}"))?;
             projected.volumes.insert(name.clone());
             continue;
         }
@@ -107,27 +101,30 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
                 }
             }
             Backing::Image(image) => ensure_image(ctx, volume, &image).await,
-            Backing::HostPath { path, .. } if !projected.volumes.contains(name) => {
-                let kind = volume.host_path.as_ref().map(|host_path| &host_path.type_);
-                match serde_json::from_value(json!(kind)) {
-                    Ok(kind) => ctx.shared.deps.host.prepare_host_path(&path, kind).await,
-                    // The other types need no check.
-                    Err(_) => Ok(()),
-                }
+            Backing::HostPath { path, create } if !projected.volumes.contains(name) => {
+                let path = storage::prepare_host_path(&ctx.shared, desired, volume, path).await;
+                path.map(|path| {
+                    projected
+                        .claims
+                        .insert(name.clone(), Backing::HostPath { path, create });
+                })
             }
             // The engine creates these along with the first container.
             Backing::Empty(_)
             | Backing::HostPath { .. }
             | Backing::Remote(_)
-            | Backing::Persistent(_) => Ok(()),
+            | Backing::Persistent(_)
+            | Backing::Csi { .. }
+            | Backing::Device { .. } => Ok(()),
         };
         result.context(|| format!("volume {name:?}"))?;
         projected.volumes.insert(name.clone());
     }
     let refresh = now.plus(ctx.shared.deps.settings.refresh_interval);
-    let may_change = remaining
-        .iter()
-        .any(|volume| content::needs_refresh(volume));
+    let may_change = !projected.csi_sizes.is_empty()
+        || remaining
+            .iter()
+            .any(|volume| content::needs_refresh(volume));
     let renewals = projected.tokens.values().map(|(_, renew_at)| *renew_at);
     let renewals = renewals.chain(projected.identities.values().copied());
     projected.next_refresh = renewals.chain(may_change.then_some(refresh)).min();
@@ -226,26 +223,7 @@ async fn request_token(
     (audience, seconds): &TokenRequest,
     now: Time,
 ) -> Result<(Vec<u8>, Time)> {
-    let pod = &desired.pod;
-    let account = desired.spec().service_account_name.as_deref();
-    let account = account.unwrap_or("default");
-    let audiences: Vec<&String> = Some(audience)
-        .filter(|audience| !audience.is_empty())
-        .into_iter()
-        .collect();
-    let request = Object::from_value(json!({
-        "apiVersion": "authentication.k8s.io/v1",
-        "kind": "TokenRequest",
-        "spec": {
-            "audiences": audiences,
-            "expirationSeconds": seconds,
-            "boundObjectRef": { "apiVersion": "v1", "kind": "Pod", "name": pod.name(), "uid": pod.uid() },
-        },
-    }))?;
-    let peers = &ctx.shared.deps.peers;
-    let response = peers.token(pod.namespace(), account, request).await;
-    let response =
-        response.context(|| format!("request a token for service account {account:?}"))?;
+    let response = token::request(&*ctx.shared.deps.peers, desired, audience, *seconds).await?;
     let token = response.text(&["status", "token"]).as_bytes().to_vec();
     let lifetime = response.time(&["status", "expirationTimestamp"]);
     let lifetime = lifetime.map_or(Duration::from_secs(600), |expiry| expiry.since(now));

@@ -4,6 +4,7 @@
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::RemoveOptions;
+use orc_host::volume::csi;
 use orc_kube::kinds::POD;
 use orc_kube::{DeleteOptions, Deleted, Reason, Target};
 
@@ -42,13 +43,37 @@ fn ignore_not_found(result: Result<()>) -> Result<()> {
     }
 }
 
-/// Removes the sandbox of a pod, if it has one.
+/// Removes the sandbox of a pod, if it has one, and unpublishes its CSI volumes.
 pub(crate) async fn sandbox(ctx: &OperationContext) -> Result<()> {
-    let Some(sandbox) = &ctx.state.sandbox else {
+    let host = &ctx.shared.deps.host;
+    if let Some(sandbox) = &ctx.state.sandbox {
+        host.remove_sandbox(&sandbox.id)
+            .await
+            .context(|| format!("remove sandbox {}", sandbox.spec.name))?;
+    }
+    let Some(node) = host.csi().filter(|_| ctx.state.has_csi_volumes) else {
         return Ok(());
     };
-    let removed = ctx.shared.deps.host.remove_sandbox(&sandbox.id).await;
-    removed.context(|| format!("remove sandbox {}", sandbox.spec.name))
+    let mut errors = Vec::new();
+    for volume in host.list_known_volumes().await? {
+        if volume.driver == csi::DRIVER && volume.labels.get(naming::UID) == Some(&ctx.uid) {
+            errors.extend(
+                node.unpublish(&volume.name)
+                    .await
+                    .context(|| format!("unpublish volume {}", volume.name))
+                    .err(),
+            );
+        }
+    }
+    Error::all(errors).inspect_err(|error| match ctx.desired_pod() {
+        Some(desired) => {
+            ctx.shared
+                .record_event(&desired.pod, true, "FailedUnmount", error.to_string());
+        }
+        None => ctx
+            .shared
+            .record_node_warning("FailedUnmount", error.to_string()),
+    })
 }
 
 /// Removes the containers, the sandbox and the volumes of a pod.
@@ -61,7 +86,7 @@ pub(crate) async fn pod_resources(ctx: &OperationContext) -> Result<()> {
     errors.extend(sandbox(ctx).await.err());
     if ctx.state.has_volumes {
         for volume in host.list_known_volumes().await? {
-            if volume.labels.get(naming::UID) == Some(&ctx.uid) {
+            if volume.driver != csi::DRIVER && volume.labels.get(naming::UID) == Some(&ctx.uid) {
                 errors.extend(ignore_not_found(host.remove_volume(&volume.name, true).await).err());
             }
         }

@@ -27,10 +27,10 @@ pub(crate) fn sync_completed_pod(
         now,
         decision,
     );
-    if !all_stopped || state.sandbox.is_none() || state.is_in_flight(&OperationKey::Sandbox) {
+    if !all_stopped || state.sandbox.is_none() && !state.has_csi_volumes || is_busy(state) {
         return;
     }
-    // Removing the sandbox frees the pod's IP address and host ports.
+    // Removing the sandbox frees the pod's IP address, host ports and CSI volumes.
     match state.backoff_until(&OperationKey::Sandbox, now) {
         Some(until) => decision.requeue(until),
         None => decision.push(Operation::RemoveSandbox, "all containers have exited"),
@@ -149,9 +149,15 @@ fn stop_container(
     }
 }
 
+/// A CSI volume that was published after the cleanup would stay attached.
+fn is_busy(state: &PodState) -> bool {
+    state.is_in_flight(&OperationKey::Sandbox)
+        || state.has_csi_volumes && state.is_in_flight(&OperationKey::Volumes)
+}
+
 /// Removes the pod's resources from the engine. Returns true once nothing is left.
 fn clean_up(state: &PodState, now: Time, decision: &mut Decision) -> bool {
-    if state.is_in_flight(&OperationKey::Sandbox) {
+    if is_busy(state) {
         return false;
     }
     if state.is_cleaned_up() {

@@ -109,9 +109,8 @@ async fn sync_node(
     // Written before the status, so that a ready node has always reported its volumes.
     let previous = node["metadata"]["annotations"][inventory::ANNOTATION].as_str();
     let previous = previous.and_then(Inventory::parse).unwrap_or_default();
-    let volumes = previous
-        .next(&deps.host.list_known_volumes().await?, is_first)
-        .to_text();
+    let known = deps.host.list_known_volumes().await?;
+    let volumes = previous.next(&known, is_first).to_text();
     let labels = missing_labels(shared, observed, node);
     if labels.is_some() || node["metadata"]["annotations"][inventory::ANNOTATION] != volumes {
         let patch = Patch::Merge(json!({ "metadata": {
@@ -120,7 +119,8 @@ async fn sync_node(
         } }));
         *node = patch_node(shared, &target, &patch).await?;
     }
-    let wanted = status::status(observed, deps, &node["status"], shared.now());
+    let mut wanted = status::status(observed, deps, &node["status"], shared.now());
+    wanted["volumesInUse"] = status::volumes_in_use(&known);
     if let Some(changed) = status::patch(&node["status"], &wanted) {
         let target = target.with_subresource(Subresource::Status);
         *node = patch_node(

@@ -1,10 +1,13 @@
 //! Builds the Node's status (capacity, conditions, addresses and images) and the patch that updates it. No
 //! I/O.
 
+use std::collections::BTreeSet;
+
 use orc_base::Time;
 use orc_host::image::Image;
 use orc_host::image::platform::architecture;
 use orc_host::system::Info;
+use orc_host::volume::{Volume, csi};
 use orc_kube::{Quantity, format_time};
 use serde_json::{Map, Value, json};
 
@@ -78,6 +81,18 @@ pub(crate) fn status(observed: &HostSnapshot, deps: &AgentDeps, old: &Value, now
         },
         "images": observed.images.iter().take(MAX_REPORTED_IMAGES).map(image).collect::<Vec<_>>(),
     })
+}
+
+/// The CSI volumes that may be mounted, and so must not be detached.
+pub(crate) fn volumes_in_use(volumes: &[Volume]) -> Value {
+    let names: BTreeSet<String> = volumes
+        .iter()
+        .filter(|volume| volume.driver == csi::DRIVER)
+        .filter_map(|volume| csi::Publication::from_options(&volume.options).ok())
+        .filter(|publication| publication.mode != csi::Mode::Inline)
+        .map(|publication| csi::unique_name(&publication.driver, &publication.handle))
+        .collect();
+    json!((!names.is_empty()).then_some(names))
 }
 
 /// An entry of `status.images`, with every name that the image can be requested by.

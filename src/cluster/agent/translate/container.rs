@@ -15,7 +15,7 @@ use crate::agent::translate::env::{self, Variables};
 use crate::agent::translate::expand::expand;
 use crate::agent::translate::inputs::PodInputs;
 use crate::agent::translate::volumes::{self, Mounts};
-use crate::agent::translate::{resources, security};
+use crate::agent::translate::{claims, resources, security};
 use orc_swarm::extras::variables;
 
 /// The run-time context of a new container.
@@ -83,6 +83,7 @@ pub(crate) fn container_spec(
         }),
         last_words: termination_message_path(container, &mounts),
         mounts,
+        devices: claims::devices(container, context.claims)?,
         sandbox: Some(context.sandbox.to_owned()),
         resources: resources::resources(container, &mut warnings)?,
         oom_score_adj: Some(resources::oom_score(
@@ -115,6 +116,9 @@ pub(crate) fn container_spec(
     desired
         .extras()?
         .apply_to_container(container.name(), &mut spec, &template_vars)?;
+    for mount in &mut spec.mounts {
+        claims::resolve(desired, context.claims, mount)?;
+    }
     let annotation = |key: &str| desired.pod.metadata.annotations.as_ref()?.get(key).cloned();
     for key in BANDWIDTH_KEYS
         .into_iter()

@@ -3,6 +3,7 @@
 //! These functions do no I/O: `inputs` holds what they need besides the pod. An unsupported setting is
 //! reported, never silently ignored.
 
+mod claims;
 pub(crate) mod container;
 pub(crate) mod content;
 pub(crate) mod downward_api;

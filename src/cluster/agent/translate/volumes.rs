@@ -9,7 +9,7 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Volume, VolumeMount};
 use orc_base::{Error, Result};
 use orc_host::container::{Mount, Submounts};
-use orc_host::volume::{Access, STAYS, VolumeSpec};
+use orc_host::volume::{Access, STAYS, VolumeSpec, csi};
 use orc_kube::Quantity;
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
 
@@ -18,6 +18,7 @@ use crate::agent::naming;
 use crate::agent::translate::env::Variables;
 use crate::agent::translate::expand::expand;
 use crate::object::ResourceExt;
+use crate::volume::mounts::may_have_volumes;
 
 /// Volume driver options.
 type Options = BTreeMap<String, String>;
@@ -41,17 +42,66 @@ pub(crate) enum Backing {
     Image(String),
     /// The named volume of a local PersistentVolume, which outlives the pod.
     Persistent(String),
+    /// The engine volume of a published CSI volume.
+    Csi { name: String, read_only: bool },
+    /// A claim with the `volumeMode` `Block`.
+    Device { path: String, read_only: bool },
 }
 
-/// The storage behind a pod's PersistentVolumeClaims, by pod volume name.
+impl Backing {
+    pub(super) fn is_read_only(&self) -> bool {
+        matches!(
+            self,
+            Self::Files(_)
+                | Self::Csi {
+                    read_only: true,
+                    ..
+                }
+        )
+    }
+}
+
+/// The storage that only the node can resolve, by pod volume name.
 pub(crate) type Claims = BTreeMap<String, Backing>;
 
 /// The volumes that the containers of a pod mount.
 pub(crate) fn mounted_volumes(desired: &DesiredPod) -> impl Iterator<Item = &Volume> {
     let mounts = desired.containers.iter().flat_map(mounts_of);
-    let names: BTreeSet<&str> = mounts.map(|mount| mount.name.as_str()).collect();
+    let names: BTreeSet<&str> = mounts
+        .map(|mount| mount.name.as_str())
+        .chain(device_names(desired))
+        .collect();
     let volumes = desired.spec().volumes.iter().flatten();
-    volumes.filter(move |volume| names.contains(volume.name.as_str()))
+    // A task mounts its claims through the extras.
+    volumes.filter(move |volume| {
+        names.contains(volume.name.as_str())
+            || volume.persistent_volume_claim.is_some() && may_have_volumes(&desired.pod)
+    })
+}
+
+pub(crate) fn device_names(desired: &DesiredPod) -> impl Iterator<Item = &str> {
+    let devices = desired
+        .containers
+        .iter()
+        .flat_map(|container| &container.spec.volume_devices);
+    devices.flatten().map(|device| device.name.as_str())
+}
+
+/// Whether a volume is a claim, or belongs to a CSI driver.
+pub(crate) fn is_external(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.is_some()
+        || volume.ephemeral.is_some()
+        || volume
+            .csi
+            .as_ref()
+            .is_some_and(|source| source.driver != orc_identity::DRIVER)
+}
+
+pub(crate) fn is_read_only(volume: &Volume) -> bool {
+    volume
+        .persistent_volume_claim
+        .as_ref()
+        .is_some_and(|claim| claim.read_only == Some(true))
 }
 
 pub(crate) fn mounts_of(container: &PodContainer) -> impl Iterator<Item = &VolumeMount> {
@@ -101,7 +151,7 @@ pub(crate) fn backing(desired: &DesiredPod, volume: &Volume) -> Result<Backing> 
         return Ok(Backing::Image(reference));
     }
     Err(Error::unsupported(format!(
-        "volume {}: unsupported volume type: use emptyDir, hostPath, configMap, secret, projected, downwardAPI, persistentVolumeClaim, nfs or image",
+        "volume {}: unsupported volume type: use emptyDir, hostPath, configMap, secret, projected, downwardAPI, persistentVolumeClaim, ephemeral, csi, nfs or image",
         volume.name
     )))
 }
@@ -206,9 +256,7 @@ pub(crate) fn mounts(
             .cloned()
             .map_or_else(|| backing(desired, volume), Ok)?;
         let subpath = subpath(mount, variables)?;
-        let claim = volume.persistent_volume_claim.as_ref();
-        let read_only = mount.read_only == Some(true)
-            || claim.is_some_and(|claim| claim.read_only == Some(true));
+        let read_only = mount.read_only == Some(true) || is_read_only(volume);
         if let (Backing::Files(options), None) = (&backing, &subpath) {
             let volume = spec(desired, &mount.name, options.clone());
             result
@@ -258,8 +306,9 @@ fn translate_mount(
     directories: &mut Vec<(VolumeSpec, String)>,
 ) -> Result<Mount> {
     let target = mount.mount_path.clone();
-    let pod_volume = |options| spec(desired, &mount.name, options);
-    let (spec, read_only, creates_subpath) = match backing {
+    let (read_only, creates_subpath) =
+        (read_only || backing.is_read_only(), !backing.is_read_only());
+    let spec = match backing {
         Backing::Image(image) => {
             return Ok(Mount::Image {
                 image,
@@ -277,17 +326,7 @@ fn translate_mount(
                 submounts: Submounts::Follow,
             });
         }
-        // Mounts through a volume, so that a symlink in the `subPath` cannot escape the host path
-        // (CVE-2017-1002101).
-        Backing::HostPath { path, .. } => {
-            let bind_options = options(&[("type", "none"), ("o", "bind"), ("device", &path)]);
-            (pod_volume(bind_options), read_only, true)
-        }
-        Backing::Files(options) => (pod_volume(options), true, false),
-        Backing::Empty(options) | Backing::Remote(options) => {
-            (pod_volume(options), read_only, true)
-        }
-        Backing::Persistent(name) => (persistent_spec(name), read_only, true),
+        other => engine_volume(desired, &mount.name, other)?,
     };
     if let Some(subpath) = subpath.as_ref().filter(|_| creates_subpath) {
         directories.push((spec.clone(), subpath.clone()));
@@ -299,8 +338,37 @@ fn translate_mount(
         no_copy: true,
         subpath,
         labels: spec.labels,
-        driver: String::new(),
+        driver: spec.driver,
         options: spec.options,
+    })
+}
+
+pub(super) fn engine_volume(
+    desired: &DesiredPod,
+    volume: &str,
+    backing: Backing,
+) -> Result<VolumeSpec> {
+    Ok(match backing {
+        // Through a volume, a symlink in a `subPath` cannot escape the host path (CVE-2017-1002101).
+        Backing::HostPath { path, .. } => spec(
+            desired,
+            volume,
+            options(&[("type", "none"), ("o", "bind"), ("device", &path)]),
+        ),
+        Backing::Empty(options) | Backing::Files(options) | Backing::Remote(options) => {
+            spec(desired, volume, options)
+        }
+        Backing::Persistent(name) => persistent_spec(name),
+        Backing::Csi { name, .. } => VolumeSpec {
+            name,
+            driver: csi::DRIVER.to_owned(),
+            ..VolumeSpec::default()
+        },
+        Backing::Device { .. } | Backing::Image(_) => {
+            return Err(Error::invalid(format!(
+                "volume {volume:?} has the volumeMode Block: use it in volumeDevices"
+            )));
+        }
     })
 }
 

@@ -1,0 +1,110 @@
+//! Sets up the pod volumes whose data is not the agent's: claims, inline CSI volumes and host paths.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
+use orc_base::Result;
+use serde_json::json;
+
+use crate::agent::claims;
+use crate::agent::desired::DesiredPod;
+use crate::agent::execute::csi::CsiVolume;
+use crate::agent::projected::Projected;
+use crate::agent::shared::Shared;
+use crate::agent::translate::volumes::{self, Backing};
+use crate::object::ResourceExt;
+
+/// Sets up a claim or an inline CSI volume. A later call republishes and expands it, and reports failures only as
+/// Events, so that the pod's tokens are still renewed.
+pub(super) async fn sync(
+    shared: &Shared,
+    desired: &DesiredPod,
+    volume: &Volume,
+    projected: &mut Projected,
+) -> Result<()> {
+    let name = &volume.name;
+    if projected.volumes.contains(name) && !projected.csi_sizes.contains_key(name) {
+        return Ok(());
+    }
+    match set_up(shared, desired, volume, projected).await {
+        Err(error) if projected.claims.contains_key(name) => {
+            shared.record_event(
+                &desired.pod,
+                true,
+                "FailedMount",
+                format!("cannot update volume {name:?}: {error}"),
+            );
+            Ok(())
+        }
+        other => other,
+    }
+}
+
+async fn set_up(
+    shared: &Shared,
+    desired: &DesiredPod,
+    volume: &Volume,
+    projected: &mut Projected,
+) -> Result<()> {
+    let (deps, name) = (&shared.deps, &volume.name);
+    if let Some(source) = volume.csi.clone() {
+        return publish(
+            &CsiVolume::inline(deps, desired, name, source),
+            name,
+            projected,
+        )
+        .await;
+    }
+    let (claim, object) = claims::read(deps, desired, volume).await?;
+    let persistent: PersistentVolume = object.to()?;
+    let Some(csi) = CsiVolume::persistent(deps, desired, claim.name(), &persistent) else {
+        let is_device = object.text(&["spec", "volumeMode"]) == "Block"
+            && volumes::device_names(desired).any(|used| used == name);
+        let backing = match claims::prepare(deps, desired, &object).await? {
+            Backing::HostPath { path, .. } if is_device => Backing::Device {
+                path,
+                read_only: volumes::is_read_only(volume),
+            },
+            other => other,
+        };
+        projected.claims.insert(name.clone(), backing);
+        return Ok(());
+    };
+    publish(&csi, name, projected).await?;
+    let size = projected.csi_sizes.entry(name.clone()).or_default();
+    *size = Some(csi.expand(&claim, &persistent, *size).await?);
+    Ok(())
+}
+
+async fn publish(csi: &CsiVolume<'_>, name: &str, projected: &mut Projected) -> Result<()> {
+    let driver = csi.driver().await?;
+    if driver.requires_republish == Some(true) || !projected.claims.contains_key(name) {
+        projected
+            .claims
+            .insert(name.to_owned(), csi.publish(&driver).await?);
+        projected.csi_sizes.entry(name.to_owned()).or_default();
+    }
+    Ok(())
+}
+
+/// Checks the type of a `hostPath`, and returns where it is. A task's bind mount means exactly its path.
+pub(super) async fn prepare_host_path(
+    shared: &Shared,
+    desired: &DesiredPod,
+    volume: &Volume,
+    mut path: String,
+) -> Result<String> {
+    let host = &shared.deps.host;
+    if !desired.pod.labels().contains_key(orc_swarm::keys::SERVICE)
+        && let Some(csi) = host.csi()
+        && let Some(mapped) = csi.kubelet_path(&path).await?
+    {
+        path = mapped;
+        shared.kubelet_dir_used.notify_one();
+    }
+    // The other types need no check.
+    if let Ok(kind) =
+        serde_json::from_value(json!(volume.host_path.as_ref().map(|source| &source.type_)))
+    {
+        host.prepare_host_path(&path, kind).await?;
+    }
+    Ok(path)
+}
