@@ -3,7 +3,7 @@
 
 use orc_host::container::{ContainerSpec, Mount, Resources};
 use orc_host::exec::ExecSpec;
-use orc_host::swarm::claims::is_claim;
+use orc_host::swarm::claims::storage_request;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_kube::Object;
 use orc_kube::json::{fields, items};
@@ -124,8 +124,9 @@ fn is_confined(container: &ContainerSpec, namespace: &str) -> bool {
                 let name = &without_adopted(mount, name).unwrap_or_else(|| name.clone());
                 let is_own = name.contains('_')
                     && namespaces_of(name).iter().any(|owner| owner == namespace);
-                (is_claim(mount) || driver.is_empty() && options.is_empty())
-                    && (name.is_empty() || is_own)
+                // A node of release 0.1.0 would pass any other options to the local driver.
+                let is_claim = matches!(storage_request(mount), Ok(Some(_)));
+                (is_claim || driver.is_empty() && options.is_empty()) && (name.is_empty() || is_own)
             }
         })
 }
