@@ -203,6 +203,7 @@ const CLIENT_LAYERS: &[&str] = &[
     "dashboard",
     "docker",
     "dockerfile",
+    "grpc",
     "host",
     "identity",
     "kube",
