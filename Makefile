@@ -230,7 +230,7 @@ soak: deps-test app-images ## Every failpoint, 500 random kills, PostgreSQL and 
 target/seaweedfs:
 	micromamba create --yes --quiet --prefix $(CURDIR)/$@ --channel conda-forge restic seaweedfs
 
-backups: deps-test app-images target/seaweedfs ## Backups and standby copies of real databases, with an S3 server, lost nodes and every failpoint
+backups: deps-test app-images target/seaweedfs ## Backups, standby copies and CSI volumes, with real databases, an S3 server, lost nodes and every failpoint
 	PATH="$(CURDIR)/target/seaweedfs/bin:$$PATH" $(E2E) --ignored --nocapture e2e::project::data_loss
 
 APPS ?= wordpress django etcd sentinel
@@ -291,7 +291,7 @@ fuzz: ## Fuzzes the parsers that docs/reference/fuzzing.md lists
 	done
 
 # Each stage is a script in tests/vm; tests/vm/README.md describes them.
-VM_STAGES ?= runtime engine systemd isolation drivers wireguard package rpm lima provision app power
+VM_STAGES ?= runtime engine systemd isolation drivers volumes wireguard package rpm lima provision app power
 VM_SUITES ?= bookworm trixie
 VM_PACKAGES = apache2-utils dnsmasq-base e2fsprogs openssh-client qemu-utils xz-utils zstd
 
