@@ -69,6 +69,7 @@ for megabytes in ${BENCH_MEGABYTES:-1000 10000}; do
         for file in 2 3; do head --bytes $((megabytes * 5))kB /dev/urandom 1<>"$data/$file"; done
         compare incremental
         freeze '1 % in use'
+        rm -r restic
         WRITTEN='*' measure up orc up -d
         sleep 1
         measure all orc backup create
