@@ -121,8 +121,10 @@ async fn read_token(
     // Discard the parse error, which could quote the token.
     let body: Option<Body> = serde_json::from_slice(&bytes).ok();
     let token = body
-        .and_then(|body| body.token.or(body.access_token))
-        .filter(|token| !token.is_empty());
+        .into_iter()
+        .flat_map(|body| [body.token, body.access_token])
+        .flatten()
+        .find(|token| !token.is_empty());
     match token {
         Some(token) => Ok(sensitive_header(&format!("Bearer {token}"))?),
         None => Err(Failure::permanent(Error::invalid(format!(
