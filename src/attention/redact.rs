@@ -39,7 +39,10 @@ static ASSIGNMENT: LazyLock<Regex> = LazyLock::new(|| {
         r#"(?m)((?:({name})=|(--{name}) +|^[ \t]*"?({name})"?[ \t]*(?:: +|= *)))(?u:.+)"#
     ))
 });
-static URL_PASSWORD: LazyLock<Regex> = LazyLock::new(|| pattern(r"(://(?u:[^\s/:@])*:)(?u:\S)+@"));
+/// Also in a DSN of Go's MySQL driver, which has no scheme.
+static URL_PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
+    pattern(r"(://(?u:[^\s/:@])*:)(?u:\S)+@|(\w:)(?u:\S)+@(tcp[46]?\(|unix\(|\(|/)")
+});
 
 fn is_sensitive(name: &str) -> bool {
     SENSITIVE.is_match(name) && !REFERENCE.is_match(name)
@@ -137,7 +140,7 @@ pub(crate) fn redact_text(text: &mut String, secrets: Secrets) {
             };
             let text: Cow<'_, str> = ASSIGNMENT.replace_all(text, assignment);
             URL_PASSWORD
-                .replace_all(&text, format!("${{1}}{HIDDEN}@"))
+                .replace_all(&text, format!("${{1}}${{2}}{HIDDEN}@${{3}}"))
                 .into_owned()
         }
     };
@@ -154,6 +157,7 @@ mod tests {
         for mut value in [
             json!({ "Env": ["POSTGRES_PASSWORD=hunter2", "AWS_SECRET_ACCESS_KEY=hunter2", "DB_PASS=a b\nhunter2"] }),
             json!({ "Env": ["TLS=-----BEGIN PRIVATE KEY-----\nhunter2", "URL=postgres://app:hun@hunter2@db/shop"] }),
+            json!({ "Env": ["DSN=app:hunter2@tcp(db:3306)/shop", "DB=app:hunter2@/shop"] }),
             json!({ "Cmd": ["redis-server", "--requirepass", "hunter2", "--api-key=hunter2"] }),
             json!({ "Command": "sh -c 'MYSQL_PWD=hunter2 mysql'", "b": "login --password hunter2" }),
             json!({ "env": [{ "name": "GITHUB_TOKEN", "value": "hunter2" }, { "value": "hunter2" }] }),
