@@ -117,11 +117,35 @@ impl<'a> Composer<'a> {
             Some(Ok((event, span))) => Ok((event, self.span(&span.start))),
             Some(Err(error)) => {
                 let span = self.span(error.marker());
+                if let Some(span) = self.no_break_space(&span) {
+                    return Err(FieldPath::ROOT.error(
+                        &span,
+                        "invalid YAML: replace the no-break space (U+00A0) with an ordinary space",
+                    ));
+                }
                 let (info, hint) = (error.info(), hint(&error.info()));
                 Err(FieldPath::ROOT.error(&span, format!("invalid YAML: {info}{hint}")))
             }
             None => Ok((Event::StreamEnd, Span::default())),
         }
+    }
+
+    /// Finds one that was meant as indentation or as a separator. The parser may notice it only on the next line.
+    fn no_break_space(&self, error: &Span) -> Option<Span> {
+        let mut lines = (1..=error.line)
+            .zip(self.file.text().lines())
+            .filter(|(line, _)| line + 1 >= error.line);
+        lines.find_map(|(line, text)| {
+            let (before, _) = text.split_once('\u{a0}')?;
+            let column = u32::try_from(before.chars().count() + 1).ok()?;
+            let is_syntax = matches!(before.trim(), "" | "-")
+                || (before.ends_with(':') && !before.contains(": ") && !before.contains('#'));
+            is_syntax.then(|| Span {
+                line,
+                column,
+                ..error.clone()
+            })
+        })
     }
 
     fn span(&self, marker: &Marker) -> Span {

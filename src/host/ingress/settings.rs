@@ -576,6 +576,10 @@ impl RouteSettings {
                     && !label.contains('_')
                     && label.trim_matches('-') == label
             };
+            require(
+                host.is_ascii(),
+                "host: write an international name in its ASCII form, such as xn--bcher-kva.example",
+            )?;
             let name = host.strip_prefix("*.").unwrap_or(host);
             require(
                 name.len() < 254 && name.split('.').all(label),
@@ -721,6 +725,7 @@ mod tests {
                 json!({ "host": "http://a" }),
                 "host: `http://a` is not a host name",
             ),
+            (json!({ "host": "bücher.test" }), "in its ASCII form"),
             (json!({ "host": "a.*.b" }), "is not a host name"),
             (json!({ "host": null }), "either `host` or `internal`"),
             (json!({ "internal": true }), "either `host` or `internal`"),
