@@ -39,6 +39,7 @@ pub struct Reader<R> {
     /// Whether the two zero blocks at the end were seen.
     end_marker: bool,
     lenient: bool,
+    open_ended: bool,
 }
 
 /// The extension headers before an entry.
@@ -65,6 +66,7 @@ impl<R: BufRead> Reader<R> {
             position: 0,
             end_marker: false,
             lenient: false,
+            open_ended: false,
         }
     }
 
@@ -74,6 +76,12 @@ impl<R: BufRead> Reader<R> {
             lenient: true,
             ..Self::new(stream)
         }
+    }
+
+    /// Accepts an archive without its last padding or end marker, as from a Go client that does not close its writer.
+    #[must_use]
+    pub fn open_ended(self, open_ended: bool) -> Self {
+        Self { open_ended, ..self }
     }
 
     /// Rejects an irregularity that Go accepts, unless this reader is lenient.
@@ -141,7 +149,7 @@ impl<R: BufRead> Reader<R> {
         while let Some(entry) = self.next_entry()? {
             put(&entry, &mut |sink| self.read_data(sink))?;
         }
-        if !self.has_end_marker() {
+        if !self.has_end_marker() && !self.open_ended {
             return Err(Error::invalid(
                 "missing end-of-archive marker: the input is truncated or not a tar archive",
             ));
@@ -150,6 +158,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// Without an end marker, the archive may have been truncated between two entries.
+    /// For an open-ended reader, an end right after unpadded data counts as a marker.
     pub fn has_end_marker(&self) -> bool {
         self.end_marker
     }
@@ -371,7 +380,8 @@ impl<R: BufRead> Reader<R> {
         let padding = std::mem::take(&mut self.padding);
         let skipped = self.discard(padding)?;
         // Older versions of umoci and stacker end a layer right after its last file, without padding.
-        if skipped < padding && !self.lenient {
+        self.end_marker |= self.open_ended && padding > 0 && skipped == 0;
+        if skipped < padding && !self.lenient && !self.open_ended {
             return Err(truncated());
         }
         Ok(())

@@ -75,7 +75,7 @@ pub async fn send_trees(
 
 /// Extracts a tar archive, which may be compressed, under `root`.
 pub async fn receive(root: Root, files: ExtractOptions, tar: impl AsyncRead + Unpin) -> Result<()> {
-    receive_with_limits(root, files, Limits::default(), tar).await
+    receive_with_limits(root, files, Limits::default(), tar, false).await
 }
 
 /// Like [`receive`], with configured unpack limits.
@@ -84,17 +84,18 @@ pub async fn receive_with_limits(
     files: ExtractOptions,
     limits: Limits,
     tar: impl AsyncRead + Unpin,
+    open_ended: bool,
 ) -> Result<()> {
     let creator = files.ids.as_ref().map(|ids| ids.to_parent((0, 0)));
     let tree = Unpacker::for_files(root, files, limits);
     pipe::feed(tar, &Silent, move |tar, _| {
         let Some(creator) = creator else {
-            return extract(tree, &limits, tar);
+            return extract(tree, &limits, tar, open_ended);
         };
         // Changing the file system IDs needs a dedicated thread, because pool threads are reused.
         let thread = std::thread::Builder::new().spawn(move || {
             userns::set_fs_ids(creator)?;
-            extract(tree, &limits, tar)
+            extract(tree, &limits, tar, open_ended)
         });
         thread?
             .join()
@@ -105,14 +106,21 @@ pub async fn receive_with_limits(
 }
 
 /// Extracts a whole archive, which may be compressed, into `tree`. Blocks.
-pub fn extract(tree: Unpacker, limits: &Limits, tar: impl std::io::Read + Send) -> Result<()> {
+pub fn extract(
+    tree: Unpacker,
+    limits: &Limits,
+    tar: impl std::io::Read + Send,
+    open_ended: bool,
+) -> Result<()> {
     let monitor = StreamMonitor::default();
     let write = |stream: &mut stream::UncompressedReader| {
         let mut tree = tree.reporting_holes(&monitor);
-        Reader::new(stream).for_each_entry(|entry, data| {
-            tree.set_compressed_bytes(monitor.compressed_bytes.load(Ordering::Relaxed));
-            tree.write_entry(entry, data)
-        })?;
+        Reader::new(stream)
+            .open_ended(open_ended)
+            .for_each_entry(|entry, data| {
+                tree.set_compressed_bytes(monitor.compressed_bytes.load(Ordering::Relaxed));
+                tree.write_entry(entry, data)
+            })?;
         tree.finish()
     };
     stream::with_uncompressed(tar, limits, &monitor, write).map(drop)

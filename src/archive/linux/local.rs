@@ -34,6 +34,7 @@ pub(crate) fn unpack(
         Unpacker::for_files(Root::open(directory)?, files, limits),
         &limits,
         tar,
+        false,
     )
 }
 

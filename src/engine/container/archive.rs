@@ -136,7 +136,8 @@ pub(crate) async fn write(
     })
     .await?;
     let tar = StreamReader::new(tar.map_err(|error| std::io::Error::other(error.to_string())));
-    let received = files::receive_with_limits(root, target, core.images.unpack_limits(), tar).await;
+    let received =
+        files::receive_with_limits(root, target, core.images.unpack_limits(), tar, true).await;
     drop(files);
     received?;
     core.emit(container, "extract-to-dir", &[]);

@@ -36,7 +36,7 @@ pub async fn import(directory: PathBuf, limits: Limits, tar: impl AsyncRead + Un
 
 fn restore(directory: &Path, limits: Limits, tar: impl Read + Send) -> Result<()> {
     let tree = Unpacker::for_files(Root::open(directory)?, ExtractOptions::default(), limits);
-    extract(tree.exact(), &limits, tar)
+    extract(tree.exact(), &limits, tar, false)
 }
 
 /// Writes a manifest for [`Changes::find`].

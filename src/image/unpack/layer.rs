@@ -58,7 +58,7 @@ fn write(
     let mut reader = if options.digest_known {
         Reader::lenient(stream)
     } else {
-        Reader::new(stream)
+        Reader::new(stream).open_ended(true)
     };
     let mut seen = 0;
     let mut report = || {
