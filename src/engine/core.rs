@@ -15,7 +15,7 @@ use orc_base::{Clock, Error, Id, Result, Time};
 use orc_build::builder::Builder;
 use orc_host::container::LogConfig;
 use orc_host::container::stats::ContainerStats;
-use orc_host::event::Subject;
+use orc_host::event::{Origin, Subject};
 use orc_host::network::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::system::proxy::Proxies;
 use orc_image::images::Images;
@@ -165,6 +165,16 @@ impl Core {
         action: impl Into<String>,
         extra: &[(&str, String)],
     ) {
+        self.emit_from(Origin::Host, container, action, extra);
+    }
+
+    pub(crate) fn emit_from(
+        &self,
+        origin: Origin,
+        container: &ContainerHandle,
+        action: impl Into<String>,
+        extra: &[(&str, String)],
+    ) {
         let record = container.record();
         let mut attributes = record.effective.labels.clone();
         attributes.insert("name".into(), record.name.to_string());
@@ -174,7 +184,8 @@ impl Core {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), value.clone())),
         );
-        self.events.emit(
+        self.events.emit_from(
+            origin,
             Subject::Container,
             action,
             container.id().as_str(),

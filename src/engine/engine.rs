@@ -15,6 +15,7 @@ use orc_build::builder::Builder;
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
 use orc_host::container::stats::ContainerStats;
+use orc_host::event::{Origin, Subject};
 use orc_host::network::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::system::proxy::Proxies;
 use orc_image::images::Images;
@@ -140,6 +141,18 @@ impl Engine {
     /// Extends `system check` to the files of higher layers. Only the first call has an effect.
     pub fn set_file_check(&self, check: FileCheck) {
         let _ = self.file_check.set(check);
+    }
+
+    pub fn emit_cluster_event(
+        &self,
+        subject: Subject,
+        action: &str,
+        id: &str,
+        attributes: std::collections::BTreeMap<String, String>,
+    ) {
+        self.core
+            .events
+            .emit_from(Origin::Cluster, subject, action, id, attributes);
     }
 
     pub fn dirs(&self) -> &Dirs {

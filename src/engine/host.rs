@@ -252,8 +252,20 @@ impl orc_host::Containers for Engine {
     }
 
     async fn resize_container(&self, name: &str, size: TerminalSize) -> Result<()> {
-        let run = self.core.find(name)?.require_running()?;
-        run.shim.resize(size.rows, size.columns)
+        let container = self.core.find(name)?;
+        let run = container.require_running()?;
+        if container.record().spec.tty {
+            run.shim.resize(size.rows, size.columns)?;
+        }
+        self.core.emit(
+            &container,
+            "resize",
+            &[
+                ("height", size.rows.to_string()),
+                ("width", size.columns.to_string()),
+            ],
+        );
+        Ok(())
     }
 
     async fn top(&self, name: &str) -> Result<Top> {
@@ -537,8 +549,14 @@ impl orc_host::Networks for Engine {
             })
             .await;
         match result {
-            // A forced disconnect succeeds as long as the container is not on the network.
-            Err(error) if force && error.kind() == orc_base::Kind::NotFound => Ok(()),
+            // A forced disconnect succeeds if the container no longer exists.
+            Err(error)
+                if force
+                    && error.kind() == orc_base::Kind::NotFound
+                    && self.core.find(container).is_err() =>
+            {
+                Ok(())
+            }
             other => other,
         }
     }

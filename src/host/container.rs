@@ -58,6 +58,9 @@ pub struct ContainerSpec {
     pub user: Option<String>,
     /// Further groups, by name or number.
     pub groups: Vec<String>,
+    /// Whether the user gets its groups from the image's `/etc/group`. By default it does unless `user` names a group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image_groups: Option<bool>,
     /// Its host name; twelve digits of its id by default.
     pub hostname: Option<String>,
     /// Its NIS domain name.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use orc_base::Time;
+use orc_base::{Error, Result, Time};
+use serde::de::value::{self, StrDeserializer};
 use serde::{Deserialize, Serialize};
 
 use crate::label::has_labels;
@@ -19,9 +20,53 @@ pub enum Subject {
     Network,
     /// A volume.
     Volume,
+    Service,
+    Node,
+    Secret,
+    Config,
+    Daemon,
+    Plugin,
+    Builder,
+}
+
+/// What caused an event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Origin {
+    #[default]
+    Host,
+    /// The process of a health check.
+    Probe,
+    Cluster,
+}
+
+impl Origin {
+    pub const ALL: [Self; 3] = [Self::Host, Self::Probe, Self::Cluster];
+
+    /// Docker's scope.
+    pub fn scope(self) -> &'static str {
+        if self == Self::Cluster {
+            "swarm"
+        } else {
+            "local"
+        }
+    }
+
+    pub fn in_scope(scope: &str) -> Option<&'static [Self]> {
+        match scope {
+            "local" => Some(&[Self::Host, Self::Probe]),
+            "swarm" => Some(&[Self::Cluster]),
+            _ => None,
+        }
+    }
 }
 
 impl Subject {
+    /// The inverse of [`Self::as_str`].
+    pub fn parse(name: &str) -> Result<Self> {
+        Self::deserialize(StrDeserializer::new(name))
+            .map_err(|error: value::Error| Error::invalid(format!("invalid event type: {error}")))
+    }
+
     /// Docker's word for it.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -29,6 +74,13 @@ impl Subject {
             Self::Image => "image",
             Self::Network => "network",
             Self::Volume => "volume",
+            Self::Service => "service",
+            Self::Node => "node",
+            Self::Secret => "secret",
+            Self::Config => "config",
+            Self::Daemon => "daemon",
+            Self::Plugin => "plugin",
+            Self::Builder => "builder",
         }
     }
 }
@@ -38,6 +90,8 @@ impl Subject {
 pub struct Event {
     /// When.
     pub time: Time,
+    #[serde(skip)]
+    pub origin: Origin,
     /// To what kind of thing.
     pub subject: Subject,
     /// Docker's word: `create`, `start`, `die`, `kill`, `stop`, `destroy`, `oom`, `rename`,
@@ -58,6 +112,8 @@ pub struct EventFilter {
     pub until: Option<Time>,
     /// Only these kinds of things.
     pub subjects: Vec<Subject>,
+    /// If empty, only [`Origin::Host`] matches, so that controllers and older clients get no other events.
+    pub origins: Vec<Origin>,
     /// Only these actions; `health_status` also matches `health_status: healthy`.
     pub actions: Vec<String>,
     /// Only these ids or names.
@@ -79,6 +135,8 @@ impl EventFilter {
         };
         self.since.is_none_or(|since| event.time >= since)
             && self.until.is_none_or(|until| event.time <= until)
+            && (self.origins.contains(&event.origin)
+                || (self.origins.is_empty() && event.origin == Origin::Host))
             && (self.subjects.is_empty() || self.subjects.contains(&event.subject))
             && (self.actions.is_empty()
                 || self

@@ -21,6 +21,7 @@ use crate::stream::{Bytes, LogOptions, Stream};
 pub mod autoscale;
 pub mod claims;
 mod nodes;
+pub mod series;
 mod service;
 pub mod slot_volumes;
 mod source;

@@ -71,7 +71,12 @@ impl ExternalRuntime<'_> {
                 attach(&source, &mount_point)?;
             }
             channel.send_root(root.as_fd())?;
-            let identity = user::resolve(&root, &spec.process.user, &spec.process.groups)?;
+            let identity = user::resolve(
+                &root,
+                &spec.process.user,
+                &spec.process.groups,
+                spec.process.image_groups,
+            )?;
             let config = bundle::config(spec, &identity, &directory, layout).map_err(invalid)?;
             write_json(&directory.join("config.json"), &config)?;
             Ok(identity.uid)
@@ -94,7 +99,12 @@ impl ExternalRuntime<'_> {
         let prepare = |_: &Channel| {
             let root =
                 Root::open(format!("/proc/{}/root/.", namespaces::pid_of(container)?).as_ref())?;
-            let identity = user::resolve(&root, &spec.process.user, &spec.process.groups)?;
+            let identity = user::resolve(
+                &root,
+                &spec.process.user,
+                &spec.process.groups,
+                spec.process.image_groups,
+            )?;
             let process = bundle::process(&spec.process, &identity, spec.stdio).map_err(invalid)?;
             write_json(&directory.join("process.json"), &process)?;
             Ok(identity.uid)

@@ -312,6 +312,9 @@ pub struct ProcessSpec {
     pub user: String,
     /// Supplementary groups by name or ID (`group_add`).
     pub groups: Vec<String>,
+    /// Whether the user gets its groups from `/etc/group`. By default it does unless `user` names a group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_groups: Option<bool>,
     /// The capabilities of a root user. Any other user starts with none.
     pub capabilities: Set,
     /// Whether set-user-ID bits and file capabilities are ignored.
@@ -366,6 +369,7 @@ impl ProcessSpec {
             cwd: String::new(),
             user: String::new(),
             groups: Vec::new(),
+            image_groups: None,
             capabilities: Set::DEFAULT,
             no_new_privs: false,
             seccomp: Seccomp::Default,

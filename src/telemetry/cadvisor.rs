@@ -38,7 +38,7 @@ fn memory_stat(sample: &ContainerStats, names: [&str; 2]) -> Option<f64> {
 }
 
 #[rustfmt::skip]
-const CONTAINER_METRICS: [MetricFamily<ContainerStats>; 16] = [
+const CONTAINER_METRICS: [MetricFamily<ContainerStats>; 19] = [
     ("container_cpu_usage_seconds", Counter, "CPU time consumed, in seconds.", |r| seconds(r.stats.cpu_ns)),
     ("container_cpu_user_seconds", Counter, "User CPU time consumed, in seconds.", |r| seconds(r.stats.cpu_user_ns)),
     ("container_cpu_system_seconds", Counter, "System CPU time consumed, in seconds.", |r| seconds(r.stats.cpu_system_ns)),
@@ -49,9 +49,12 @@ const CONTAINER_METRICS: [MetricFamily<ContainerStats>; 16] = [
     ("container_memory_working_set_bytes", Gauge, "Memory in use, without the inactive page cache.", |r| count(r.stats.memory_bytes.map(|_| r.stats.memory_used_bytes()))),
     ("container_memory_rss", Gauge, "Anonymous memory, in bytes.", |r| memory_stat(r, ["total_rss", "anon"])),
     ("container_memory_cache", Gauge, "Page cache, in bytes.", |r| memory_stat(r, ["total_cache", "file"])),
+    ("container_memory_swap", Gauge, "Swap in use, in bytes.", |r| count(r.stats.swap_bytes)),
     ("container_spec_memory_limit_bytes", Gauge, "The memory limit, or 0 if there is none.", |r| count(if r.stats.memory_limit_bytes == u64::MAX { 0 } else { r.stats.memory_limit_bytes })),
     ("container_fs_reads_bytes", Counter, "Bytes read from all block devices.", |r| count(r.stats.read_bytes)),
     ("container_fs_writes_bytes", Counter, "Bytes written to all block devices.", |r| count(r.stats.written_bytes)),
+    ("container_fs_reads", Counter, "Reads from all block devices.", |r| count(r.stats.reads)),
+    ("container_fs_writes", Counter, "Writes to all block devices.", |r| count(r.stats.writes)),
     ("container_threads", Gauge, "Number of threads.", |r| count(r.stats.pids)),
     ("container_start_time_seconds", Gauge, "Start time, in seconds since the Unix epoch.", |r| Some(r.started.secs() as f64)),
     ("container_last_seen", Gauge, "Time of this scrape, in seconds since the Unix epoch.", |r| Some(r.stats.read_at.secs() as f64)),

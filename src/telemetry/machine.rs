@@ -16,6 +16,10 @@ pub struct Machine {
     pub memory_bytes: u64,
     /// Memory that is neither free nor inactive file cache, as the kubelet counts it.
     pub working_set_bytes: u64,
+    /// Memory that is not free.
+    pub used_bytes: u64,
+    /// In seconds since the Unix epoch.
+    pub boot_time: u64,
 }
 
 impl Machine {
@@ -44,6 +48,8 @@ impl Machine {
             cpus: cores.count() as u32,
             cpu_ns: busy.sum::<u64>() * TICK_NS,
             memory_bytes: bytes("MemTotal:"),
+            used_bytes: bytes("MemTotal:").saturating_sub(bytes("MemFree:")),
+            boot_time: numbers(stat, "btime ").pop().unwrap_or_default(),
             working_set_bytes: bytes("MemTotal:")
                 .saturating_sub(bytes("MemFree:") + bytes("Inactive(file):")),
         }

@@ -158,3 +158,8 @@ pub fn ignore_interrupt(command: &mut Command) {
 pub(crate) fn kill_self() {
     let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
 }
+
+/// Runs a program in place of this one. Returns only on failure.
+pub fn replace_process(command: &mut std::process::Command) -> io::Error {
+    std::os::unix::process::CommandExt::exec(command)
+}

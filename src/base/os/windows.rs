@@ -226,3 +226,11 @@ impl Signal {
         }
     }
 }
+
+/// Runs a program and exits with its status. Returns only on failure.
+pub fn replace_process(command: &mut std::process::Command) -> io::Error {
+    match command.status() {
+        Ok(status) => std::process::exit(status.code().unwrap_or(1)),
+        Err(error) => error,
+    }
+}

@@ -302,11 +302,9 @@ impl Checker<'_> {
                 entry.node.scalar().unwrap_or_default(),
             )
         });
-        if self.check_keys(
-            Some(node),
-            field_path,
-            &["min", "max", "cpu", "memory", "requests"],
-        )? && let Err(error) = Autoscale::from_labels(&labels.collect())
+        if self.check_keys(Some(node), field_path, &autoscale::KEYS)?
+            && let Err(error) =
+                Autoscale::from_labels(&std::collections::BTreeMap::from_iter(labels))
         {
             return self.error(node, field_path, error);
         }

@@ -38,6 +38,7 @@ pub(crate) struct Params<'a> {
     /// Lines of `/etc/hosts` for linked containers.
     link_hosts: &'a str,
     dns: &'a [String],
+    appends_dns: bool,
     dns_search: &'a [String],
     dns_options: &'a [String],
     /// The network sandbox, with its endpoints.
@@ -76,6 +77,7 @@ impl<'a> Params<'a> {
                 .iter()
                 .any(|attachment| attachment.network_name != DEFAULT_NETWORK),
             policy: None,
+            appends_dns: false,
             server: None,
             config,
         }
@@ -105,6 +107,7 @@ impl<'a> Params<'a> {
             sysctls: &spec.sysctls,
             // A pod's DNS policy decides its options.
             user_network: spec.compose && !spec.segments.is_empty(),
+            appends_dns: spec.appends_dns,
             policy: (!spec.compose).then_some(spec.dns_policy),
             server: None,
             config,
@@ -228,7 +231,7 @@ fn resolv_conf(params: &Params<'_>) -> Result<String> {
         .dns
         .iter()
         .filter_map(|server| server.parse::<IpAddr>().ok());
-    let configured = ResolvConf {
+    let mut configured = ResolvConf {
         nameservers: servers.map(Into::into).collect(),
         search: params.dns_search.to_vec(),
         options: params.dns_options.to_vec(),
@@ -236,6 +239,11 @@ fn resolv_conf(params: &Params<'_>) -> Result<String> {
     if params.policy == Some(DnsPolicy::Exact) {
         return render_resolv_conf(&configured);
     }
+    let appended = if params.appends_dns {
+        std::mem::take(&mut configured.nameservers)
+    } else {
+        Vec::new()
+    };
     let mut overrides = params.config.dns.clone();
     overrides.override_with(&configured);
     if let Some(server) = params
@@ -245,12 +253,13 @@ fn resolv_conf(params: &Params<'_>) -> Result<String> {
         overrides.nameservers = vec![IpAddr::V4(server).into()];
     }
     let host_file = &params.config.resolv_conf;
-    if overrides == ResolvConf::default() {
+    if overrides == ResolvConf::default() && appended.is_empty() {
         let configured = orc_base::fs::read_limited(host_file, MAX_HOST_FILE_BYTES);
         return Ok(String::from_utf8_lossy(&configured.unwrap_or_default()).into_owned());
     }
     let mut resolver = ResolvConf::read(host_file)?;
     resolver.override_with(&overrides);
+    resolver.nameservers.extend(appended);
     // With `ndots:0` a container's name takes one query, but musl ignores the search list. Docker
     // sets it on user-defined networks only.
     let has_ndots = resolver

@@ -110,6 +110,7 @@ fn process_spec(
         cwd: effective.working_dir.clone(),
         user: effective.user.clone(),
         groups: spec.groups.clone(),
+        image_groups: spec.image_groups,
         capabilities: capabilities(spec)?,
         no_new_privs: spec.no_new_privileges,
         seccomp: match &spec.seccomp_profile {

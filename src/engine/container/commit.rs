@@ -21,6 +21,7 @@ use crate::container::handle::ContainerHandle;
 use crate::container::lifecycle::Phase;
 use crate::container::stop;
 use crate::core::{Core, blocking};
+use crate::image::images;
 use crate::state::records::ContainerRecord;
 
 /// Mount points of the kernel file systems, present in every container.
@@ -67,6 +68,10 @@ pub(crate) async fn commit(
         ignore_conflict(stop::unpause(core, container).await)?;
     }
     let (id, name) = result?;
+    images::emit(core, "create", &id, &id);
+    if !name.is_empty() {
+        images::emit(core, "tag", &id, &name);
+    }
     let attributes = [
         ("comment", spec.message.clone()),
         ("imageID", id.clone()),

@@ -8,7 +8,7 @@
 //!    ▲                  │                  │  ▲  │               ▲
 //!    └────StartFailed───┘             Pause▼  │  └──Ended──▶ Restarting ──Retry──▶ Starting
 //!                                       (paused)                └──Stop──▶ Exited
-//! all but Running, Starting ──Remove──▶ Removing
+//! Created, Exited ──Remove──▶ Removing
 //! ```
 
 use std::time::Duration;
@@ -344,6 +344,11 @@ pub(crate) fn transition(
                 "container is running: stop the container before removing or force remove",
             ));
         }
+        (Phase::Restarting { .. }, Event::Remove { .. }) => {
+            return Err(Error::conflict(
+                "container is restarting: stop the container before removing or force remove",
+            ));
+        }
         (Phase::Starting { .. }, Event::Remove { .. }) => {
             return Err(Error::conflict("container is starting"));
         }
@@ -372,7 +377,16 @@ fn on_exit(next: &mut Lifecycle, policy: ExitPolicy, exit: Exit, started_at: Tim
         actions.push(Action::Emit("oom", Vec::new()));
     }
     let code = ("exitCode", exit.code.to_string());
-    actions.push(Action::Emit("die", vec![code]));
+    actions.push(Action::Emit(
+        "die",
+        vec![
+            code,
+            (
+                "execDuration",
+                exit.finished_at.since(started_at).as_secs().to_string(),
+            ),
+        ],
+    ));
     actions.push(Action::TearDown);
     let last_run = restart::LastRun {
         code: exit.code,

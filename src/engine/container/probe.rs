@@ -8,6 +8,7 @@ use std::time::Duration;
 use orc_base::Result;
 use orc_base::fs::Durability;
 use orc_host::container::Probe;
+use orc_host::event::Origin;
 use orc_host::exec::ExecSpec;
 use tokio::io::AsyncReadExt;
 
@@ -18,6 +19,7 @@ use crate::container::lifecycle::Phase;
 use crate::container::process_tree;
 use crate::core::{Core, DeferredAction};
 use crate::stdio::pipes::Reader;
+use crate::stdio::run_exec::exec_action;
 use crate::system::info::hostname;
 
 /// How long to wait for a killed probe to exit.
@@ -75,6 +77,15 @@ async fn run_once(
     config: &ProbeConfig,
 ) -> Probe {
     let start = core.now();
+    let id = [("execID", orc_base::Id::random().to_string())];
+    for name in ["exec_create", "exec_start"] {
+        core.emit_from(
+            Origin::Probe,
+            container,
+            exec_action(name, &config.command),
+            &id,
+        );
+    }
     let (exit_code, output) = match execute(core, container, run, config).await {
         Ok((Some(code), output)) => (code, health::truncate_output(&output)),
         Ok((None, output)) => {
@@ -85,6 +96,12 @@ async fn run_once(
         }
         Err(error) => (-1, error.to_string()),
     };
+    core.emit_from(
+        Origin::Probe,
+        container,
+        "exec_die",
+        &[id[0].clone(), ("exitCode", exit_code.to_string())],
+    );
     Probe {
         start,
         end: core.now(),

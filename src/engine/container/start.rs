@@ -349,6 +349,9 @@ async fn create_namespaces(
     if record.spec.pid != NamespaceMode::Private {
         namespaces.pid = resolve(&record.spec.pid, "pid")?;
     }
+    if record.spec.ipc == NamespaceMode::Host {
+        namespaces.ipc = Namespace::Host;
+    }
     namespaces.cgroup = resolve(&record.spec.cgroup, "cgroup")?;
     Ok((namespaces, netns))
 }
@@ -515,7 +518,9 @@ pub(crate) fn etc_files_dir(core: &Core, record: &ContainerRecord) -> Result<Pat
 /// `/dev/shm` is shared along with the IPC namespace. Returns `None` if the namespace is private.
 fn shm_mount(core: &Core, record: &ContainerRecord) -> Result<Option<Mount>> {
     let bind = |source| translate::generated_mount(source, SHM_PATH, false);
-    if let Some(sandbox) = &record.sandbox {
+    if let Some(sandbox) = &record.sandbox
+        && record.spec.ipc != NamespaceMode::Host
+    {
         let shared = namespaces::shared(core, sandbox);
         return Ok(Some(bind(shared.shared_memory())));
     }

@@ -194,7 +194,10 @@ pub(crate) async fn signal(
     let number = signal::parse(text.filter(|text| !text.is_empty()).unwrap_or("KILL"))?;
     let stop_signal = signal::parse(&container.record().effective.stop_signal)?;
     let is_terminating = number == signal::KILL || number == stop_signal;
-    if is_terminating && matches!(container.phase(), Phase::Restarting { .. }) {
+    if matches!(container.phase(), Phase::Restarting { .. }) {
+        if !is_terminating {
+            return Ok(());
+        }
         // The pending restart may begin at any moment, in which case it is killed too.
         kill_now(core, container).await?;
         let _guard = container.op_lock.lock().await;

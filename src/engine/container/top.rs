@@ -21,6 +21,7 @@ const TITLES: [&str; 8] = ["UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "C
 pub(crate) async fn processes(core: &Arc<Core>, name: &str) -> Result<Vec<i32>> {
     let container = core.find(name)?;
     let (core, run) = (core.clone(), container.require_running()?);
+    core.emit(&container, "top", &[]);
     blocking(move || {
         core.runtime
             .processes(&core.cgroup_of(container.id()), &run.shim)

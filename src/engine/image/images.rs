@@ -271,7 +271,7 @@ fn image_id_line(image: &Image) -> Progress {
     }
 }
 
-fn emit(core: &Core, action: &str, id: &str, name: &str) {
+pub(crate) fn emit(core: &Core, action: &str, id: &str, name: &str) {
     let labels = core.images.find(id).map(|image| image.config.labels);
     let mut attributes = labels.unwrap_or_default();
     attributes.insert("name".into(), name.into());

@@ -79,6 +79,11 @@ pub(crate) async fn create(core: &Arc<Core>, spec: SandboxSpec) -> Result<Sandbo
 
 async fn set_up(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> {
     fs::create_dir_all(&shared_dir(core, &record.id), 0o700)?;
+    if let Some(resources) = &record.spec.resources {
+        placeholder_cgroup(core, &record.id)?
+            .limit_parent(resources)
+            .context(|| "apply the pod's limits")?;
+    }
     let mode = if record.spec.user_namespace {
         UserNamespace::Auto
     } else {
@@ -111,6 +116,12 @@ async fn set_up(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> 
     etc_files::write(&core.store.sandbox_dir(&record.id), &params)?;
     core.store.save_sandbox(&record)?;
     register(core, record).await
+}
+
+fn placeholder_cgroup(core: &Core, id: &Id) -> Result<orc_runtime::cgroup::Cgroup> {
+    let pod = orc_host::container::sandbox::cgroup(id.as_str());
+    core.runtime
+        .cgroup(&format!("{}/{pod}/sandbox", core.cgroup_parent))
 }
 
 /// Registers a sandbox and applies its network policies and segments.
@@ -153,7 +164,7 @@ async fn attach(
         return Ok(None);
     };
     let attachments = endpoints::by_priority(&record.attachments).into_iter();
-    let servers = record.spec.dns.iter();
+    let servers = record.spec.dns.iter().filter(|_| !record.spec.appends_dns);
     let request = AttachRequest {
         container: record.id.clone(),
         name: record.name.clone(),
@@ -208,7 +219,8 @@ fn running_container(core: &Core, id: &Id) -> Option<Name> {
 pub(crate) async fn tear_down(core: &Arc<Core>, id: &Id) -> Result<()> {
     let pause_result = pause::stop(core, id).await;
     let shared = shared(core, id);
-    let shared = blocking(move || shared.remove());
+    let cgroup = placeholder_cgroup(core, id)?;
+    let shared = blocking(move || shared.remove().and(cgroup.remove()));
     let (network, shared) = tokio::join!(release_namespaces(core, id), shared);
     let results = network.into_iter().chain([shared, pause_result]);
     Error::all(results.filter_map(Result::err))?;

@@ -259,6 +259,15 @@ async fn forward_output(
     }
 }
 
+/// As in Docker, a space follows the program even if it has no arguments.
+pub(crate) fn exec_action(name: &str, command: &[String]) -> String {
+    format!(
+        "{name}: {}{}",
+        command.join(" "),
+        if command.len() == 1 { " " } else { "" }
+    )
+}
+
 fn emit(
     core: &Core,
     container: &ContainerHandle,
@@ -273,7 +282,7 @@ fn emit(
             attributes.push(("exitCode", code.to_string()));
             name.to_owned()
         }
-        None => format!("{name}: {}", spec.command.join(" ")),
+        None => exec_action(name, &spec.command),
     };
     core.emit(container, action, &attributes);
 }

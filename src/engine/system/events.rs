@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::stream;
 use orc_base::{Clock, Error, Result};
-use orc_host::event::{Event, EventFilter, Subject};
+use orc_host::event::{Event, EventFilter, Origin, Subject};
 use orc_host::stream::Stream;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
@@ -18,7 +18,8 @@ const HISTORY_LEN: usize = 256;
 const MAX_SUBSCRIBER_LAG: usize = 4096;
 
 pub(crate) struct EventBus {
-    history: Mutex<History>,
+    /// One for each origin, so that health checks do not displace the other events.
+    history: Mutex<[History; 3]>,
     live: broadcast::Sender<Arc<Event>>,
     clock: Arc<dyn Clock>,
 }
@@ -64,33 +65,50 @@ impl EventBus {
         id: &str,
         attributes: BTreeMap<String, String>,
     ) {
+        self.emit_from(Origin::Host, subject, action, id, attributes);
+    }
+
+    pub(crate) fn emit_from(
+        &self,
+        origin: Origin,
+        subject: Subject,
+        action: impl Into<String>,
+        id: &str,
+        attributes: BTreeMap<String, String>,
+    ) {
         let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let event = Arc::new(Event {
             time: self.clock.now(),
+            origin,
             subject,
             action: action.into(),
             id: id.into(),
             attributes,
         });
-        history.push(&event);
+        history[origin as usize].push(&event);
         // Fails only if there are no subscribers.
         let _ = self.live.send(event);
     }
 
-    /// Streams the events that match `filter`: the history if `since` is set, then live events until `until`.
+    /// Streams the events that match `filter`: the history if `since` or `until` is set, then live events until `until`.
     pub(crate) fn subscribe(&self, filter: EventFilter) -> Stream<Event> {
         let (history, receiver) = {
             // `emit` takes the same lock, so no event is missed or duplicated between the history and the
             // subscription.
             let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-            let replayed = match filter.since {
-                Some(_) => history
-                    .events()
-                    .filter(|event| filter.matches(event))
-                    .collect(),
-                None => VecDeque::new(),
-            };
-            (replayed, self.live.subscribe())
+            let mut replayed = Vec::new();
+            if filter.since.or(filter.until).is_some() {
+                for (origin, history) in Origin::ALL.into_iter().zip(history.iter_mut()) {
+                    replayed.extend(
+                        history
+                            .events()
+                            .map(|event| Event { origin, ..event })
+                            .filter(|event| filter.matches(event)),
+                    );
+                }
+                replayed.sort_by_key(|event| event.time);
+            }
+            (replayed.into(), self.live.subscribe())
         };
         let deadline = filter
             .until

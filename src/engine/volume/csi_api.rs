@@ -2,11 +2,22 @@
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_host::volume::csi::{Capability, CsiNode, NodePlugin, Properties, PublishRequest};
+use orc_host::volume::csi::{
+    Capability, CsiNode, GroupChange, NodePlugin, Properties, PublishRequest,
+};
 
 use crate::core::blocking;
 use crate::engine::Engine;
+use crate::volume::csi::fs_group;
+use crate::volume::csi::kubelet_dir::KubeletDir;
 use crate::volume::driver::VolumeDriver as _;
+
+impl Engine {
+    /// Whether a kubelet is installed beside orc.
+    pub fn shares_host_with_kubelet(&self) -> bool {
+        KubeletDir::has_kubelet()
+    }
+}
 
 #[async_trait]
 impl CsiNode for Engine {
@@ -36,6 +47,10 @@ impl CsiNode for Engine {
     ) -> Result<()> {
         let (core, name) = (self.core.clone(), name.to_owned());
         blocking(move || core.volumes.csi.expand(&name, capability, bytes, secrets)).await
+    }
+
+    async fn apply_fs_group(&self, directory: String, gid: u32, policy: GroupChange) -> Result<()> {
+        blocking(move || fs_group::apply(directory.as_ref(), gid, policy)).await
     }
 
     async fn unpublish(&self, name: &str) -> Result<()> {

@@ -62,6 +62,17 @@ pub struct SandboxSpec {
     /// ID is derived from its name, so its containers can start again once it is recreated after a reboot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub compose: bool,
+    /// The limits for all containers whose cgroup parent is [`cgroup`], together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resources: Option<Box<crate::container::Resources>>,
+    /// `dns` follows the default servers in `resolv.conf`, instead of replacing the host's.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub appends_dns: bool,
+}
+
+/// The cgroup of a sandbox that has limits, relative to the daemon's.
+pub fn cgroup(id: &str) -> String {
+    format!("pod-{id}")
 }
 
 /// The name servers of a sandbox.
@@ -142,7 +153,10 @@ pub fn check_container_spec(spec: &ContainerSpec) -> Result<()> {
             spec.hostname.is_some() || spec.domainname.is_some(),
         ),
         ("a UTS namespace", spec.uts != NamespaceMode::Private),
-        ("an IPC namespace", spec.ipc != NamespaceMode::Private),
+        (
+            "an IPC namespace",
+            matches!(spec.ipc, NamespaceMode::Container(_)),
+        ),
         ("a /dev/shm size", spec.shm_bytes.is_some()),
         ("extra hosts", !spec.extra_hosts.is_empty()),
         (

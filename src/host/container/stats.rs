@@ -42,6 +42,10 @@ pub struct Stats {
     pub read_bytes: Option<u64>,
     /// Bytes written to block devices.
     pub written_bytes: Option<u64>,
+    /// Read operations on block devices.
+    pub reads: Option<u64>,
+    pub writes: Option<u64>,
+    pub swap_bytes: Option<u64>,
     /// Keyed by interface name in the container. Empty with host networking.
     pub networks: BTreeMap<String, NetworkStats>,
 }

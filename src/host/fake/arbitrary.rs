@@ -242,6 +242,7 @@ fn container(g: &mut Generator) -> ContainerSpec {
             driver: g.pick(["", "local"]).into(),
             options: g.map(),
         },
+        image_groups: None,
         last_words: g.option(Generator::path),
     }
 }

@@ -276,6 +276,7 @@ impl HostState {
     ) {
         self.events.push(Event {
             time,
+            origin: Default::default(),
             subject,
             action: action.into(),
             id: id.into(),
@@ -303,6 +304,7 @@ impl HostState {
         );
         self.events.push(Event {
             time,
+            origin: Default::default(),
             subject: Subject::Container,
             action: action.into(),
             id: id.into(),

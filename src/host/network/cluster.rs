@@ -233,7 +233,7 @@ pub struct ServiceName {
     pub namespace: String,
     pub name: String,
     pub target: NameTarget,
-    /// The named ports.
+    /// For a headless service, these have the endpoints' numbers.
     pub ports: Vec<PortName>,
     /// The current endpoints.
     pub hosts: Vec<EndpointName>,
@@ -251,10 +251,10 @@ pub enum NameTarget {
     Name(String),
 }
 
-/// A named port of a service.
+/// A port in the SRV records of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortName {
-    /// Unique within the service.
+    /// Unique within the service. A service's only port may have an empty name.
     pub name: String,
     pub protocol: Protocol,
     pub port: u16,

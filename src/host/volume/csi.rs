@@ -128,6 +128,8 @@ pub trait CsiNode: Send + Sync {
         secrets: Properties,
     ) -> Result<()>;
 
+    /// Does for a volume without a driver what [`PublishRequest::fs_group`] does.
+    async fn apply_fs_group(&self, directory: String, gid: u32, policy: GroupChange) -> Result<()>;
     /// Removes an engine volume even if exited containers refer to it. Idempotent.
     async fn unpublish(&self, name: &str) -> Result<()>;
 }

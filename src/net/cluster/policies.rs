@@ -42,7 +42,7 @@ pub(crate) fn render(
         family: Family::Ip,
         name: name.to_owned(),
         sets: vec![
-            resolver_set(local.gateway),
+            resolver_set(local),
             address_set(
                 "proxies",
                 nodes.iter().map(|node| proxy_address(node.pods)).collect(),

@@ -18,7 +18,6 @@ use std::net::Ipv4Addr;
 use orc_base::subnet::Subnet;
 
 use crate::addressing::address::Mac;
-use crate::firewall::rules::DNS_PORT;
 use crate::firewall::ruleset::{
     Chain, Elements, EtherType, Family, Field, HookKind, HookPoint, MapValueType, Rule, Ruleset,
     Set, Statement, Table, Type, Value, Verdict,
@@ -61,6 +60,8 @@ pub(crate) struct LocalNode {
     pub(crate) pods: Subnet,
     /// Also the address of the DNS server.
     pub(crate) gateway: Ipv4Addr,
+    /// The port that the DNS server has bound, to which port 53 is mapped.
+    pub(crate) dns_port: u16,
     /// Whether the kernel supports bridge filtering. Without it, a pod can bypass the gateway to reach
     /// another local pod.
     pub(crate) bridge_filter: bool,
@@ -77,10 +78,10 @@ pub(crate) fn render(
     if groups.0.is_empty() {
         return Ruleset::default();
     }
-    let mut tables = vec![groups.table(table, segments, Family::Ip, local.gateway)];
+    let mut tables = vec![groups.table(table, segments, Family::Ip, local)];
     groups.add_ingress(&mut tables[0], segments, local, published);
     if local.bridge_filter {
-        tables.push(groups.table(table, segments, Family::Bridge, local.gateway));
+        tables.push(groups.table(table, segments, Family::Bridge, local));
     }
     Ruleset { tables }
 }
@@ -103,7 +104,7 @@ impl PodGroups {
         Self(groups)
     }
 
-    fn table(&self, name: &str, segments: &[Segment], family: Family, gateway: Ipv4Addr) -> Table {
+    fn table(&self, name: &str, segments: &[Segment], family: Family, local: LocalNode) -> Table {
         let joined: BTreeSet<usize> = self.0.keys().flatten().copied().collect();
         let all = segments.iter().flat_map(|segment| &segment.pods);
         let mut sets = vec![
@@ -119,9 +120,9 @@ impl PodGroups {
             family == Family::Ip && networks.iter().all(|index| segments[*index].internal)
         };
         if self.0.keys().any(|networks| is_internal_only(networks)) {
-            sets.push(resolver_set(gateway));
+            sets.push(resolver_set(local));
         }
-        let mut chains = vec![egress_base_chain(family, gateway)];
+        let mut chains = vec![egress_base_chain(family, local.gateway)];
         for (number, networks) in self.0.keys().enumerate() {
             let joined = networks.iter().map(|index| network_set_name(*index));
             let mut rules: Vec<Rule> = joined
@@ -239,12 +240,16 @@ pub(super) fn address_set(name: impl Into<Cow<'static, str>>, pods: BTreeSet<Ipv
     Set::from_keys(name, &[Type::Address], keys.collect())
 }
 
-pub(super) fn resolver_set(gateway: Ipv4Addr) -> Set {
+pub(super) fn resolver_set(
+    LocalNode {
+        gateway, dns_port, ..
+    }: LocalNode,
+) -> Set {
     let key = |protocol| {
         vec![
             Value::Address(gateway.into()),
             Value::Protocol(protocol),
-            Value::Port(DNS_PORT),
+            Value::Port(dns_port),
         ]
     };
     let keys = [Protocol::Tcp, Protocol::Udp].map(key);
@@ -324,6 +329,7 @@ mod tests {
             segment(false, &[[2, 4]]),
         ];
         let local = LocalNode {
+            dns_port: 53,
             pods: Subnet::literal([10, 1, 1, 0], 24),
             gateway: [10, 1, 1, 1].into(),
             bridge_filter: true,

@@ -89,12 +89,30 @@ impl Service {
         format!("{label}.{}", self.name).to_ascii_lowercase()
     }
 
+    /// The SRV records of its own name, as in CoreDNS: each target with each port, or with 0 if there is none.
+    fn srv_records(&self) -> impl Iterator<Item = (u16, String)> {
+        let ports = self
+            .record
+            .ports
+            .iter()
+            .map(|port| port.port)
+            .chain(self.record.ports.is_empty().then_some(0));
+        ports.flat_map(move |port| {
+            self.targets()
+                .map(move |target| (port, self.target_name(target)))
+        })
+    }
+
     /// The names of its SRV records, with their ports.
     fn ports(&self) -> impl Iterator<Item = (String, u16)> {
-        self.record.ports.iter().map(|port| {
-            let name = format!("_{}._{}.{}", port.name, port.protocol, self.name);
-            (name.to_ascii_lowercase(), port.port)
-        })
+        self.record
+            .ports
+            .iter()
+            .filter(|port| !port.name.is_empty())
+            .map(|port| {
+                let name = format!("_{}._{}.{}", port.name, port.protocol, self.name);
+                (name.to_ascii_lowercase(), port.port)
+            })
     }
 }
 
@@ -251,6 +269,16 @@ impl ClusterZone {
     }
 
     fn resolve_service(&self, name: &str, kind: RecordType, rotation: usize) -> Option<Answer> {
+        if kind == RecordType::SRV
+            && let Some(services) = self.find(name)
+        {
+            let records = BTreeSet::from_iter(services.flat_map(Service::srv_records));
+            return Some(if records.is_empty() {
+                Answer::NoData
+            } else {
+                Answer::Srv(Vec::from_iter(records))
+            });
+        }
         if let Some(addresses) = self.addresses(name) {
             return Some(Answer::from_addresses(&addresses, kind, rotation));
         }

@@ -113,6 +113,11 @@ impl Listeners {
         self.servers.remove(id);
     }
 
+    /// The port that the listener of a network has bound.
+    pub(crate) fn port(&self, id: &Id) -> Option<u16> {
+        Some(self.servers.get(id)?.port)
+    }
+
     /// The port that each network's gateway port 53 maps to. A gateway that is configured as an upstream
     /// server is omitted, because it then refers to a DNS server on the host.
     pub(crate) fn gateway_ports(&self, registry: &Registry) -> BTreeMap<Id, u16> {

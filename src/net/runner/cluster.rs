@@ -303,15 +303,15 @@ impl Runner {
 
     pub(super) fn local_node(&self) -> Option<LocalNode> {
         let pods = self.overlay.as_ref()?.local_pods;
-        let gateway = self
-            .registry()
+        let registry = self.registry();
+        let network = registry
             .networks
             .values()
-            .find(|network| network.subnet == pods)?
-            .gateway;
+            .find(|network| network.subnet == pods)?;
         Some(LocalNode {
             pods,
-            gateway,
+            gateway: network.gateway,
+            dns_port: self.dns.port(&network.id).unwrap_or(rules::DNS_PORT),
             bridge_filter: self.bridge_filter,
         })
     }
@@ -453,13 +453,15 @@ impl Runner {
         let table = services::table_name(&self.settings.table);
         let interface = self.overlay.as_ref().map(Overlay::interface);
         let cluster = self.overlay.as_ref().map(|overlay| overlay.cluster);
-        services::render(
-            &table,
-            &all_services.families[usize::from(ipv6)],
-            cluster,
-            interface.as_deref(),
-            &self.nodes,
-        )
+        let mut ports = all_services.families[usize::from(ipv6)].clone();
+        // A connection is translated only once, so the endpoint of `kube-dns` needs the port that the server has bound.
+        if let Some(local) = self.local_node() {
+            let endpoints = ports.iter_mut().flat_map(|port| &mut port.endpoints);
+            endpoints
+                .filter(|endpoint| **endpoint == SocketAddrV4::new(local.gateway, rules::DNS_PORT))
+                .for_each(|endpoint| endpoint.set_port(local.dns_port));
+        }
+        services::render(&table, &ports, cluster, interface.as_deref(), &self.nodes)
     }
 
     pub(crate) fn set_partitions(&mut self, partitions: &BTreeSet<Partition>) -> Result<()> {

@@ -72,6 +72,7 @@ fn diff_events(before: &Containers, now: &Containers) -> Vec<Event> {
             attributes.insert("image".into(), container.spec.image.clone());
             events.push(Event {
                 time: SystemClock.now(),
+                origin: Default::default(),
                 subject: Subject::Container,
                 action: action.to_owned(),
                 id: id.clone(),

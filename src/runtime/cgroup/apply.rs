@@ -13,6 +13,18 @@ use crate::cgroup::{Cgroup, NOT_DELEGATED, limits};
 use crate::spec::{BlockDevices, Resources};
 
 impl Cgroup {
+    /// Limits the parent, and creates this cgroup empty, which keeps the parent while it has no other child.
+    pub fn limit_parent(&self, resources: &Resources) -> Result<()> {
+        let devices = BlockDevices::default();
+        self.check_delegated(resources, &devices)?;
+        self.layout
+            .hierarchies()
+            .try_for_each(|hierarchy| self.create_in(hierarchy))?;
+        let mut parent = self.clone();
+        parent.path.pop();
+        parent.update(resources, &devices).map(drop)
+    }
+
     /// Updates the limits of a running container. Some pairs of limits must be written in an order that
     /// depends on whether they rise or fall, so rejected writes are retried after the others. Returns
     /// warnings like `Cgroup::configure`.

@@ -40,7 +40,7 @@ pub(crate) fn rules(devices: &[Device], extra: &[DeviceRule]) -> Vec<DeviceRule>
     ] {
         rules.push(rule(DeviceKind::Char, Some(major), minor, "rwm"));
     }
-    for device in devices {
+    for device in devices.iter().filter(|device| !device.access.is_empty()) {
         rules.push(rule(
             device.kind,
             Some(device.major),

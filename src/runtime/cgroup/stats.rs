@@ -50,6 +50,10 @@ pub(crate) fn read(
     if layout.v1_hierarchy_of("memory").is_some() {
         let name = "memory.max_usage_in_bytes";
         stats.memory_peak_bytes = number(file("memory", name, name)?);
+        stats.swap_bytes = field(&memory_stat, "total_swap");
+    } else {
+        let name = "memory.swap.current";
+        stats.swap_bytes = number(file("memory", name, name)?);
     }
     if layout.v1_hierarchy_of("cpuacct").is_some() {
         let name = "cpuacct.usage_percpu";
@@ -74,9 +78,13 @@ pub(crate) fn read(
     )? {
         stats.read_bytes = Some(sum_v1_io(&text, "Read"));
         stats.written_bytes = Some(sum_v1_io(&text, "Write"));
+        let operations = file("blkio", "blkio.throttle.io_serviced_recursive", "io.stat")?;
+        [stats.reads, stats.writes] =
+            ["Read", "Write"].map(|name| Some(sum_v1_io(operations.as_ref()?, name)));
     } else if let Some(text) = file("io", "io.stat", "io.stat")? {
         stats.read_bytes = Some(sum_v2_io(&text, "rbytes="));
         stats.written_bytes = Some(sum_v2_io(&text, "wbytes="));
+        [stats.reads, stats.writes] = ["rios=", "wios="].map(|key| Some(sum_v2_io(&text, key)));
     }
     Ok(stats)
 }
@@ -144,6 +152,10 @@ mod tests {
                 (
                     "blkio.throttle.io_service_bytes_recursive",
                     "8:0 Read 4096\n8:0 Write 10\n8:0 Total 4106\n8:16 Read 1\n8:16 Write 2\nTotal 4109\n",
+                ),
+                (
+                    "blkio.throttle.io_serviced_recursive",
+                    "8:0 Read 1\n8:0 Write 1\nTotal 2\n",
                 ),
                 ("cpuacct.usage", "30000\n"),
                 ("cpuacct.usage_user", "10000\n"),

@@ -28,15 +28,20 @@ pub(crate) struct Identity {
 }
 
 /// Resolves `user[:group]` and additional groups inside `root`.
-pub(crate) fn resolve(root: &Root, user: &str, extra_groups: &[String]) -> Result<Identity> {
+pub(crate) fn resolve(
+    root: &Root,
+    user: &str,
+    extra_groups: &[String],
+    image_groups: Option<bool>,
+) -> Result<Identity> {
     let passwd = read(root, "/etc/passwd")?;
     let group = read(root, "/etc/group")?;
-    find_identity(&passwd, &group, user, extra_groups)
+    find_identity(&passwd, &group, user, extra_groups, image_groups)
 }
 
 /// The UID and GID of `user[:group]`, resolved inside `root`.
 pub fn resolve_ids(root: &Root, user: &str) -> Result<(u32, u32)> {
-    let identity = resolve(root, user, &[])?;
+    let identity = resolve(root, user, &[], None)?;
     Ok((identity.uid, identity.gid))
 }
 
@@ -45,6 +50,7 @@ fn find_identity(
     group: &str,
     spec: &str,
     extra_groups: &[String],
+    image_groups: Option<bool>,
 ) -> Result<Identity> {
     let (user, group_name) = match spec.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
@@ -56,7 +62,7 @@ fn find_identity(
         None => account.gid,
     };
     let mut groups = vec![gid];
-    if group_name.is_none()
+    if image_groups.unwrap_or(group_name.is_none())
         && let Some(name) = &account.name
     {
         groups.extend(memberships(group, name));
@@ -254,7 +260,7 @@ mod tests {
 
     fn check(user: &str, extra_groups: &[&str], expected: &str) {
         let extra_groups: Vec<String> = extra_groups.iter().map(|name| name.to_string()).collect();
-        let actual = match find_identity(PASSWD, GROUP, user, &extra_groups) {
+        let actual = match find_identity(PASSWD, GROUP, user, &extra_groups, None) {
             Ok(id) => format!("{}:{} {:?} {}", id.uid, id.gid, id.groups, id.home),
             Err(error) => format!("{:?}", error.kind()),
         };
@@ -312,26 +318,29 @@ mod tests {
     fn rejects_unsafe_passwd_files() {
         let dir = tempfile::tempdir().unwrap();
         let root = Root::open(dir.path()).unwrap();
-        assert_eq!(resolve(&root, "7", &[]).unwrap().home, "/");
+        assert_eq!(resolve(&root, "7", &[], None).unwrap().home, "/");
 
         let etc = dir.path().join("etc");
         std::fs::create_dir(&etc).unwrap();
         symlink("/etc/passwd", etc.join("passwd")).unwrap();
         assert!(
-            resolve(&root, "0", &[]).is_err(),
+            resolve(&root, "0", &[], None).is_err(),
             "a symlink loop should be rejected"
         );
         std::fs::remove_file(etc.join("passwd")).unwrap();
 
         let cwd = rustix::fs::CWD;
         rustix::fs::mknodat(cwd, etc.join("passwd"), FileType::Fifo, Mode::RUSR, 0).unwrap();
-        assert_eq!(resolve(&root, "0", &[]).unwrap_err().kind(), Kind::Invalid);
+        assert_eq!(
+            resolve(&root, "0", &[], None).unwrap_err().kind(),
+            Kind::Invalid
+        );
         std::fs::remove_file(etc.join("passwd")).unwrap();
 
         let large = std::fs::File::create(etc.join("passwd")).unwrap();
         large.set_len(200 << 20).unwrap();
         assert_eq!(
-            resolve(&root, "0", &[]).unwrap_err().kind(),
+            resolve(&root, "0", &[], None).unwrap_err().kind(),
             Kind::Exhausted
         );
     }

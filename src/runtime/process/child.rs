@@ -160,8 +160,12 @@ impl Child<'_> {
         terminal: Option<&OwnedFd>,
         userns: &UserNs<'_>,
     ) -> Result<Prepared> {
-        let identity =
-            userns.check_identity(user::resolve(root, &process.user, &process.groups)?)?;
+        let identity = userns.check_identity(user::resolve(
+            root,
+            &process.user,
+            &process.groups,
+            process.image_groups,
+        )?)?;
         let program = Program::new(&process.args, &process.env, &identity.home)?;
         enter_directory(root, cwd(process))?;
         stdio::connect(self.stdio, terminal, userns.host_uid(identity.uid)?)?;

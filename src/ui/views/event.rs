@@ -32,6 +32,7 @@ mod tests {
     fn events_as_docker_prints_them() {
         let event = Event {
             time: Time::from_secs(1),
+            origin: Default::default(),
             subject: Subject::Container,
             action: "die".into(),
             id: "abc".into(),

@@ -66,8 +66,12 @@ pub(crate) fn apply(spec: &mut ContainerSpec, edits: Vec<Edits>, bundle: PathBuf
 }
 
 fn device(node: DeviceNode) -> Result<Device> {
-    let access = Some(node.permissions).filter(|letters| !letters.is_empty());
-    let access = access.unwrap_or_else(|| "rwm".into());
+    let access = match node.permissions.as_str() {
+        "" => "rwm",
+        "none" => "",
+        letters => letters,
+    }
+    .to_owned();
     let invalid = |reason: &str| Error::invalid(format!("device node {}: {reason}", node.path));
     if !access.chars().all(|letter| "rwm".contains(letter)) {
         return Err(invalid("use permissions from `rwm`"));

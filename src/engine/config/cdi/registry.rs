@@ -125,6 +125,10 @@ impl Registry {
         Error::all(errors)
     }
 
+    pub(super) fn has_device(&self, name: &str) -> bool {
+        self.devices.contains_key(name)
+    }
+
     pub(super) fn has_kind(&self, kind: &str) -> bool {
         self.specs.iter().any(|spec| spec.kind == kind)
     }

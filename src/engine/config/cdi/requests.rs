@@ -70,6 +70,8 @@ fn device_names(registry: &Registry, request: &DeviceRequest) -> Result<Vec<Stri
     let ids = match request.count {
         ..0 => vec!["all".into()],
         0 => request.ids.clone(),
+        // On WSL 2, the spec has no numbered devices.
+        1 if !registry.has_device(&format!("{kind}=0")) => vec!["all".into()],
         count => (0..count.min(MAX_COUNT)).map(|n| n.to_string()).collect(),
     };
     let qualify = |id: String| {

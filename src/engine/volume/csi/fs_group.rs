@@ -12,7 +12,7 @@ use rustix::io::Errno;
 const FILE_BITS: u32 = 0o660;
 const DIRECTORY_BITS: u32 = 0o2770;
 
-pub(super) fn apply(directory: &Path, gid: u32, policy: GroupChange) -> Result<()> {
+pub(crate) fn apply(directory: &Path, gid: u32, policy: GroupChange) -> Result<()> {
     let root = std::fs::File::open(directory)?;
     let stat = rustix::fs::fstat(&root)?;
     let root_matches = stat.st_gid == gid && stat.st_mode & DIRECTORY_BITS == DIRECTORY_BITS;
@@ -53,7 +53,8 @@ impl Group {
         }
         match changed {
             // As with the kubelet, a root-squashed export or a file system without owners is still usable.
-            Err(Errno::PERM | Errno::ROFS | Errno::NOTSUP | Errno::NOSYS) => Ok(()),
+            // `EINVAL` means that a rootless daemon has no mapping for the group.
+            Err(Errno::INVAL | Errno::PERM | Errno::ROFS | Errno::NOTSUP | Errno::NOSYS) => Ok(()),
             other => Ok(other?),
         }
     }

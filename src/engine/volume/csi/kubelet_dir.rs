@@ -1,4 +1,4 @@
-//! The kubelet's directory, which the manifests of all CSI drivers mount.
+//! The kubelet's directory, which the manifests of CSI drivers and device plugins mount.
 //!
 //! Only the host's main daemon uses the real path, and only if no kubelet does: each would unmount the volumes
 //! of the other's pods. Any other daemon has the directory in its run root, and mounts that into the drivers.
@@ -18,7 +18,7 @@ use crate::volume::driver::lock;
 
 const STANDARD: &str = "/var/lib/kubelet";
 const REGISTRY: &str = "plugins_registry";
-const SUBDIRECTORIES: [&str; 3] = ["plugins", REGISTRY, "pods"];
+const SUBDIRECTORIES: [&str; 4] = ["device-plugins", "plugins", REGISTRY, "pods"];
 /// Marks the standard directory as orc's.
 const MARKER: &str = ".orc";
 
@@ -42,6 +42,11 @@ impl KubeletDir {
         standard
             .filter(|path| path.join(MARKER).exists())
             .unwrap_or(&self.private)
+    }
+
+    /// Whether the standard directory is in use, but not by orc.
+    pub(crate) fn has_kubelet() -> bool {
+        Path::new(STANDARD).join("pods").exists() && !Path::new(STANDARD).join(MARKER).exists()
     }
 
     pub(super) fn registry(&self) -> PathBuf {
