@@ -378,7 +378,7 @@ impl Informer {
     }
 }
 
-fn object_ref(kind: Kind, object: &Value) -> Ref {
+pub(crate) fn object_ref(kind: Kind, object: &Value) -> Ref {
     let text = |field: &str| {
         object["metadata"][field]
             .as_str()

@@ -19,6 +19,7 @@ pub mod lower;
 pub mod names;
 pub mod network;
 pub mod node;
+pub mod node_labels;
 pub mod ownership;
 pub mod references;
 pub mod source;

@@ -1,5 +1,6 @@
 //! The agent's dependencies and settings.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orc_base::{Clock, Error, Result};
 use orc_host::Host;
+use orc_host::container::ContainerSpec;
 use orc_host::network::cluster::POD_NETWORK;
 use orc_host::stream::{Bytes, Stream};
 use orc_identity::Svid;
@@ -16,6 +18,7 @@ use orc_kube::{Object, Objects};
 use tokio::sync::watch;
 
 use crate::agent::node::limits::NodeLimits;
+use crate::agent::translate::devices::DeviceShare;
 
 /// Everything that an agent needs to run.
 #[derive(Clone)]
@@ -24,8 +27,8 @@ pub struct AgentDeps {
     pub node: String,
     /// The node's advertised address.
     pub address: IpAddr,
-    /// The port on which the node serves cluster requests.
-    pub port: u16,
+    pub kubelet_port: u16,
+    pub services: Option<Arc<dyn NodeServices>>,
     /// The API client.
     pub objects: Arc<dyn Objects>,
     /// The container engine.
@@ -80,6 +83,21 @@ impl Default for Settings {
             image_ledger: None,
         }
     }
+}
+
+/// The kubelet's duties that need the node's files and sockets.
+#[async_trait]
+pub trait NodeServices: Send + Sync {
+    /// Sets up what a pod expects to find at a `hostPath`. Returns where that is, if it may be elsewhere.
+    async fn prepare_host_path(&self, path: &str) -> Result<Option<String>>;
+
+    /// The number of all and of healthy devices, for each resource of a device plugin.
+    fn device_counts(&self) -> BTreeMap<String, [usize; 2]>;
+
+    async fn devices_changed(&self);
+
+    /// Allocates devices, and gives a container what their plugins ask for.
+    async fn add_devices(&self, shares: &[DeviceShare], spec: &mut ContainerSpec) -> Result<()>;
 }
 
 /// Requests to other nodes that do not go through the object API.

@@ -158,6 +158,17 @@ impl DesiredPod {
         ))
     }
 
+    /// Whether the pod is a task of a Swarm or Compose service.
+    pub(crate) fn is_task(&self) -> bool {
+        self.pod.labels().contains_key(orc_swarm::keys::SERVICE)
+    }
+
+    /// Whether the containers' results are reported before a deleted pod is removed. Tasks save that write.
+    pub(crate) fn needs_final_status(&self) -> bool {
+        let has_finalizers = self.pod.meta().finalizers.iter().flatten().count() > 0;
+        (has_finalizers || !self.is_task()) && !orc_kube::pod_rules::is_static(self.pod.uid())
+    }
+
     /// `status.startTime`: when the node accepted the pod.
     pub(crate) fn start_time(&self) -> Option<Time> {
         self.status().start_time.as_ref().map(from_kube)

@@ -119,8 +119,8 @@ fn dispatch(event: &Event, pods: &PodWorkers, node_changed: &Notify) {
         {
             node_changed.notify_one();
         }
-        Subject::Container | Subject::Volume => {}
         Subject::Image | Subject::Network => node_changed.notify_one(),
+        _ => {}
     }
 }
 

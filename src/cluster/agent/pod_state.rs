@@ -105,8 +105,8 @@ pub(crate) struct TransientState {
     pub(crate) failed_starts: BTreeSet<String>,
     /// The grace period and the deadline of the pod's deletion.
     pub(crate) termination: Option<(Duration, Time)>,
-    /// Whether the pod status in the API is up to date.
-    pub(crate) status_synced: bool,
+    /// Whether the API has the last status of a deleted pod.
+    pub(crate) is_status_final: bool,
     /// Whether the final delete request succeeded. Finalizers may still hold the object.
     pub(crate) deleted: bool,
 }
@@ -153,6 +153,16 @@ impl PodState {
     /// Whether nothing of the pod is left in the engine.
     pub(crate) fn is_cleaned_up(&self) -> bool {
         self.sandbox.is_none() && self.attempts.is_empty() && !self.has_volumes
+    }
+
+    /// Whether no container runs or is being started.
+    pub(crate) fn has_stopped(&self) -> bool {
+        !self.attempts.values().any(Attempt::is_running)
+            && !self
+                .transient
+                .in_flight
+                .iter()
+                .any(|entry| matches!(entry, (OperationKey::Container(_), InFlight::Active)))
     }
 
     pub(crate) fn is_in_flight(&self, key: &OperationKey) -> bool {

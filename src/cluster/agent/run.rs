@@ -11,6 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::agent::config::{AgentDeps, Manifests};
 use crate::agent::pod_workers::PodWorkers;
 use crate::agent::shared::Shared;
+use crate::agent::snapshot::PodSnapshot;
 use crate::agent::{api_watch, engine_watch, eviction, node, statics};
 use crate::events::EventQueue;
 use crate::operation::EventSpec;
@@ -74,6 +75,15 @@ impl Agent {
             "reclaim",
             node::reclaim::run(shared.clone(), changed.clone()),
         );
+        if let Some(services) = shared.deps.services.clone() {
+            let changed = changed.clone();
+            tasks.spawn("devices", async move {
+                loop {
+                    services.devices_changed().await;
+                    changed.notify_one();
+                }
+            });
+        }
         tasks.spawn("CSI drivers", node::csi::run(shared.clone()));
         let pods = Arc::new(PodWorkers::new(shared.clone()));
         tasks.spawn(
@@ -106,6 +116,11 @@ impl Agent {
     /// Call this after a deployment. Until then, adopted images are kept even if nothing refers to them.
     pub async fn confirm_deployed_images(&self) -> Result<()> {
         crate::agent::images::gc::confirm_deployed(&self.shared).await
+    }
+
+    /// The pods that are bound to this node.
+    pub fn pods(&self) -> Vec<PodSnapshot> {
+        self.shared.pods().values().cloned().collect()
     }
 
     pub(crate) fn host(&self) -> &Arc<dyn Host> {

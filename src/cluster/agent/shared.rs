@@ -2,7 +2,7 @@
 //! and the Event queue.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
@@ -14,6 +14,7 @@ use crate::agent::config::AgentDeps;
 use crate::agent::desired::DesiredPod;
 use crate::agent::images::pull::ImagePuller;
 use crate::agent::node::limits::Resource;
+use crate::agent::snapshot::PodSnapshot;
 use crate::agent::statics::state::StaticPods;
 use crate::agent::translate::links::service_links;
 use crate::object::ResourceExt;
@@ -44,6 +45,7 @@ pub(crate) struct Shared {
     held_pressure: Mutex<BTreeMap<Resource, Option<Instant>>>,
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
+    pods: Mutex<BTreeMap<String, PodSnapshot>>,
     events: mpsc::Sender<(EventSpec, Time)>,
 }
 
@@ -60,6 +62,7 @@ impl Shared {
             held_pressure: Mutex::default(),
             services: Mutex::default(),
             capacity: Mutex::default(),
+            pods: Mutex::default(),
             events,
             deps,
         };
@@ -68,6 +71,11 @@ impl Shared {
 
     pub(crate) fn now(&self) -> Time {
         self.deps.clock.now()
+    }
+
+    /// By UID.
+    pub(crate) fn pods(&self) -> MutexGuard<'_, BTreeMap<String, PodSnapshot>> {
+        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn capacity(&self) -> Capacity {

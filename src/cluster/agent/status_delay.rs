@@ -8,7 +8,6 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::agent::desired::DesiredPod;
-use crate::object::ResourceExt;
 
 /// How long the intermediate steps of a start or a termination may go unreported.
 const INTERMEDIATE_STATUS_DELAY: Duration = Duration::from_secs(1);
@@ -16,8 +15,7 @@ const INTERMEDIATE_STATUS_DELAY: Duration = Duration::from_secs(1);
 /// How long a status change may wait to be combined with later ones.
 pub(crate) fn max_delay(desired: &DesiredPod, old: &Value, new: &Value) -> Duration {
     if desired.deletion_grace_period().is_some() {
-        let has_finalizers = desired.pod.meta().finalizers.iter().flatten().count() > 0;
-        return if has_finalizers {
+        return if desired.needs_final_status() {
             Duration::ZERO
         } else {
             INTERMEDIATE_STATUS_DELAY

@@ -32,6 +32,7 @@ use crate::agent::mailbox::Mailbox;
 use crate::agent::pod_state::{DesiredState, PodState};
 use crate::agent::restart::RestartDecision;
 use crate::agent::shared::Shared;
+use crate::agent::snapshot::{PodSnapshot, ProbeCounts};
 use crate::agent::status::{patch, phase};
 use crate::agent::status_delay;
 use crate::informer::into_cached_value;
@@ -68,6 +69,7 @@ pub(crate) struct Worker {
     created_at: Time,
     /// Counts the pod in the running-pods gauge while it is held.
     running_gauge: Option<GaugeGuard>,
+    probe_counts: Arc<ProbeCounts>,
 }
 
 impl Worker {
@@ -75,6 +77,7 @@ impl Worker {
         Self {
             created_at: shared.now(),
             running_gauge: None,
+            probe_counts: Arc::default(),
             shared,
             uid,
             mailbox,
@@ -93,6 +96,7 @@ impl Worker {
             let now = self.shared.now();
             // The status comes first: some operations wait until the preceding state has been reported.
             let status_due = self.sync_status(now);
+            self.publish_snapshot();
             let decision = decide(&self.state, now);
             if decision.is_finished {
                 return;
@@ -111,6 +115,29 @@ impl Worker {
                 () = tokio::time::sleep(wait) => {}
             }
         }
+    }
+
+    fn publish_snapshot(&self) {
+        let mut pods = self.shared.pods();
+        match self.state.desired_pod().cloned() {
+            Some(desired) => {
+                let projected = self
+                    .state
+                    .transient
+                    .projected
+                    .clone()
+                    .filter(|_| self.state.sandbox.is_some());
+                pods.insert(
+                    self.uid.clone(),
+                    PodSnapshot {
+                        desired,
+                        projected,
+                        probes: self.probe_counts.clone(),
+                    },
+                )
+            }
+            None => pods.remove(&self.uid),
+        };
     }
 
     async fn process_inbox(&mut self) {
@@ -301,6 +328,11 @@ impl Worker {
             return;
         };
         let counted = probes.record(kind, &container.spec, probe_result.is_ok(), started_at, now);
+        if counted || probe_result.is_ok() {
+            *Arc::make_mut(&mut self.probe_counts)
+                .entry((container.name().to_owned(), kind.name(), !counted))
+                .or_default() += 1;
+        }
         if let (true, Err(error)) = (counted, probe_result) {
             let message = format!("{} probe failed: {error}", kind.name());
             self.shared
@@ -312,8 +344,11 @@ impl Worker {
     fn sync_status(&mut self, now: Time) -> Option<Time> {
         let desired = self.state.desired_pod()?.clone();
         let is_terminating = desired.deletion_grace_period().is_some();
-        if is_terminating && self.state.is_cleaned_up() {
-            self.state.transient.status_synced = true;
+        // The cleanup removes the containers that the status is computed from.
+        if self.state.transient.is_status_final {
+            return None;
+        }
+        if is_terminating && !desired.needs_final_status() && self.state.is_cleaned_up() {
             if is_static(&self.uid) {
                 self.state.desired = DesiredState::Gone {
                     since: now,
@@ -332,7 +367,10 @@ impl Worker {
         let old = &desired.object["status"];
         self.update_metrics(old, &status, now);
         let changed = patch::patch(old, &status);
-        self.state.transient.status_synced = changed.is_none();
+        self.state.transient.is_status_final = is_terminating
+            && desired.needs_final_status()
+            && changed.is_none()
+            && self.state.has_stopped();
         let Some(changed) = changed else {
             self.dirty_since = None;
             return None;

@@ -9,8 +9,94 @@ use orc_kube::usage::{NodeUsage, Usage, pod_node};
 use orc_kube::{Object, Quantity};
 use serde_json::{Value, json};
 
-/// The relative deviation from the target that causes no scaling.
-const TOLERANCE: f64 = 0.1;
+/// The relative deviations from the target, down and up, that cause no scaling.
+#[derive(Clone, Copy)]
+pub(super) struct Tolerance([f64; 2]);
+
+impl Tolerance {
+    pub(super) fn new(behavior: &Value) -> Self {
+        Self(["scaleDown", "scaleUp"].map(|direction| {
+            Quantity::from_json(&behavior[direction]["tolerance"])
+                .map_or(0.1, |value| value.nanos() as f64 / 1e9)
+        }))
+    }
+
+    pub(super) fn allows(self, ratio: f64) -> bool {
+        (1.0 - self.0[0]..=1.0 + self.0[1]).contains(&ratio)
+    }
+}
+
+/// One metric of the target's pods.
+#[derive(Default)]
+pub(super) struct Samples {
+    /// The usage and the target of each pod. The other lists hold only targets.
+    measured: Vec<(f64, f64)>,
+    missing: Vec<f64>,
+    unready: Vec<f64>,
+}
+
+impl Samples {
+    pub(super) fn add(&mut self, usage: Option<f64>, target: f64, is_ready: bool) {
+        match usage {
+            _ if !is_ready => self.unready.push(target),
+            None => self.missing.push(target),
+            Some(usage) => self.measured.push((usage, target)),
+        }
+    }
+
+    pub(super) fn count(&self) -> f64 {
+        self.measured.len() as f64
+    }
+
+    /// The usage and the target of all measured pods.
+    pub(super) fn totals(&self) -> Result<(f64, f64), &'static str> {
+        let totals = self
+            .measured
+            .iter()
+            .fold((0.0, 0.0), |sum, pod| (sum.0 + pod.0, sum.1 + pod.1));
+        (totals.1 > 0.0)
+            .then_some(totals)
+            .ok_or("did not receive metrics for targeted pods (pods might be unready)")
+    }
+
+    /// Pods without a measurement are assumed to work against the change: to use nothing, or `busy` times their target.
+    pub(super) fn replicas(
+        mut self,
+        current: i64,
+        busy: f64,
+        tolerance: Tolerance,
+    ) -> Result<i64, &'static str> {
+        let (used, target) = self.totals()?;
+        let scales_up = used > target;
+        if scales_up {
+            self.measured.extend(
+                self.missing
+                    .iter()
+                    .chain(&self.unready)
+                    .map(|target| (0.0, *target)),
+            );
+        } else {
+            self.measured
+                .extend(self.missing.iter().map(|target| (target * busy, *target)));
+        }
+        let (used, target) = self.totals()?;
+        let proposed = (used * self.count() / target).ceil() as i64;
+        let is_unchanged = tolerance.allows(used / target)
+            || (used > target) != scales_up
+            || (proposed > current) != scales_up;
+        Ok(if is_unchanged { current } else { proposed })
+    }
+}
+
+pub(super) fn is_active(pod: &Object) -> bool {
+    !pod.is_being_deleted() && !matches!(pod.text(&["status", "phase"]), "Failed" | "Succeeded")
+}
+
+pub(super) fn is_ready(pod: &Object) -> bool {
+    pod.list(&["status", "conditions"])
+        .iter()
+        .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
+}
 
 /// The proposed replica count, and the metric's entry in `status.currentMetrics`.
 pub(super) fn propose(
@@ -18,6 +104,7 @@ pub(super) fn propose(
     replicas: i64,
     pods: &[Object],
     nodes: &BTreeMap<String, NodeUsage>,
+    tolerance: Tolerance,
 ) -> Result<(i64, Value), String> {
     let field = match text(metric, "type") {
         "Resource" => "resource",
@@ -33,72 +120,49 @@ pub(super) fn propose(
         other => return Err(format!("the resource {other} is not measured")),
     };
     let percent = source["target"]["averageUtilization"].as_f64();
-    // `measured` holds (usage, target) per pod. `missing` and `unready` hold only the targets.
-    let (mut measured, mut missing, mut unready) = (Vec::new(), Vec::new(), Vec::new());
-    for pod in pods.iter().filter(|pod| {
-        !pod.is_being_deleted() && !matches!(pod.text(&["status", "phase"]), "Failed" | "Succeeded")
-    }) {
+    let mut samples = Samples::default();
+    for pod in pods.iter().filter(|pod| is_active(pod)) {
         let target = match percent {
             Some(percent) => requests(pod, resource, container_name)? * percent / 100.0,
             None => Quantity::from_json(&source["target"]["averageValue"])
                 .map_or(0.0, |value| value.millis() as f64),
         };
-        let is_ready = pod
-            .list(&["status", "conditions"])
-            .iter()
-            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
-        match nodes
+        let containers = nodes
             .get(pod_node(pod))
-            .and_then(|node| node.pods.get(pod.uid()))
-        {
-            _ if pod.text(&["status", "phase"]) == "Pending" || resource == "cpu" && !is_ready => {
-                unready.push(target);
-            }
-            None => missing.push(target),
-            Some(containers) => {
-                let counted = containers.iter().filter(|(name, _)| {
-                    container_name.is_none_or(|container_name| container_name == *name)
-                });
-                measured.push((counted.map(|(_, usage)| read(usage)).sum::<f64>(), target));
-            }
-        }
+            .and_then(|node| node.pods.get(pod.uid()));
+        let usage = containers.map(|containers| {
+            let counted = containers
+                .iter()
+                .filter(|(name, _)| container_name.is_none_or(|wanted| wanted == *name));
+            counted.map(|(_, usage)| read(usage)).sum()
+        });
+        samples.add(
+            usage,
+            target,
+            pod.text(&["status", "phase"]) != "Pending" && (resource != "cpu" || is_ready(pod)),
+        );
     }
-    let sum = |pods: &[(f64, f64)]| {
-        pods.iter().fold((0.0, 0.0), |(used, total_target), pod| {
-            (used + pod.0, total_target + pod.1)
-        })
-    };
-    let (used, total_target) = sum(&measured);
-    if total_target <= 0.0 {
-        return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
-    }
-    let average: Option<Quantity> = format!("{}m", (used / measured.len() as f64).round())
+    let (used, total_target) = samples.totals()?;
+    let average: Option<Quantity> = format!("{}m", (used / samples.count()).round())
         .parse()
         .ok();
     let current = json!({ "averageValue": average.map(|value| value.to_string()), "averageUtilization": percent.map(|percent| (used / total_target * percent) as i64) });
-    // Pods without a usable measurement are assumed to work against the change.
-    let scales_up = used > total_target;
-    if scales_up {
-        measured.extend(missing.iter().chain(&unready).map(|target| (0.0, *target)));
-    } else {
-        measured.extend(missing.iter().map(|target| {
-            (
-                percent.map_or(*target, |percent| target * (100.0 / percent).max(1.0)),
-                *target,
-            )
-        }));
-    }
-    let (used, total_target) = sum(&measured);
-    let proposed = (used / total_target * measured.len() as f64).ceil() as i64;
-    let is_unchanged = (used / total_target - 1.0).abs() <= TOLERANCE
-        || (used > total_target) != scales_up
-        || (proposed > replicas) != scales_up;
+    let proposed = samples.replicas(
+        replicas,
+        percent.map_or(1.0, |percent| (100.0 / percent).max(1.0)),
+        tolerance,
+    )?;
     let status = json!({ "type": metric["type"], field: { "name": resource, "container": container_name, "current": current } });
-    Ok((if is_unchanged { replicas } else { proposed }, status))
+    Ok((proposed, status))
 }
 
 fn requests(pod: &Object, resource: &str, container_name: Option<&str>) -> Result<f64, String> {
     let spec = pod.get(&["spec"]);
+    if container_name.is_none()
+        && let Some(amount) = Quantity::from_json(&spec["resources"]["requests"][resource])
+    {
+        return Ok(amount.millis() as f64);
+    }
     let sidecars = items(spec, "initContainers")
         .iter()
         .filter(|container| container["restartPolicy"] == "Always");
@@ -152,6 +216,7 @@ fn follows_the_documented_algorithm() {
             millis.len() as i64,
             &pods,
             &[("n".to_owned(), node)].into(),
+            Tolerance::new(&Value::Null),
         );
         assert_eq!(proposed.unwrap().0, expected, "{millis:?}");
     }

@@ -3,40 +3,55 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use k8s_openapi::api::apps::v1::Deployment;
 use orc_base::{Clock, Error, Result, Time};
+use orc_host::swarm::autoscale::Autoscale;
 use orc_kube::json::{items, text};
 use orc_kube::kinds::{self, AUTOSCALER, CRD, POD};
+use orc_kube::streams::NodeStreams;
 use orc_kube::usage::{self, NodeUsage, UsageSource, pod_node};
 use orc_kube::{
     LabelSelector, ListOptions, Object, ObjectKind, Objects, Patch, Scope, Subresource, Target,
-    WriteOptions, custom,
+    WriteOptions,
 };
 use serde_json::{Value, json};
 
-use crate::autoscale::measure::propose;
+use crate::autoscale::custom::{self, MetricsApi, Reading};
+use crate::autoscale::measure::{Tolerance, propose};
 use crate::autoscale::policy::History;
-use crate::autoscale::requests::RequestRates;
+use crate::autoscale::requests::{METRIC as REQUESTS_METRIC, RequestRates};
+use crate::autoscale::scrape::Scraper;
 use crate::control::conditions::{ConditionUpdate, Conditions};
 use crate::events::EventQueue;
 use crate::informer::kind_of;
-use crate::object::to_kube;
+use crate::object::{ResourceExt, to_kube};
 use crate::operation::EventSpec;
 use crate::reference::Ref;
 
 const NAME: &str = "horizontal-pod-autoscaler";
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
+pub struct MetricSources<'a> {
+    pub usage: &'a dyn UsageSource,
+    pub rates: &'a RequestRates,
+    pub pods: &'a dyn NodeStreams,
+    pub adapters: MetricsApi<'a>,
+}
+
+/// The settings of `x-orc-autoscale` on a Deployment.
+pub(crate) fn label_settings(deployment: &impl ResourceExt) -> Option<Autoscale> {
+    Autoscale::from_labels(deployment.labels().iter().chain(deployment.annotations())).ok()?
+}
+
 /// Reconciles all autoscalers periodically. Returns only on an error.
 pub async fn autoscale(
     objects: &dyn Objects,
-    source: &dyn UsageSource,
-    rates: &RequestRates,
+    sources: MetricSources<'_>,
     clock: &dyn Clock,
 ) -> Result<()> {
     let mut autoscaler = Autoscaler {
         objects,
-        source,
-        rates,
+        sources,
         histories: HashMap::new(),
         nodes: BTreeMap::new(),
         events: EventQueue::default(),
@@ -62,9 +77,8 @@ pub async fn autoscale(
 
 struct Autoscaler<'a> {
     objects: &'a dyn Objects,
-    source: &'a dyn UsageSource,
-    rates: &'a RequestRates,
-    histories: HashMap<String, History>,
+    sources: MetricSources<'a>,
+    histories: HashMap<String, (History, Scraper)>,
     /// The usage by node, cached for the current period.
     nodes: BTreeMap<String, NodeUsage>,
     events: EventQueue,
@@ -147,7 +161,7 @@ impl Autoscaler<'_> {
             return Ok(());
         }
         let proposed = self.propose(hpa, &scale, replicas, status).await?;
-        let history = self.histories.entry(hpa.uid().to_owned()).or_default();
+        let (history, _) = self.histories.entry(hpa.uid().to_owned()).or_default();
         let limited = history.limit(&spec["behavior"], replicas, proposed, status.now);
         let [min, max] =
             ["minReplicas", "maxReplicas"].map(|field| spec[field].as_i64().unwrap_or(1));
@@ -231,17 +245,40 @@ impl Autoscaler<'_> {
             .filter(|node| !self.nodes.contains_key(*node))
             .collect();
         self.nodes
-            .extend(usage::collect_usage(self.source, unknown).await);
-        let metrics = items(hpa.get(&["spec"]), "metrics").iter();
-        let outcomes: Vec<_> = metrics
-            .map(|metric| match text(metric, "type") {
-                "Pods" | "Object" => self.rates.propose(metric, replicas, &pods),
-                _ => propose(metric, replicas, &pods, &self.nodes),
-            })
-            .collect();
-        match outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
-            Some(message) => {
-                status.set_condition("ScalingActive", false, "FailedGetResourceMetric", message);
+            .extend(usage::collect_usage(self.sources.usage, unknown).await);
+        let (metrics, tolerance) = (
+            items(hpa.get(&["spec"]), "metrics"),
+            Tolerance::new(hpa.get(&["spec", "behavior"])),
+        );
+        let mut outcomes = Vec::new();
+        for metric in metrics {
+            outcomes.push(match text(metric, "type") {
+                "Pods" | "Object" | "External" => {
+                    match self.read(hpa, scale, metric, &pods).await {
+                        Ok(reading) => {
+                            custom::propose(metric, &reading, replicas, &pods, tolerance)
+                        }
+                        Err(error) => Err(format!(
+                            "unable to get metric {}: {error}",
+                            custom::source(metric)["metric"]["name"]
+                        )),
+                    }
+                }
+                _ => propose(metric, replicas, &pods, &self.nodes, tolerance),
+            });
+        }
+        match outcomes
+            .iter()
+            .zip(metrics)
+            .find_map(|(outcome, metric)| Some((outcome.as_ref().err()?, text(metric, "type"))))
+        {
+            Some((message, kind)) => {
+                status.set_condition(
+                    "ScalingActive",
+                    false,
+                    &format!("FailedGet{kind}Metric"),
+                    message,
+                );
             }
             None => status.set_condition(
                 "ScalingActive",
@@ -258,9 +295,68 @@ impl Autoscaler<'_> {
         Ok(proposals.into_iter().max().unwrap_or(replicas))
     }
 
+    async fn read(
+        &mut self,
+        hpa: &Object,
+        scale: &Object,
+        metric: &Value,
+        pods: &[Object],
+    ) -> Result<Reading> {
+        let (source, kind) = (custom::source(metric), text(metric, "type"));
+        let name = text(&source["metric"], "name");
+        let is_rate = kind != "External" && name == REQUESTS_METRIC;
+        if is_rate && let Some(total) = self.sources.rates.total(metric, pods) {
+            return Ok(Reading::Total(total));
+        }
+        if kind == "Pods" && hpa.text(&["spec", "scaleTargetRef", "kind"]) == "Deployment" {
+            let deployment: Deployment = self
+                .objects
+                .get(
+                    &Target::new(&kinds::DEPLOYMENT, hpa.namespace(), scale.name()),
+                    "0",
+                )
+                .await?
+                .to()?;
+            if let Some(scraped) = label_settings(&deployment)
+                .and_then(|settings| settings.metric)
+                .filter(|scraped| scraped.selector.name == name)
+            {
+                let (_, scraper) = self.histories.entry(hpa.uid().to_owned()).or_default();
+                return scraper.read(self.sources.pods, &scraped, pods).await;
+            }
+        }
+        let described = if kind == "Object" {
+            Some(self.kind(&source["describedObject"]).await?)
+        } else {
+            None
+        };
+        let fetched = custom::fetch(
+            self.sources.adapters,
+            metric,
+            hpa.namespace(),
+            scale.text(&["status", "selector"]),
+            described,
+        )
+        .await;
+        fetched.map_err(|error| {
+            if is_rate {
+                error.within("no route leads to the target")
+            } else {
+                error
+            }
+        })
+    }
+
     async fn kind(&mut self, reference: &Value) -> Result<&'static ObjectKind> {
         let (api_version, name) = (text(reference, "apiVersion"), text(reference, "kind"));
-        if let Some(kind) = kinds::by_kind(api_version, name) {
+        if let Some(kind) = kinds::by_kind(
+            if api_version.is_empty() {
+                "v1"
+            } else {
+                api_version
+            },
+            name,
+        ) {
             return Ok(kind);
         }
         let definitions = self
@@ -270,7 +366,7 @@ impl Autoscaler<'_> {
             .items;
         let mut kinds = definitions
             .iter()
-            .flat_map(|definition| custom::versions(definition.get(&["spec"])))
+            .flat_map(|definition| orc_kube::custom::versions(definition.get(&["spec"])))
             .map(|version| version.kind);
         let found = kinds.find(|kind| kind.kind == name && kind.api_version() == api_version);
         found.ok_or_else(|| {

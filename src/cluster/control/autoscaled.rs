@@ -7,7 +7,7 @@ use orc_base::Time;
 use orc_host::swarm::autoscale::Autoscale;
 use serde_json::{Value, json};
 
-use crate::autoscale::REQUESTS_METRIC;
+use crate::autoscale::{REQUESTS_METRIC, label_settings};
 use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::ownership::controller_reference;
@@ -47,10 +47,7 @@ impl Controller for AutoscaleLabelController {
             return decision;
         };
         let target = Ref::new::<HorizontalPodAutoscaler>(&object_ref.namespace, &object_ref.name);
-        let desired = Autoscale::from_labels(owner.labels())
-            .ok()
-            .flatten()
-            .map(|desired| spec(object_ref, desired));
+        let desired = label_settings(&**owner).map(|desired| spec(object_ref, &desired));
         let action = match (cache.metadata(&target), desired) {
             (None, Some(spec)) => Action::Create {
                 object: json!({
@@ -92,17 +89,24 @@ impl Controller for AutoscaleLabelController {
     }
 }
 
-fn spec(object_ref: &Ref, desired: Autoscale) -> Value {
+fn spec(object_ref: &Ref, desired: &Autoscale) -> Value {
     let metrics = desired.targets().map(|(name, percent)| {
         json!({ "type": "Resource", "resource": { "name": name, "target": { "type": "Utilization", "averageUtilization": percent } } })
     });
-    let requests = desired.requests.map(|rate| {
-        json!({ "type": "Pods", "pods": { "metric": { "name": REQUESTS_METRIC }, "target": { "type": "AverageValue", "averageValue": rate.to_string() } } })
+    let requests = desired
+        .requests
+        .map(|rate| (REQUESTS_METRIC, f64::from(rate)));
+    let scraped = desired
+        .metric
+        .as_ref()
+        .map(|metric| (&*metric.selector.name, metric.target));
+    let custom = requests.into_iter().chain(scraped).map(|(name, target)| {
+        json!({ "type": "Pods", "pods": { "metric": { "name": name }, "target": { "type": "AverageValue", "averageValue": target.to_string() } } })
     });
     json!({
         "scaleTargetRef": { "apiVersion": "apps/v1", "kind": "Deployment", "name": object_ref.name },
         "minReplicas": desired.min,
         "maxReplicas": desired.max,
-        "metrics": metrics.chain(requests).collect::<Value>(),
+        "metrics": metrics.chain(custom).collect::<Value>(),
     })
 }

@@ -97,15 +97,26 @@ pub(super) fn base_network(
     Some((network, overlays))
 }
 
-/// `address` is the node's own address.
+/// The node whose view of a service is computed.
+#[derive(Clone, Copy)]
+pub(super) struct Viewer<'a> {
+    pub(super) name: &'a str,
+    pub(super) zone: Option<&'a String>,
+    pub(super) member: &'a Member,
+}
+
+pub(super) fn zone(node: &Node) -> Option<&String> {
+    node.labels().get("topology.kubernetes.io/zone")
+}
+
 pub(super) fn service_records(
     service: &Service,
     slices: &[&EndpointSlice],
     addressing: &NodeAddressing,
-    address: Ipv4Addr,
+    node: Viewer<'_>,
 ) -> ServiceRecords {
     let records = |family| FamilyRecords {
-        ports: ports(service, slices, family, &addressing.node, address),
+        ports: ports(service, slices, family, node),
         names: dns_name(service, slices, family).into_iter().collect(),
     };
     let mut result = ServiceRecords::default();
@@ -156,8 +167,7 @@ fn ports(
     service: &Service,
     slices: &[&EndpointSlice],
     family: IpFamily,
-    node: &str,
-    address: Ipv4Addr,
+    node: Viewer<'_>,
 ) -> Vec<ServicePort> {
     let Some(spec) = &service.spec else {
         return Vec::new();
@@ -209,7 +219,7 @@ fn ports(
             ..base
         };
         let first = all.len();
-        if load_balancer_ips(service, true).any(|ip| ip == address.to_string())
+        if load_balancer_ips(service, true).any(|ip| ip == node.member.address.to_string())
             && external.node_port != Some(external.port)
         {
             all.push(ServicePort {
@@ -267,9 +277,24 @@ fn endpoints(
     slices: &[&EndpointSlice],
     family: IpFamily,
     local: bool,
-    node: &str,
+    node: Viewer<'_>,
 ) -> Vec<SocketAddrV4> {
-    let find = |is_eligible: fn(&Endpoint) -> bool| {
+    let spec = service.spec.as_ref();
+    if (service.namespace(), service.name(), port.port) == ("kube-system", "kube-dns", 53)
+        && slices.is_empty()
+        && spec.is_some_and(|spec| spec.selector.is_none())
+    {
+        return vec![SocketAddrV4::new(node.member.pods.first_host(), 53)];
+    }
+    let is_on_node = |item: &Endpoint| item.node_name.as_deref() == Some(node.name);
+    let is_in_zone = |item: &Endpoint| node.zone.is_some() && item.zone.as_ref() == node.zone;
+    let preferences: &[&dyn Fn(&Endpoint) -> bool] =
+        match spec.and_then(|spec| spec.traffic_distribution.as_deref()) {
+            Some("PreferSameNode") => &[&is_on_node, &is_in_zone],
+            Some("PreferSameZone" | "PreferClose") => &[&is_in_zone],
+            _ => &[],
+        };
+    let find = |is_eligible: &dyn Fn(&Endpoint) -> bool| {
         let mut found = Vec::new();
         for slice in slices {
             let has_same_name = |item: &&k8s_openapi::api::discovery::v1::EndpointPort| {
@@ -287,7 +312,7 @@ fn endpoints(
                 .iter()
                 .flatten()
                 .filter(|item| is_eligible(item))
-                .filter(|item| !local || item.node_name.as_deref() == Some(node));
+                .filter(|item| !local || is_on_node(item));
             found.extend(eligible.flat_map(|item| {
                 family
                     .addresses(&item.addresses)
@@ -298,8 +323,10 @@ fn endpoints(
         found.dedup();
         found
     };
-    endpoint_tiers(service)
-        .map(find)
+    preferences
+        .iter()
+        .map(|is_near| find(&|item| is_ready(item) && is_near(item)))
+        .chain(endpoint_tiers(service).map(|tier| find(&tier)))
         .find(|found| !found.is_empty())
         .unwrap_or_default()
 }
@@ -313,11 +340,19 @@ fn dns_name(service: &Service, slices: &[&EndpointSlice], family: IpFamily) -> O
         _ if cluster_ips.is_empty() => NameTarget::Hosts,
         _ => NameTarget::Addresses(cluster_ips),
     };
+    let is_headless = target == NameTarget::Hosts;
     let ports = spec.ports.iter().flatten().filter_map(|port| {
+        let name = port.name.clone().unwrap_or_default();
+        let mut served = slices
+            .iter()
+            .filter(|_| is_headless)
+            .flat_map(|slice| &slice.ports)
+            .flatten();
+        let served = served.find(|item| item.name.as_deref().unwrap_or_default() == name);
         Some(PortName {
-            name: port.name.clone().filter(|name| !name.is_empty())?,
+            name,
             protocol: protocol(port.protocol.as_deref())?,
-            port: port_number(Some(port.port))?,
+            port: port_number(served.map_or(Some(port.port), |item| item.port))?,
         })
     });
     // As in Docker, `tasks.web` resolves to the tasks of `web`.

@@ -87,8 +87,8 @@ impl Tracker {
                 // A node's status changes often and is irrelevant here.
                 if kind == Kind::of::<Node>()
                     && let Some((old, new)) = node.zip(self.cache.nodes.get("", name))
-                    && (old.annotations(), table::member(&old))
-                        == (new.annotations(), table::member(new))
+                    && (old.annotations(), table::member(&old), table::zone(&old))
+                        == (new.annotations(), table::member(new), table::zone(new))
                 {
                     return;
                 }
@@ -236,12 +236,17 @@ impl Tracker {
         let slices: Vec<_> = names
             .filter_map(|name| Some(&**self.cache.endpoint_slices.get(&key.0, name)?))
             .collect();
-        table::service_records(
-            service,
-            &slices,
-            &self.addressing,
-            network.local_node.address,
-        )
+        let name = &self.addressing.node;
+        let node = table::Viewer {
+            name,
+            zone: self
+                .cache
+                .nodes
+                .get("", name)
+                .and_then(|node| table::zone(node)),
+            member: &network.local_node,
+        };
+        table::service_records(service, &slices, &self.addressing, node)
     }
 }
 

@@ -62,6 +62,12 @@ impl Resources {
             total.add(&Self::container_requests(container));
         }
         total.max_with(&peak);
+        // Pod-level requests replace those of the containers, and are never lower.
+        total.max_with(&Self::parse(
+            spec.resources
+                .as_ref()
+                .and_then(|resources| resources.requests.as_ref()),
+        ));
         total.add(&Self::parse(spec.overhead.as_ref()));
         total
     }

@@ -7,6 +7,7 @@
 mod admission;
 pub(crate) mod applied;
 pub(crate) mod commit;
+pub mod events;
 mod find;
 mod locate;
 mod logs;

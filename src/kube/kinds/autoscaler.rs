@@ -132,23 +132,30 @@ fn to_v2(mut hpa: Object) -> Object {
 fn targets_cell(hpa: &Object) -> String {
     let amount = |quantity: &Value| match (
         quantity["averageUtilization"].as_i64(),
-        quantity["averageValue"].as_str(),
+        quantity["averageValue"]
+            .as_str()
+            .or(quantity["value"].as_str()),
     ) {
         (Some(percent), _) => format!("{percent}%"),
         (None, value) => value.unwrap_or("<unknown>").to_owned(),
     };
     let current = hpa.get(&["status", "currentMetrics"]);
     let cell = |(index, metric): (usize, &Value)| {
-        let field = if has(metric, "resource") {
-            "resource"
-        } else {
-            "containerResource"
-        };
+        let field = ["containerResource", "pods", "object", "external"]
+            .into_iter()
+            .find(|field| has(metric, field))
+            .unwrap_or("resource");
         let (observed, target) = (
             amount(&current[index][field]["current"]),
             amount(&metric[field]["target"]),
         );
-        format!("{}: {observed}/{target}", text_of(&metric[field], "name"))
+        match text_of(&metric[field], "name") {
+            "" if field != "pods" && has(&metric[field]["target"], "averageValue") => {
+                format!("{observed}/{target} (avg)")
+            }
+            "" => format!("{observed}/{target}"),
+            name => format!("{name}: {observed}/{target}"),
+        }
     };
     let cells = hpa.list(&["spec", "metrics"]).iter().enumerate().map(cell);
     cells.collect::<Vec<_>>().join(", ")

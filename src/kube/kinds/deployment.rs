@@ -127,7 +127,17 @@ fn validate(object: &Object, causes: &mut Causes) {
 /// Validates `maxUnavailable` and `maxSurge`. If both were zero, a rollout could not progress.
 pub(crate) fn validate_rolling_update(rolling: &Value, path: &Path, causes: &mut Causes) {
     for field in ["maxUnavailable", "maxSurge"] {
-        validate_int_or_percent(rolling.get(field), &path.child(field), causes);
+        // A surge may exceed 100%.
+        let is_percentage = |value: &Value| {
+            value
+                .as_str()
+                .and_then(|text| text.strip_suffix('%')?.parse::<u16>().ok())
+                .is_some()
+        };
+        let value = rolling
+            .get(field)
+            .filter(|value| field != "maxSurge" || !is_percentage(value));
+        validate_int_or_percent(value, &path.child(field), causes);
     }
     let is_zero = |field: &str| rolling[field] == 0 || rolling[field] == "0%";
     if is_zero("maxUnavailable") && is_zero("maxSurge") {

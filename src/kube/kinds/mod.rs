@@ -70,7 +70,7 @@ pub use node::NODE;
 pub use pod::POD;
 pub use pod::{qos_class, validate_resize};
 pub use pod_classes::{PRIORITY_CLASS, RUNTIME_CLASS, SYSTEM_PRIORITIES};
-pub use pod_defaults::default_pod;
+pub use pod_defaults::{default_pod, default_pull_policy};
 pub use rbac::{CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ROLE_BINDING};
 pub use replica_set::REPLICA_SET;
 pub use replication_controller::REPLICATION_CONTROLLER;

@@ -129,8 +129,14 @@ fn prepare_create(pod: &mut Object) {
 /// Returns `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn qos_class(pod: &Object) -> &'static str {
     let (mut any, mut all) = (false, true);
-    for container_field in ["containers", "initContainers"] {
-        for container in pod.list(&["spec", container_field]) {
+    let spec = pod.get(&["spec"]);
+    let lists = if crate::json::is_non_empty(spec, "resources") {
+        [std::slice::from_ref(spec), &[]]
+    } else {
+        ["containers", "initContainers"].map(|field| crate::json::items(spec, field))
+    };
+    for list in lists {
+        for container in list {
             let resources = &container["resources"];
             for name in ["cpu", "memory"] {
                 let (request, limit) = (&resources["requests"][name], &resources["limits"][name]);

@@ -74,13 +74,18 @@ pub fn default_pod(spec: &mut Value) {
     }
 }
 
+pub fn default_pull_policy(image: &str) -> &'static str {
+    if is_latest(image) {
+        "Always"
+    } else {
+        "IfNotPresent"
+    }
+}
+
 fn default_container(container: &mut Value) {
     set_default(container, "terminationMessagePath", "/dev/termination-log");
     set_default(container, "terminationMessagePolicy", "File");
-    let policy = match is_latest(text(container, "image")) {
-        true => "Always",
-        false => "IfNotPresent",
-    };
+    let policy = default_pull_policy(text(container, "image"));
     set_default(container, "imagePullPolicy", policy);
     set_default(container, "resources", json!({}));
     for port in items_mut(container, "ports") {

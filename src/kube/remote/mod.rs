@@ -81,13 +81,23 @@ impl RemoteObjects {
         &self,
         request: &workload::SigningRequest,
     ) -> orc_base::Result<orc_identity::Svid> {
+        let svid = self
+            .post(workload::PATH, serde_json::to_value(request)?)
+            .await?;
+        Ok(serde_json::from_value(svid.into_value())?)
+    }
+
+    /// Posts JSON to a path that is not of a stored kind.
+    pub async fn post(&self, path: &str, body: serde_json::Value) -> Result<Object> {
         let call = ApiRequest {
             method: Method::POST,
-            ..ApiRequest::raw(workload::PATH, "application/json")
+            ..ApiRequest::raw(path, "application/json")
         };
-        let call = call.with_object(&Object::from_value(serde_json::to_value(request)?)?);
-        let svid = self.0.call(&call).await?.object().await?;
-        Ok(serde_json::from_value(svid.into_value())?)
+        self.0
+            .call(&call.with_object(&Object::from_value(body)?))
+            .await?
+            .object()
+            .await
     }
 
     /// Streams the body of a `GET` of `target`, which is an encoded path and query.

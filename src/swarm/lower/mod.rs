@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use orc_base::{Error, Result};
 use orc_host::container::RestartPolicy;
-use orc_host::swarm::autoscale::Autoscale;
+use orc_host::swarm::autoscale::{Autoscale, LABEL_PREFIX, TEXT_KEYS};
 use orc_host::swarm::{Resolution, ServiceMode, ServiceSpec};
 use orc_kube::Object;
 use orc_kube::kinds::VIRTUAL_IP;
@@ -61,6 +61,11 @@ pub fn lower(spec: &ServiceSpec, identity: &Identity, references: &References) -
     let mut objects = services(spec, identity, references, &mut warnings)?;
     routes::annotate(spec, references, &mut workload, &mut objects[0])?;
     schedule::annotate(spec, &mut workload)?;
+    for key in TEXT_KEYS.map(|key| format!("{LABEL_PREFIX}{key}")) {
+        if let Some(value) = spec.labels.get(&key) {
+            workload.set(&["metadata", "annotations", &key], value.as_str());
+        }
+    }
     objects.insert(0, workload);
     Ok(Lowered {
         objects,

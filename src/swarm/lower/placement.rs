@@ -15,6 +15,7 @@ use orc_kube::selector::Labels;
 
 use crate::lower::container::{non_default, saturating_i32};
 use crate::lower::platforms::{self, ARCH, OS};
+use crate::node_labels::encode;
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
@@ -59,12 +60,18 @@ fn requirement(key: &str, operator: &str, value: Option<&str>) -> NodeSelectorRe
 pub fn node_matches(text: &str, node: &orc_host::swarm::Node) -> Result<bool> {
     let names = [(node.id.clone(), node.name.clone())].into();
     let (Term::Label(term) | Term::Field(term)) = parse_constraint(text, &names)?;
+    let labels = BTreeMap::from_iter(
+        node.spec
+            .labels
+            .iter()
+            .map(|(key, value)| encode(key, value)),
+    );
     let value = match term.key.as_str() {
         HOSTNAME_LABEL | "metadata.name" => Some(node.name.as_str()),
         OS => Some("linux"),
         ARCH => Some(architecture(&node.architecture)),
         CONTROL_PLANE_LABEL => node.spec.is_manager.then_some(""),
-        key => node.spec.labels.get(key).map(String::as_str),
+        key => labels.get(key).map(String::as_str),
     };
     let expected = term.values.iter().flatten().next();
     let is_equal = value == Some(expected.map_or("", String::as_str));
@@ -113,8 +120,8 @@ pub(super) fn parse_constraint(text: &str, nodes: &BTreeMap<String, String>) -> 
                     "unknown key: use node.id, node.hostname, node.role, node.platform.os, node.platform.arch, node.labels or engine.labels",
                 )
             })?;
-            validate_label(key, value).map_err(|reason| invalid(&reason))?;
-            label(key, value)
+            let (key, value) = encode(key, value);
+            label(&key, &value)
         }
     })
 }
@@ -125,16 +132,6 @@ fn label_key(text: &str) -> Option<&str> {
         .strip_prefix("node.labels.")
         .or_else(|| text.strip_prefix("engine.labels."))?;
     (!key.is_empty()).then_some(key)
-}
-
-/// Checks that the key and value form a valid Kubernetes label.
-fn validate_label(key: &str, value: &str) -> Result<(), String> {
-    let keys = orc_kube::names::qualified(key);
-    let values = orc_kube::names::label_value(value);
-    match keys.into_iter().chain(values).next() {
-        Some(reason) => Err(format!("invalid node label: {reason}")),
-        None => Ok(()),
-    }
 }
 
 /// Converts a platform such as `linux/amd64` to node labels.
@@ -149,9 +146,9 @@ fn platform_labels(platform: Option<&str>) -> impl Iterator<Item = (&'static str
         .into_iter()
 }
 
-/// Builds the topology spread constraints for the pods of `selector`. Fails with `Invalid` if a preference is
-/// not a node label.
-pub(super) fn spread(task: &TaskSpec, selector: &Labels) -> Result<Vec<TopologySpreadConstraint>> {
+/// Builds the topology spread constraints for the pods of `selector`. As in Docker, a preference that is not a
+/// node label has no effect.
+pub(super) fn spread(task: &TaskSpec, selector: &Labels) -> Vec<TopologySpreadConstraint> {
     let spread_over = |key: &str, when_unsatisfiable: &str| TopologySpreadConstraint {
         max_skew: 1,
         topology_key: key.to_owned(),
@@ -168,14 +165,12 @@ pub(super) fn spread(task: &TaskSpec, selector: &Labels) -> Result<Vec<TopologyS
             "node.hostname" | "node.id" => HOSTNAME_LABEL,
             "node.platform.arch" => ARCH,
             "node.platform.os" => OS,
-            text => label_key(text).ok_or_else(|| {
-                Error::invalid(format!(
-                    "invalid spread preference `{text}`: use a node label, such as `node.labels.zone`"
-                ))
-            })?,
+            text => match label_key(text) {
+                Some(key) => key,
+                None => continue,
+            },
         };
-        validate_label(key, "").map_err(|reason| Error::invalid(format!("`{text}` {reason}")))?;
-        constraints.push(spread_over(key, "ScheduleAnyway"));
+        constraints.push(spread_over(&encode(key, "").0, "ScheduleAnyway"));
     }
     if task.max_per_node > 0 {
         // With fewer domains than `minDomains`, the global minimum counts as 0, so `maxSkew` limits the pods
@@ -186,5 +181,5 @@ pub(super) fn spread(task: &TaskSpec, selector: &Labels) -> Result<Vec<TopologyS
             ..spread_over(HOSTNAME_LABEL, "DoNotSchedule")
         });
     }
-    Ok(constraints)
+    constraints
 }

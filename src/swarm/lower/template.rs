@@ -167,7 +167,7 @@ pub(super) fn pod(
     }
     pod.volumes = non_default(volumes);
     pod.affinity = placement::affinity(task, &references.nodes)?;
-    pod.topology_spread_constraints = non_default(placement::spread(task, &identity.selector)?);
+    pod.topology_spread_constraints = non_default(placement::spread(task, &identity.selector));
     pod.image_pull_secrets = identity
         .pull_secret
         .clone()

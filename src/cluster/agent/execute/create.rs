@@ -21,7 +21,7 @@ use crate::agent::images::mounted;
 use crate::agent::naming;
 use crate::agent::probe::handler::HandlerTarget;
 use crate::agent::translate::container::{ContainerContext, TranslatedContainer};
-use crate::agent::translate::{container, env};
+use crate::agent::translate::{container, devices, env};
 use crate::volume::adopt::check_host_project;
 use crate::volume::inventory::{self, Inventory};
 use crate::volume::mounts::may_have_volumes;
@@ -247,6 +247,19 @@ async fn build_spec(
     let inputs = gather_inputs(ctx, desired, env::sources(container)).await?;
     let mut translated = container::container_spec(desired, container, &inputs, options)?;
     anonymous_volumes::inherit(ctx, container.name(), options.image, &mut translated.spec).await?;
+    if let Some(services) = &ctx.shared.deps.services {
+        services
+            .add_devices(&devices::shares(desired, container), &mut translated.spec)
+            .await?;
+    }
+    if ctx
+        .state
+        .sandbox
+        .as_ref()
+        .is_some_and(|sandbox| sandbox.spec.resources.is_some())
+    {
+        translated.spec.cgroup_parent = Some(orc_host::container::sandbox::cgroup(options.sandbox));
+    }
     Ok(translated)
 }
 

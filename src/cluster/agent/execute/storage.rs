@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use orc_base::Result;
+use orc_host::volume::csi::GroupChange;
 use serde_json::json;
 
 use crate::agent::claims;
@@ -65,6 +66,13 @@ async fn set_up(
             },
             other => other,
         };
+        // As in Kubernetes, not for a `hostPath`. A pod that has started may have restricted its files since.
+        if object.at(&["spec", "hostPath"]).is_none()
+            && !volumes::is_read_only(volume)
+            && desired.phase() == "Pending"
+        {
+            apply_fs_group(shared, desired, &backing).await?;
+        }
         projected.claims.insert(name.clone(), backing);
         return Ok(());
     };
@@ -72,6 +80,30 @@ async fn set_up(
     let size = projected.csi_sizes.entry(name.clone()).or_default();
     *size = Some(csi.expand(&claim, &persistent, *size).await?);
     Ok(())
+}
+
+async fn apply_fs_group(shared: &Shared, desired: &DesiredPod, backing: &Backing) -> Result<()> {
+    let host = &shared.deps.host;
+    let Some((gid, node)) = volumes::fs_group(desired).zip(host.csi()) else {
+        return Ok(());
+    };
+    let directory = match backing {
+        Backing::Persistent(name) => host.inspect_volume(name).await?.mountpoint,
+        Backing::HostPath { path, .. } => path.clone(),
+        _ => return Ok(()),
+    };
+    let is_lazy =
+        desired.object["spec"]["securityContext"]["fsGroupChangePolicy"] == "OnRootMismatch";
+    node.apply_fs_group(
+        directory,
+        gid,
+        if is_lazy {
+            GroupChange::OnRootMismatch
+        } else {
+            GroupChange::Always
+        },
+    )
+    .await
 }
 
 async fn publish(csi: &CsiVolume<'_>, name: &str, projected: &mut Projected) -> Result<()> {
@@ -93,7 +125,13 @@ pub(super) async fn prepare_host_path(
     mut path: String,
 ) -> Result<String> {
     let host = &shared.deps.host;
-    if !desired.pod.labels().contains_key(orc_swarm::keys::SERVICE)
+    if !desired.is_task()
+        && let Some(services) = &shared.deps.services
+        && let Some(mapped) = services.prepare_host_path(&path).await?
+    {
+        path = mapped;
+    }
+    if !desired.is_task()
         && let Some(csi) = host.csi()
         && let Some(mapped) = csi.kubelet_path(&path).await?
     {

@@ -319,8 +319,24 @@ fn supervise(
             None => decision.push(resize, "resources changed"),
         }
     }
-    let Some(probes) = probes else { return };
-    for kind in ProbeKind::ALL {
+    run_probes(state, container, &ProbeKind::ALL, now, decision);
+}
+
+/// Starts those of a running container's probes that are due.
+pub(super) fn run_probes(
+    state: &PodState,
+    container: &PodContainer,
+    kinds: &[ProbeKind],
+    now: Time,
+    decision: &mut Decision,
+) {
+    let Some(attempt) = state.running_attempt(container) else {
+        return;
+    };
+    let Some(probes) = state.transient.probes.get(&attempt.id) else {
+        return;
+    };
+    for &kind in kinds {
         let Some(at) = probes.next(kind, &container.spec) else {
             continue;
         };

@@ -7,8 +7,9 @@ use orc_base::Time;
 use crate::agent::attempt::Attempt;
 use crate::agent::desired::{DesiredPod, Role};
 use crate::agent::lifecycle::operation::{Decision, Operation};
+use crate::agent::lifecycle::sync;
 use crate::agent::pod_state::{InFlight, OperationKey, PodState};
-use crate::object::ResourceExt;
+use crate::agent::probe::schedule::ProbeKind;
 
 /// The grace period for a pod that is gone from the API, as after a forced deletion.
 const FORCED_GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -46,11 +47,13 @@ pub(crate) fn sync_deleted_pod(
 ) {
     let until = state.transient.termination.map_or(now, |(_, until)| until);
     if !stop_all(state, Some(desired), until, now, decision) {
+        // Readiness decides whether a terminating endpoint is still serving.
+        for container in &desired.containers {
+            sync::run_probes(state, container, &[ProbeKind::Readiness], now, decision);
+        }
         return;
     }
-    // The owner of a finalizer needs the final status, so report it before cleaning up.
-    let has_finalizers = desired.pod.meta().finalizers.iter().flatten().count() > 0;
-    if has_finalizers && !state.transient.status_synced {
+    if desired.needs_final_status() && !state.transient.is_status_final {
         return;
     }
     if !clean_up(state, now, decision)

@@ -8,6 +8,7 @@ use orc_host::image::Image;
 use orc_host::image::platform::architecture;
 use orc_host::system::Info;
 use orc_host::volume::{Volume, csi};
+use orc_kube::json::fields;
 use orc_kube::{Quantity, format_time};
 use serde_json::{Map, Value, json};
 
@@ -52,21 +53,36 @@ pub(crate) fn status(observed: &HostSnapshot, deps: &AgentDeps, old: &Value, now
             "pods": deps.settings.max_pods.to_string(),
         })
     };
-    let allocatable = resources(
+    let mut capacity = resources(info.cpus as u64 * 1000, info.disk_bytes, info.memory_bytes);
+    let mut allocatable = resources(
         limits.allocatable_cpu(info),
         limits.allocatable(Resource::Disk, info),
         limits.allocatable(Resource::Memory, info),
     );
+    // An administrator adds and removes extended resources in the capacity.
+    for (name, _) in fields(old, "capacity")
+        .chain(fields(old, "allocatable"))
+        .filter(|(name, _)| name.contains('/'))
+    {
+        allocatable[name] = old["capacity"][name].clone();
+    }
+    for (name, counts) in deps
+        .services
+        .iter()
+        .flat_map(|services| services.device_counts())
+    {
+        [capacity[&name], allocatable[&name]] = counts.map(|count| count.to_string().into());
+    }
     let (name, address) = (&deps.node, deps.address.to_string());
     json!({
-        "capacity": resources(info.cpus as u64 * 1000, info.disk_bytes, info.memory_bytes),
+        "capacity": capacity,
         "allocatable": allocatable,
         "conditions": conditions(observed, old, now),
         "addresses": [
             { "type": "InternalIP", "address": address },
             { "type": "Hostname", "address": name },
         ],
-        "daemonEndpoints": { "kubeletEndpoint": { "Port": deps.port } },
+        "daemonEndpoints": { "kubeletEndpoint": { "Port": deps.kubelet_port } },
         "nodeInfo": {
             "architecture": architecture(&info.architecture),
             "bootID": "",

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::agent::attempt::{Attempt, AttemptState, Health};
 use crate::agent::desired::{DesiredPod, PodContainer, Role};
-use crate::agent::lifecycle::outcome;
+use crate::agent::lifecycle::outcome::{self, PodOutcome};
 use crate::agent::lifecycle::resize;
 use crate::agent::pod_state::{Backoff, InFlight, OperationKey, PodState};
 use crate::agent::restart::RestartDecision;
@@ -16,7 +16,12 @@ use crate::object::ResourceExt;
 enum ContainerState<'k> {
     Running(Time),
     Terminated(&'k Attempt),
-    Waiting { reason: String, message: String },
+    /// The pod ended before the container started.
+    Unknown,
+    Waiting {
+        reason: String,
+        message: String,
+    },
 }
 
 pub(crate) fn status(
@@ -140,7 +145,10 @@ fn container_state<'k>(
         .iter()
         .find_map(|key| pod_state.transient.backoffs.get(key));
     let last = pod_state.last_attempt(container.name());
+    let is_ending = desired.deletion_grace_period().is_some()
+        || outcome::outcome(pod_state, desired, now) != PodOutcome::Active;
     match last.map(|last| (last, &last.state)) {
+        Some((last, AttemptState::Exited(_))) if is_ending => ContainerState::Terminated(last),
         Some((_, AttemptState::Running { since })) if !is_starting(pod_state, container) => {
             ContainerState::Running(*since)
         }
@@ -167,8 +175,26 @@ fn container_state<'k>(
                 }
             }
         }
+        _ if is_ending
+            && !desired.is_task()
+            && pod_state.has_stopped()
+            && was_due(pod_state, desired, container) =>
+        {
+            ContainerState::Unknown
+        }
         _ => failed.map_or_else(|| initial_state(pod_state, desired, container), waiting),
     }
+}
+
+/// Whether the init containers before this one have let it start.
+fn was_due(pod_state: &PodState, desired: &DesiredPod, container: &PodContainer) -> bool {
+    let mut earlier = desired
+        .init_containers()
+        .take_while(|other| other.name() != container.name());
+    earlier.all(|other| {
+        is_ready(pod_state, other)
+            || other.role == Role::Sidecar && pod_state.last_attempt(other.name()).is_some()
+    })
 }
 
 /// The waiting state of a container that has not started yet and has no error of its own.
@@ -198,6 +224,11 @@ impl ContainerState<'_> {
         match self {
             Self::Running(since) => json!({ "running": { "startedAt": format_time(*since) } }),
             Self::Terminated(attempt) => json!({ "terminated": terminated(attempt) }),
+            Self::Unknown => json!({ "terminated": {
+                "exitCode": 137,
+                "reason": "ContainerStatusUnknown",
+                "message": "The container could not be located when the pod was terminated",
+            } }),
             Self::Waiting { reason, message } => {
                 let mut waiting = json!({ "reason": reason });
                 if !message.is_empty() {

@@ -100,7 +100,12 @@ fn phase(pod_state: &PodState, desired: &DesiredPod, now: Time) -> &'static str 
         .iter()
         .any(|state| matches!(state, None | Some(AttemptState::Created)))
     {
-        return "Pending";
+        let is_deleted = desired.deletion_grace_period().is_some() && desired.needs_final_status();
+        return if is_deleted && pod_state.has_stopped() {
+            "Failed"
+        } else {
+            "Pending"
+        };
     }
     let exit_codes = || {
         states.iter().flatten().filter_map(|state| match state {
@@ -109,7 +114,7 @@ fn phase(pod_state: &PodState, desired: &DesiredPod, now: Time) -> &'static str 
         })
     };
     // The containers of a deleted pod do not restart, regardless of the restart policy.
-    match desired.deletion_grace_period().is_some() && !any_running {
+    match desired.deletion_grace_period().is_some() && pod_state.has_stopped() {
         true if exit_codes().all(|code| code == 0) => "Succeeded",
         true => "Failed",
         false => "Running",

@@ -10,11 +10,15 @@ use orc_kube::streams::{ProcessIo, WindowSize};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
+/// Lets the response to the last input reach the client.
+const DETACH_DELAY: std::time::Duration = std::time::Duration::from_millis(250);
+
 /// Copies until the process closes its output. Output that the client no longer accepts is dropped. `resize`
-/// is called when the client's terminal changes size.
+/// is called when the client's terminal changes size. With `detaches`, the end of the input ends the session too.
 pub(crate) async fn copy<R: Future<Output = ()>>(
     attached: Attached,
     terminal: ProcessIo,
+    detaches: bool,
     resize: impl Fn(TerminalSize) -> R,
 ) -> Result<()> {
     let ProcessIo {
@@ -39,14 +43,23 @@ pub(crate) async fn copy<R: Future<Output = ()>>(
         Ok(())
     };
     let background = async {
-        let copy_input = forward_stdin(stdin, attached.input);
+        let copy_input = async {
+            forward_stdin(stdin, attached.input).await;
+            if !detaches {
+                std::future::pending::<()>().await;
+            }
+            tokio::time::sleep(DETACH_DELAY).await;
+        };
         let forward_sizes = async {
             while let Some(new_size) = sizes.recv().await {
                 resize(size(new_size)).await;
             }
+            std::future::pending::<()>().await;
         };
-        tokio::join!(copy_input, forward_sizes);
-        std::future::pending::<()>().await;
+        tokio::select! {
+            () = copy_input => {}
+            () = forward_sizes => {}
+        }
     };
     tokio::select! {
         result = copy_output => result,

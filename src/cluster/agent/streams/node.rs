@@ -45,7 +45,7 @@ impl NodeStreams for Agent {
         };
         let exec = host.create_exec(&running.id, &spec).await?;
         let attached = host.start_exec(&exec, false).await?;
-        copy::copy(attached, terminal, |size| {
+        copy::copy(attached, terminal, false, |size| {
             let resized = host.resize_exec(&exec, size);
             async { drop(resized.await) }
         })
@@ -61,11 +61,23 @@ impl NodeStreams for Agent {
         if !find::started(&**host, target).await?.is_running() {
             attached = copy::replay_logs(&**host, &started.id).await?;
         }
-        copy::copy(attached, terminal, |size| {
+        let spec = host.inspect_container(&started.id).await?.spec;
+        let detaches =
+            terminal.stdin.is_some() && attached.input.is_some() && (spec.tty || !spec.stdin_once);
+        copy::copy(attached, terminal, detaches, |size| {
             let resized = host.resize_container(&started.id, size);
             async { drop(resized.await) }
         })
         .await?;
+        if detaches
+            && host
+                .inspect_container(&started.id)
+                .await?
+                .state
+                .is_running()
+        {
+            return Ok(0);
+        }
         let exit = host
             .wait_container(&started.id, WaitFor::NotRunning)
             .await?;

@@ -91,6 +91,11 @@ pub(crate) fn container_spec(
             container,
             inputs.memory_bytes,
         )?),
+        ipc: if desired.spec().host_ipc == Some(true) {
+            NamespaceMode::Host
+        } else {
+            NamespaceMode::Private
+        },
         pid: match (desired.spec().host_pid, context.pid_container) {
             (Some(true), _) => NamespaceMode::Host,
             (_, Some(other)) => NamespaceMode::Container(other.to_owned()),

@@ -6,6 +6,7 @@
 mod claims;
 pub(crate) mod container;
 pub(crate) mod content;
+pub(crate) mod devices;
 pub(crate) mod downward_api;
 pub(crate) mod env;
 pub(crate) mod expand;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use orc_base::{Context, Result};
 use orc_host::container::Resources;
@@ -17,6 +18,25 @@ const MIN_NANO_CPUS: u64 = 10_000_000;
 pub(crate) fn resources(container: &PodContainer, warnings: &mut Vec<String>) -> Result<Resources> {
     let requirements = container.spec.resources.as_ref();
     let limits = requirements.and_then(|requirements| requirements.limits.as_ref());
+    for name in limits.into_iter().flat_map(BTreeMap::keys) {
+        if !name.contains('/') && !matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") {
+            warnings.push(format!(
+                "container {}: the {name} limit is not enforced",
+                container.name()
+            ));
+        }
+    }
+    cgroup_settings(requirements)
+}
+
+/// The settings of the pod's own cgroup, if it has pod-level resources.
+pub(crate) fn pod_resources(desired: &DesiredPod) -> Result<Option<Box<Resources>>> {
+    let resources = cgroup_settings(desired.spec().resources.as_ref())?;
+    Ok((resources != Resources::default()).then(|| resources.into()))
+}
+
+fn cgroup_settings(requirements: Option<&ResourceRequirements>) -> Result<Resources> {
+    let limits = requirements.and_then(|requirements| requirements.limits.as_ref());
     let requests = requirements.and_then(|requirements| requirements.requests.as_ref());
     let mut resources = Resources::default();
     if let Some(cpu) = amount(limits, "cpu")? {
@@ -31,14 +51,6 @@ pub(crate) fn resources(container: &PodContainer, warnings: &mut Vec<String>) ->
     if let Some(cpu) = amount(requests, "cpu")? {
         let milli = u64::try_from(cpu.millis()).unwrap_or(0);
         resources.cpu_shares = Some((milli * 1024 / 1000).clamp(2, 262_144));
-    }
-    for name in limits.into_iter().flat_map(BTreeMap::keys) {
-        if !matches!(name.as_str(), "cpu" | "memory" | "ephemeral-storage") {
-            warnings.push(format!(
-                "container {}: the {name} limit is not enforced",
-                container.name()
-            ));
-        }
     }
     Ok(resources)
 }

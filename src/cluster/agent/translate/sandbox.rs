@@ -12,6 +12,7 @@ use orc_host::network::{EndpointSpec, Port, PortBinding, Protocol};
 use crate::agent::config::Settings;
 use crate::agent::desired::DesiredPod;
 use crate::agent::naming;
+use crate::agent::translate::resources::pod_resources;
 use crate::object::ResourceExt;
 use orc_swarm::extras::variables;
 
@@ -25,11 +26,6 @@ pub(crate) fn sandbox(
     settings: &Settings,
 ) -> Result<SandboxSpec> {
     let (pod, spec) = (&desired.pod, desired.spec());
-    if spec.host_ipc == Some(true) {
-        return Err(Error::unsupported(
-            "hostIPC is not supported: each pod has its own IPC namespace",
-        ));
-    }
     let host_network = spec.host_network == Some(true);
     let dns = dns_config(desired, settings, host_network);
     let security = spec.security_context.as_ref();
@@ -65,6 +61,10 @@ pub(crate) fn sandbox(
         } else {
             ports(spec)?
         },
+        appends_dns: !dns.servers.is_empty()
+            && !desired.is_task()
+            && spec.dns_policy.as_deref() != Some("None"),
+        resources: pod_resources(desired)?,
         dns: dns.servers,
         dns_policy: match spec.dns_policy.as_deref() {
             Some("None") => DnsPolicy::Exact,
@@ -87,6 +87,19 @@ pub(crate) fn sandbox(
             .collect(),
         ..SandboxSpec::default()
     };
+    if spec.set_hostname_as_fqdn == Some(true) && !host_network && !sandbox.domain.is_empty() {
+        let name = format!(
+            "{}.{}",
+            sandbox.hostname,
+            std::mem::take(&mut sandbox.domain)
+        );
+        if name.len() > 64 {
+            return Err(Error::invalid(format!(
+                "setHostnameAsFQDN: {name} is longer than the kernel's limit of 64 characters"
+            )));
+        }
+        sandbox.hostname = name;
+    }
     let template_vars = variables::for_task(pod, node);
     let extras = desired.extras()?;
     if let Some(compose) = &extras.compose {
@@ -245,7 +258,10 @@ mod tests {
         let shared = translate(&json!({ "containers": [container], "hostNetwork": true })).unwrap();
         assert!(shared.host_network && shared.ports.is_empty() && shared.networks.is_empty());
         assert!(shared.dns_search.is_empty());
-        let error = translate(&json!({ "containers": [], "hostIPC": true })).unwrap_err();
-        assert!(error.to_string().contains("hostIPC"));
+        let error = translate(
+            &json!({ "containers": [], "setHostnameAsFQDN": true, "subdomain": "a".repeat(50) }),
+        )
+        .unwrap_err();
+        assert!(error.to_string().contains("64 characters"));
     }
 }

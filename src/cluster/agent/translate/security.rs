@@ -51,6 +51,8 @@ pub(crate) fn apply_security_context(
         .flatten()
         .chain(&pod.fs_group);
     spec.groups = groups.map(ToString::to_string).collect();
+    spec.image_groups =
+        (!desired.is_task()).then(|| pod.supplemental_groups_policy.as_deref() != Some("Strict"));
     spec.privileged = context.privileged == Some(true);
     spec.read_only = context.read_only_root_filesystem == Some(true);
     spec.no_new_privileges = context.allow_privilege_escalation == Some(false);
@@ -64,9 +66,13 @@ pub(crate) fn apply_security_context(
         .or(pod.seccomp_profile.as_ref());
     spec.seccomp_unconfined = is_unconfined(profile)?;
     if context.proc_mount.as_deref() == Some("Unmasked") {
-        return Err(Error::unsupported(
-            "securityContext.procMount Unmasked is not supported: remove it, or run the container as privileged",
-        ));
+        if desired.spec().host_users != Some(false) {
+            return Err(Error::invalid(
+                "securityContext.procMount Unmasked needs `hostUsers: false`",
+            ));
+        }
+        spec.system_mounts.masked_paths = Some(Vec::new());
+        spec.system_mounts.readonly_paths = Some(Vec::new());
     }
     let label = context
         .se_linux_options
@@ -195,6 +201,16 @@ mod tests {
         let mut spec = ContainerSpec::default();
         apply_security_context(&desired, &desired.containers[0], &image, &mut spec)?;
         Ok(spec)
+    }
+
+    #[test]
+    fn passes_selinux_options() {
+        let spec = spec_with_context(
+            &json!({ "seLinuxOptions": { "type": "spc_t", "level": "s0" } }),
+            "",
+        )
+        .unwrap();
+        assert_eq!(spec.security_modules.selinux, ["type:spc_t", "level:s0"]);
     }
 
     #[test]

@@ -92,7 +92,9 @@ fn create(
         }
         return;
     }
-    let running: BTreeSet<i32> = active.iter().filter_map(|pod| index(pod)).collect();
+    let is_late = state.spec.pod_replacement_policy.as_deref() == Some("Failed");
+    let occupying = if is_late { &state.tracked } else { active };
+    let running: BTreeSet<i32> = occupying.iter().filter_map(|pod| index(pod)).collect();
     let completions = state.spec.completions.unwrap_or(0);
     let is_finished = |index: &i32| {
         counts.completed_indexes.contains(index) || counts.failed_indexes.contains(index)

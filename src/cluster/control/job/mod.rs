@@ -84,6 +84,17 @@ impl Controller for JobController {
         let Some((job, spec)) = job.and_then(|job| Some((job, job.spec.as_ref()?))) else {
             return decision;
         };
+        if spec
+            .managed_by
+            .as_deref()
+            .is_some_and(|name| name != "kubernetes.io/job-controller")
+        {
+            let state = JobState::new(cache, object_ref, job, spec, now);
+            if state.is_finished() && !job.is_terminating() {
+                state.clean_up(&mut decision);
+            }
+            return decision;
+        }
         if let Some(selector) = &spec.selector {
             let before = decision.operations.len();
             claim_objects(

@@ -67,8 +67,12 @@ impl<'w> JobState<'w> {
                 .iter()
                 .copied()
                 .filter(|pod| !pods::is_active(pod) && pod.has_finalizer(TRACKING_FINALIZER))
-                // A failure policy needs the exit codes.
-                .filter(|pod| pods::is_terminated(pod) || spec.pod_failure_policy.is_none())
+                // With either policy, a deleted pod counts by its result.
+                .filter(|pod| {
+                    pods::is_terminated(pod)
+                        || spec.pod_failure_policy.is_none()
+                            && spec.pod_replacement_policy.as_deref() != Some("Failed")
+                })
                 .collect(),
             tracked: owned
                 .iter()

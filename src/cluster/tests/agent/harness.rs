@@ -126,7 +126,8 @@ impl Harness {
         let agent = Agent::new(AgentDeps {
             node: NODE_NAME.into(),
             address: [192, 0, 2, 1].into(),
-            port: 2377,
+            kubelet_port: 10250,
+            services: None,
             objects,
             host: Arc::new(self.host.clone()),
             clock: self.clock.clone(),

@@ -1,0 +1,54 @@
+//! What the pod workers publish about their pods, for the kubelet API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use crate::agent::desired::DesiredPod;
+use crate::agent::projected::Projected;
+use crate::agent::translate::volumes::Backing;
+use crate::volume::claims;
+
+/// The number of probes, by container, kind of probe and success.
+pub type ProbeCounts = BTreeMap<(String, &'static str, bool), u64>;
+
+#[derive(Clone)]
+pub struct PodSnapshot {
+    pub(super) desired: Arc<DesiredPod>,
+    pub(super) projected: Option<Arc<Projected>>,
+    pub probes: Arc<ProbeCounts>,
+}
+
+/// Where a mounted claim's files are.
+pub enum VolumeLocation<'a> {
+    /// The name of an engine volume.
+    Volume(&'a str),
+    Path(&'a str),
+}
+
+impl PodSnapshot {
+    /// The Pod object.
+    pub fn object(&self) -> &Value {
+        &self.desired.object
+    }
+
+    /// Each mounted claim, with the names of the pod's volume and of the claim.
+    pub fn claims(&self) -> Vec<(&str, String, VolumeLocation<'_>)> {
+        let pod = &self.desired.pod;
+        Vec::from_iter(claims::volumes(pod).filter_map(|volume| {
+            let location = match self.projected.as_ref()?.claims.get(&volume.name)? {
+                Backing::Persistent(name) | Backing::Csi { name, .. } => {
+                    VolumeLocation::Volume(name)
+                }
+                Backing::HostPath { path, .. } => VolumeLocation::Path(path),
+                _ => return None,
+            };
+            Some((
+                volume.name.as_str(),
+                claims::claim_name(pod, volume)?.into_owned(),
+                location,
+            ))
+        }))
+    }
+}
