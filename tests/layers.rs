@@ -88,6 +88,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "node",
         &[
             "base",
+            "grpc",
             "identity",
             "host",
             "net",

@@ -92,8 +92,23 @@ impl Aggregator {
 
     /// The `APIResourceList` of an APIService.
     pub(crate) async fn resources(&self, api: &Object) -> Result<Value> {
+        self.get(api, "").await
+    }
+
+    /// Reads a path below the latest version of a group, as the control plane.
+    pub async fn get_from_group(&self, group: &str, path: &str) -> Result<Value> {
+        let all = self.remote_services().await?;
+        let api = all
+            .iter()
+            .filter(|api| api.text(&["spec", "group"]) == group)
+            .max_by_key(|api| api.name());
+        let api = api.ok_or_else(|| Error::not_found(format!("no APIService serves {group}")))?;
+        self.get(api, &format!("/{path}")).await
+    }
+
+    async fn get(&self, api: &Object, suffix: &str) -> Result<Value> {
         let path = format!(
-            "/apis/{}/{}",
+            "/apis/{}/{}{suffix}",
             api.text(&["spec", "group"]),
             api.text(&["spec", "version"])
         );

@@ -1,5 +1,5 @@
 //! Creates a cluster's initial objects: the system namespaces, default roles, storage class and the
-//! `kubernetes` Service.
+//! Services `kubernetes` and `kube-dns`.
 //!
 //! Safe to run at every start and on every manager: existing objects are kept, and default roles regain
 //! missing rules. The Service's endpoints and the contents of new namespaces are maintained elsewhere.
@@ -25,9 +25,7 @@ pub async fn ensure_defaults(objects: &dyn Objects, settings: &Settings, port: u
     if !exists(objects, &Target::new(&CLUSTER_ROLE, "", CLUSTER_ADMIN)).await? {
         create_one_time_defaults(objects).await?;
     }
-    for name in NAMESPACE.undeletable_names {
-        create_if_missing(objects, Object::new("v1", "Namespace", "", name)).await?;
-    }
+    ensure_namespaces(objects).await?;
     for object in default_roles::defaults()
         .into_iter()
         .chain([default_roles::cluster_admin()])
@@ -57,7 +55,39 @@ pub async fn ensure_defaults(objects: &dyn Objects, settings: &Settings, port: u
             "ports": [{ "name": "https", "port": 443, "targetPort": port }],
         }),
     );
-    create_if_missing(objects, service).await
+    create_if_missing(objects, service).await?;
+    // A quota or an admission webhook that rejects this must not keep the controllers from starting.
+    if let Err(status) = ensure_dns_service(objects, settings).await {
+        tracing::debug!(
+            error = status.message(),
+            "cannot create the Service kube-dns"
+        );
+    }
+    Ok(())
+}
+
+pub async fn ensure_namespaces(objects: &dyn Objects) -> Result<()> {
+    for name in NAMESPACE.undeletable_names {
+        create_if_missing(objects, Object::new("v1", "Namespace", "", name)).await?;
+    }
+    Ok(())
+}
+
+/// The Service has no selector. Each node sends its traffic to its own DNS server.
+async fn ensure_dns_service(objects: &dyn Objects, settings: &Settings) -> Result<()> {
+    let mut service = Object::new("v1", "Service", SYSTEM_NAMESPACE, "kube-dns");
+    service.set(&["metadata", "labels"], json!({ "k8s-app": "kube-dns" }));
+    service.set(&["spec", "ports"], json!([{ "name": "dns", "port": 53, "protocol": "UDP" }, { "name": "dns-tcp", "port": 53 }]));
+    // By convention it has the tenth address, which an older cluster may have given away.
+    let mut conventional = service.clone();
+    let tenth = std::net::Ipv4Addr::from_bits(settings.service_network.address().to_bits() + 10);
+    conventional.set(&["spec", "clusterIP"], tenth.to_string());
+    match create_if_missing(objects, conventional).await {
+        Err(status) if status.reason() == Reason::Invalid => {
+            create_if_missing(objects, service).await
+        }
+        result => result,
+    }
 }
 
 /// Creates the objects that stay deleted if an administrator removes them. `cluster-admin` is created last

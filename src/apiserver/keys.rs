@@ -115,7 +115,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         Setter::Administrator,
         Impact::Cluster,
         "orc.dev/address orc.dev/certificates orc.dev/display-name orc.dev/drained orc.dev/encrypted
-         orc.dev/heartbeat orc.dev/roots orc.dev/share orc.dev/vip orc.dev/volume-conflicts",
+         orc.dev/heartbeat orc.dev/label-text orc.dev/roots orc.dev/share orc.dev/vip orc.dev/volume-conflicts",
     ),
     // Namespaces.
     (

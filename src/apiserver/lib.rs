@@ -18,7 +18,9 @@ pub mod certificates;
 pub mod config;
 mod custom;
 pub mod event_ttl;
+mod fields;
 mod frame;
+mod go_regex;
 pub mod join;
 mod keys;
 mod local;
@@ -34,5 +36,6 @@ pub mod raft_transport;
 mod scale;
 pub mod server;
 mod table;
+pub mod token_secrets;
 
 pub use local::{LocalObjects, Settings};

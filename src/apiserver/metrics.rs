@@ -8,7 +8,7 @@ use orc_kube::kind::Subresource;
 use orc_kube::kinds;
 
 /// All collectors of this crate.
-pub static METRICS: &[&dyn Collector] = &[&REQUESTS, &DURATIONS, &LONG_RUNNING];
+pub static METRICS: &[&dyn Collector] = &[&REQUESTS, &DURATIONS, &SLI_DURATIONS, &LONG_RUNNING];
 
 static REQUESTS: Counter = Counter::new(
     "apiserver_request_total",
@@ -18,6 +18,11 @@ static DURATIONS: Histogram = Histogram::seconds(
     "apiserver_request_duration_seconds",
     "Latency of Kubernetes API requests in seconds, by verb and resource, excluding watches and streams.",
 );
+static SLI_DURATIONS: Histogram = Histogram::seconds(
+    "apiserver_request_sli_duration_seconds",
+    "The same latency by verb and scope, for the availability rules of kube-prometheus.",
+);
+
 static LONG_RUNNING: Gauge = Gauge::new(
     "apiserver_longrunning_requests",
     "Number of open watches, by resource.",
@@ -33,6 +38,7 @@ pub(crate) struct RequestLabels {
     group: &'static str,
     resource: &'static str,
     subresource: &'static str,
+    scope: &'static str,
 }
 
 impl RequestLabels {
@@ -41,12 +47,14 @@ impl RequestLabels {
         verb: &'static str,
         (group, version, plural): (&str, &str, &str),
         subresource: &str,
+        scope: &'static str,
     ) -> Self {
         let kind = kinds::by_resource(group, version, plural);
         let stream = STREAMS.into_iter().find(|known| *known == subresource);
         let known = stream.or_else(|| Subresource::parse(subresource).map(Subresource::name));
         Self {
             verb,
+            scope,
             group: kind.map_or("", |kind| kind.group),
             resource: kind.map_or("other", |kind| kind.plural),
             subresource: known.unwrap_or_default(),
@@ -68,8 +76,22 @@ impl RequestLabels {
         REQUESTS.with(&labels).inc();
         if self.verb != "watch" && !STREAMS.contains(&self.subresource) {
             DURATIONS.observe(&[verb, resource], duration);
+            SLI_DURATIONS.observe(&[verb, ("scope", self.scope)], duration);
         }
     }
+}
+
+/// The body of `/metrics/slis`, from the name, endpoint and result of each check.
+pub fn health_checks(checks: &[(&str, &str, bool)]) -> String {
+    let samples = checks.iter().map(|(name, endpoint, is_healthy)| {
+        format!(
+            "kubernetes_healthcheck{{name={name:?},type={endpoint:?}}} {}\n",
+            u8::from(*is_healthy)
+        )
+    });
+    std::iter::once("# TYPE kubernetes_healthcheck gauge\n".to_owned())
+        .chain(samples)
+        .collect()
 }
 
 /// Counts a watch as open until the returned guard is dropped.

@@ -139,7 +139,7 @@ impl Authenticator {
 
 /// Nodes are identified by the certificate's URI, which only the CA assigns. A user therefore cannot become a
 /// node through the common name, and a node belongs only to the nodes group.
-fn certificate_user(peer: &Peer) -> User {
+pub(crate) fn certificate_user(peer: &Peer) -> User {
     match &peer.node {
         Some(node) => User::new(
             &node.user(),

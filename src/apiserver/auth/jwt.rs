@@ -22,7 +22,12 @@ use crate::auth::jws;
 pub const ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
 /// The minimum token lifetime, as in Kubernetes.
 pub const MIN_LIFETIME: Duration = Duration::from_secs(600);
-/// The default token lifetime, which is also the maximum.
+/// The maximum, as in Kubernetes: about 136 years.
+pub const MAX_LIFETIME: Duration = Duration::from_secs(1 << 32);
+/// The lifetime that a pod's default token asks for. Its node renews it accordingly, but as in Kubernetes it stays
+/// valid for [`EXTENDED_LIFETIME`], because some programs read it only once.
+pub(crate) const POD_LIFETIME: Duration = Duration::from_secs(3607);
+pub(crate) const EXTENDED_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 pub const DEFAULT_LIFETIME: Duration = Duration::from_secs(3600);
 const MAX_TOKEN_BYTES: usize = 8 << 10;
 /// Tolerated clock skew between managers.
@@ -33,6 +38,15 @@ const LEEWAY_S: i64 = 60;
 pub struct BoundObject {
     pub name: String,
     pub uid: String,
+}
+
+impl From<&orc_kube::Object> for BoundObject {
+    fn from(object: &orc_kube::Object) -> Self {
+        Self {
+            name: object.name().to_owned(),
+            uid: object.uid().to_owned(),
+        }
+    }
 }
 
 /// The `kubernetes.io` private claim.
@@ -79,9 +93,7 @@ impl Claims {
             iss: ISSUER.to_owned(),
             sub: format!("system:serviceaccount:{namespace}:{account}"),
             aud,
-            exp: now
-                .plus(lifetime.clamp(MIN_LIFETIME, DEFAULT_LIFETIME))
-                .secs(),
+            exp: now.plus(lifetime.clamp(MIN_LIFETIME, MAX_LIFETIME)).secs(),
             nbf: now.secs(),
             iat: now.secs(),
             jti: hex(&random_bytes::<16>()),
@@ -218,9 +230,9 @@ mod tests {
     }
 
     #[test]
-    fn round_trips_and_caps_the_lifetime() {
+    fn round_trips_and_expires() {
         let keys = keys();
-        let claims = Claims::new(binding(), &[], noon(), DEFAULT_LIFETIME * 9);
+        let claims = Claims::new(binding(), &[], noon(), DEFAULT_LIFETIME);
         let token = keys.sign(&claims).unwrap();
         assert_eq!(keys.verify(&token, &[], noon()).unwrap(), claims);
         assert_eq!(claims.sub, "system:serviceaccount:default:robot");

@@ -29,8 +29,7 @@ pub(super) fn compile(source: &str) -> Result<Arc<Compiled>, String> {
     if source.len() > MAX_SOURCE {
         return Err(format!("the expression exceeds {MAX_SOURCE} bytes"));
     }
-    let parser = ENVIRONMENT.parser().enable_ident_escape_syntax(true);
-    let mut tree = parser.parse(source).map_err(|errors| errors.to_string())?;
+    let mut tree = parse(source)?;
     rewrite(&mut tree, 0)?;
     let variables = tree
         .references()
@@ -45,6 +44,11 @@ pub(super) fn compile(source: &str) -> Result<Arc<Compiled>, String> {
     }
     cache.insert(source.to_owned(), compiled.clone());
     Ok(compiled)
+}
+
+pub(super) fn parse(source: &str) -> Result<IdedExpr, String> {
+    let parser = ENVIRONMENT.parser().enable_ident_escape_syntax(true);
+    parser.parse(source).map_err(|errors| errors.to_string())
 }
 
 /// Adds cost metering and returns the number of nodes. Loops, and operations whose result can be larger than
@@ -84,7 +88,7 @@ fn rewrite(node: &mut IdedExpr, depth: usize) -> Result<i64, String> {
                         .for_each(|element| charge(element, 1));
                 }
             }
-            "replace" | "join" => call.func_name.insert(0, '@'),
+            "replace" | "join" | "matches" => call.func_name.insert(0, '@'),
             "_+_" | "range" | "split" | "format" | "findAll" => charge(node, 1),
             _ => {}
         },
@@ -154,7 +158,7 @@ fn as_map_entry(mut entry: IdedEntryExpr) -> IdedEntryExpr {
 }
 
 /// Kubernetes writes the properties `x-y` and `namespace` as `x__dash__y` and `__namespace__`.
-fn unescape(field: &str) -> String {
+pub(super) fn unescape(field: &str) -> String {
     let keyword = field
         .strip_prefix("__")
         .and_then(|rest| rest.strip_suffix("__"));

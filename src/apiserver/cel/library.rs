@@ -10,7 +10,6 @@ use cel::objects::Opaque;
 use cel::{Context, DeclarationError, Env, ExecutionError, ResolveResult, Value, extensions};
 use ipnet::IpNet;
 use orc_kube::Quantity;
-use regex_lite::Regex;
 use reqwest::Url;
 
 /// `@charge(value, n)` returns the value, and costs `n` for each of its items.
@@ -174,8 +173,14 @@ fn declare_lists(context: &mut Context<'_, '_>) -> DeclareResult {
 
 fn declare_regex(context: &mut Context<'_, '_>) -> DeclareResult {
     let regex = |pattern: &str| {
-        Regex::new(pattern).map_err(|error| function_error("find", &error.to_string()))
+        crate::go_regex::compile_stored(pattern).map_err(|error| function_error("matches", &error))
     };
+    context.add_function(
+        "@matches",
+        move |This(text): This<Text>, pattern: Text| -> ResolveResult {
+            Ok(regex(&pattern)?.is_match(&text).into())
+        },
+    )?;
     context.add_function(
         "find",
         move |This(text): This<Text>, pattern: Text| -> ResolveResult {

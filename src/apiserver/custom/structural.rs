@@ -1,5 +1,7 @@
 //! Checks the schemas of a definition: they must be structural, and their patterns, defaults and rules must be valid.
 
+use std::collections::HashSet;
+
 use orc_base::Result;
 use orc_kube::Object;
 use orc_kube::field::{Causes, Path};
@@ -11,6 +13,7 @@ use crate::custom::rules;
 use crate::custom::schema::{self, INT_OR_STRING, LIST_KEYS, LIST_TYPE, PRESERVE_UNKNOWN};
 use crate::custom::validate::Validator;
 
+const AT_ROOT: &str = "at the root";
 const UNSUPPORTED: [&str; 6] = [
     "$ref",
     "additionalItems",
@@ -20,7 +23,12 @@ const UNSUPPORTED: [&str; 6] = [
     "patternProperties",
 ];
 
-pub(crate) fn check_schemas(definition: &Object, causes: &mut Causes) -> Result<()> {
+pub(crate) fn check_schemas(
+    definition: &Object,
+    old: Option<&Object>,
+    causes: &mut Causes,
+) -> Result<()> {
+    let stored = &old.map(expressions).unwrap_or_default();
     let versions = definition.list(&["spec", "versions"]);
     let are_same = versions
         .windows(2)
@@ -46,7 +54,7 @@ pub(crate) fn check_schemas(definition: &Object, causes: &mut Causes) -> Result<
                     "must be object at the root",
                 );
             }
-            check_node(scope, schema, &path, "at the root", causes);
+            check_node(scope, stored, schema, &path, AT_ROOT, causes);
             if causes.is_empty()
                 && let Validator(Err(message)) = Validator::new(schema)
             {
@@ -56,7 +64,35 @@ pub(crate) fn check_schemas(definition: &Object, causes: &mut Causes) -> Result<
     })
 }
 
-fn check_node(scope: &Scope, schema: &Value, path: &Path, location: &str, causes: &mut Causes) {
+/// The patterns and rules of a stored definition, which stay valid even if the checks have become stricter.
+fn expressions(definition: &Object) -> HashSet<Value> {
+    let mut found = HashSet::new();
+    for version in definition.list(&["spec", "versions"]) {
+        schema::visit(
+            &mut version["schema"]["openAPIV3Schema"].clone(),
+            &mut |node| {
+                let rules = node.get(rules::KEYWORD).and_then(Value::as_array);
+                found.extend(
+                    rules
+                        .into_iter()
+                        .flatten()
+                        .chain(node.get("pattern"))
+                        .cloned(),
+                );
+            },
+        );
+    }
+    found
+}
+
+fn check_node(
+    scope: &Scope,
+    stored: &HashSet<Value>,
+    schema: &Value,
+    path: &Path,
+    location: &str,
+    causes: &mut Causes,
+) {
     match text(schema, "type") {
         "" if schema[PRESERVE_UNKNOWN] == true || schema[INT_OR_STRING] == true => {}
         "" => causes.required(
@@ -78,6 +114,16 @@ fn check_node(scope: &Scope, schema: &Value, path: &Path, location: &str, causes
         .filter(|keyword| is_non_empty(schema, keyword))
     {
         causes.forbidden(&path.child(keyword), &format!("{keyword} is not supported"));
+    }
+    if let Some(pattern) = schema["pattern"].as_str()
+        && !stored.contains(&schema["pattern"])
+        && let Err(message) = crate::go_regex::compile(pattern)
+    {
+        causes.invalid(
+            &path.child("pattern"),
+            pattern,
+            &format!("must be a valid regular expression, but isn't: {message}"),
+        );
     }
     if schema["uniqueItems"] == true {
         let message =
@@ -114,7 +160,11 @@ fn check_node(scope: &Scope, schema: &Value, path: &Path, location: &str, causes
             .into_iter()
             .filter(|field| has(rule, field) || *field == "rule")
         {
-            if let Err(message) = scope.uses(text(rule, field), "self") {
+            let compiled = scope.uses(text(rule, field), "self");
+            if !stored.contains(rule)
+                && let Err(message) =
+                    compiled.and_then(|_| cel::check_rule(rule, field, schema, location == AT_ROOT))
+            {
                 let path = path.child(rules::KEYWORD).index(index).child(field);
                 causes.invalid(
                     &path,
@@ -127,6 +177,7 @@ fn check_node(scope: &Scope, schema: &Value, path: &Path, location: &str, causes
     for (name, field) in fields(schema, "properties") {
         check_node(
             scope,
+            stored,
             field,
             &path.child("properties").key(name),
             "for specified object fields",
@@ -140,6 +191,7 @@ fn check_node(scope: &Scope, schema: &Value, path: &Path, location: &str, causes
         if schema[keyword].is_object() {
             check_node(
                 scope,
+                stored,
                 &schema[keyword],
                 &path.child(keyword),
                 location,

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use jsonschema::error::ValidationErrorKind;
-use jsonschema::{Draft, PatternOptions, PatternSyntax, ValidationError};
+use jsonschema::{Draft, ValidationError};
 use orc_kube::field::{Causes, Path};
 use orc_kube::json::text;
 use serde_json::{Value, json};
@@ -13,6 +13,32 @@ use crate::custom::schema::{self, INT_OR_STRING};
 const KEYWORDS: &str = "additionalProperties allOf anyOf enum exclusiveMaximum exclusiveMinimum items maxItems maxLength maxProperties maximum minItems minLength minProperties minimum multipleOf not oneOf pattern properties required type";
 /// Formats with the same meaning in OpenAPI and JSON Schema. Others are not checked.
 const FORMATS: [&str; 3] = ["date-time", "ipv4", "ipv6"];
+
+/// Replaces `pattern`, which the meta-schema limits to ECMAScript's syntax.
+const GO_PATTERN: &str = "goPattern";
+
+struct Pattern {
+    source: String,
+    regex: regex::Regex,
+}
+
+impl<'i> jsonschema::Keyword<'i> for Pattern {
+    fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
+        if self.is_valid(instance) {
+            return Ok(());
+        }
+        Err(ValidationError::custom(format!(
+            "should match '{}'",
+            self.source
+        )))
+    }
+
+    fn is_valid(&self, instance: &'i Value) -> bool {
+        instance
+            .as_str()
+            .is_none_or(|text| self.regex.is_match(text))
+    }
+}
 
 /// A compiled schema, or the compilation error.
 pub(super) struct Validator(pub(super) Result<jsonschema::Validator, String>);
@@ -53,15 +79,21 @@ impl Validator {
                         && !value.is_null()
                 }
             });
+            if let Some(pattern) = node.remove("pattern") {
+                node.insert(GO_PATTERN.to_owned(), pattern);
+            }
         });
-        // Patterns have Go's syntax, and must match in linear time.
-        let patterns = PatternOptions::regex().syntax(PatternSyntax::Engine);
         let options = jsonschema::options()
             .with_draft(Draft::Draft4)
             .should_validate_formats(true);
         Self(
             options
-                .with_pattern_options(patterns)
+                .with_keyword(GO_PATTERN, |_, source, _| {
+                    let source = source.as_str().unwrap_or_default().to_owned();
+                    let regex = crate::go_regex::compile_stored(&source)
+                        .map_err(ValidationError::custom)?;
+                    Ok(Box::new(Pattern { source, regex }))
+                })
                 .build(&schema)
                 .map_err(|error| error.to_string()),
         )
@@ -179,7 +211,7 @@ fn report(error: &ValidationError<'_>, path: &Path, causes: &mut Causes) {
             );
         }
         ValidationErrorKind::Format { format } => format!("must be of type {format}: {value}"),
-        ValidationErrorKind::Pattern { pattern } => format!("should match '{pattern}'"),
+        ValidationErrorKind::Custom { message, .. } => message.clone(),
         ValidationErrorKind::Minimum { limit } => {
             format!("should be greater than or equal to {limit}")
         }

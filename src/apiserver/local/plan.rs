@@ -7,6 +7,7 @@ use orc_base::Time;
 use orc_store::{Change, Consistency, Entry, Key, Precondition};
 use serde_json::{Value, json};
 
+use crate::fields;
 use crate::local::admission::{self, Operation};
 use crate::local::context::Cluster;
 use crate::local::delete::{self, DeleteAction};
@@ -163,7 +164,19 @@ impl Planner<'_> {
         self.finish_create(kind, object, warnings).await
     }
 
+    /// Whether [`fields`] applies to this write.
+    fn checks_fields(&self) -> bool {
+        let user = self.options.user.as_ref();
+        fields::applies_to(self.strategy.kind)
+            && user.is_some_and(|user| {
+                user.node().is_none() && !user.extra.contains_key(crate::auth::decision::SESSION)
+            })
+    }
+
     fn initialize(&self, object: &mut Object) {
+        if self.checks_fields() {
+            fields::normalize(self.strategy.kind, object, None);
+        }
         validation::prepare_new(self.strategy.kind, object, self.now);
         if let Some(version) = self.strategy.version() {
             version.apply_defaults(object);
@@ -185,6 +198,9 @@ impl Planner<'_> {
         allocate::assign(store, settings, kind, &mut object, None).await?;
         check_limits(kind, &object)?;
         self.strategy.validate(&object, None)?;
+        if self.checks_fields() {
+            warnings.extend(fields::validate(kind, &object, None)?);
+        }
         admission.validate(&object).await?;
         warnings.extend(admission.take_warnings());
         let key = keys::key(kind, object.namespace(), object.name())?;
@@ -395,6 +411,9 @@ impl Planner<'_> {
             .as_ref()
             .is_some_and(|user| user.node().is_none());
         let mut new = merge_update(&self.strategy, target, old, submitted.clone())?;
+        if !is_status && self.checks_fields() {
+            fields::normalize(target.kind, &mut new, Some(old));
+        }
         if is_status && is_user && !target.kind.custom {
             copy_annotations(&mut new, submitted);
         }
@@ -437,8 +456,14 @@ impl Planner<'_> {
             Some(Subresource::Resize) => orc_kube::kinds::validate_resize(&new, old)?,
             _ => self.strategy.validate(&new, Some(old))?,
         }
+        if self.checks_fields() {
+            warnings.extend(fields::validate(kind, &new, Some(old))?);
+        }
         admission.validate(&new).await?;
         warnings.extend(admission.take_warnings());
+        if self.checks_fields() {
+            managed::keep_times_if_unchanged(&mut new, old);
+        }
         let mut plan = self.empty_plan(Some(old), new, warnings);
         plan.removed = delete::is_ready_for_removal(kind, &plan.object);
         // A no-op update still migrates a custom object to the current storage version.

@@ -84,7 +84,7 @@ impl Strategy {
         }
         let has_new_schemas = || old.is_none_or(|old| old.at(&["spec"]) != object.at(&["spec"]));
         if self.kind == &orc_kube::kinds::CRD && causes.is_empty() && has_new_schemas() {
-            check_schemas(object, &mut causes)?;
+            check_schemas(object, old, &mut causes)?;
         }
         Status::check(self.kind, object.name(), causes)
     }

@@ -67,9 +67,15 @@ impl NodeClient {
         Ok(chunks.concat())
     }
 
-    /// A node's metrics, in Prometheus text format.
-    pub async fn metrics(&self, node: &str) -> Result<String> {
-        let chunks = self.stream(node, &Request::Metrics).await?;
+    /// Reads a path of a node's kubelet API.
+    pub async fn kubelet(&self, node: &str, path: String) -> Result<String> {
+        // Earlier releases know only the first request.
+        let request = if path == "metrics" {
+            Request::Metrics
+        } else {
+            Request::Kubelet { path }
+        };
+        let chunks = self.stream(node, &request).await?;
         let chunks: Vec<Bytes> = chunks.try_collect().await?;
         Ok(String::from_utf8_lossy(&chunks.concat()).into_owned())
     }

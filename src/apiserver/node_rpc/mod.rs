@@ -80,6 +80,9 @@ enum Request {
     References,
     #[serde(rename = "Figures")]
     Metrics,
+    Kubelet {
+        path: String,
+    },
     Usage,
     Daemon,
 }

@@ -20,7 +20,7 @@ use crate::node_rpc::{
     frame, keep_alive,
 };
 use crate::port::{Client, ConnectionHandler, Stop};
-use crate::server::state::Metrics;
+use crate::server::kubelet::Endpoints;
 use orc_kube::Object;
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::streams::{Connection, ContainerTarget, LogStream, NodeStreams, ProcessIo};
@@ -35,7 +35,7 @@ pub struct NodeServer {
     /// Exec, attach, logs and port forwarding for this node's pods.
     pub streams: Arc<dyn NodeStreams>,
     pub images: Arc<dyn Images>,
-    pub metrics: Metrics,
+    pub kubelet: Endpoints,
     /// Reports this node's resource usage.
     pub usage: Arc<dyn orc_kube::usage::UsageSource>,
     /// The daemon's socket. Exposing it gives managers no new privilege, since they can run any pod on any
@@ -92,6 +92,12 @@ fn authorize(caller: &NodeIdentity, request: &Request) -> Result<()> {
 }
 
 impl NodeServer {
+    async fn read_kubelet(&self, path: String) -> Result<LogStream> {
+        let body = Bytes::from((self.kubelet)(path).await?);
+        let chunks = Vec::from_iter(body.chunks(1 << 20).map(|chunk| Ok(body.slice_ref(chunk))));
+        Ok(futures_util::stream::iter(chunks).boxed())
+    }
+
     async fn handle(
         &self,
         caller: &str,
@@ -126,10 +132,9 @@ impl NodeServer {
                 send_stream(stream, Ok(futures_util::stream::iter([json]).boxed())).await
             }
             Request::Metrics => {
-                let text = Ok(Bytes::from((self.metrics)()));
-                let once = futures_util::stream::iter([text]);
-                send_stream(stream, Ok(once.boxed())).await
+                send_stream(stream, self.read_kubelet("metrics".to_owned()).await).await
             }
+            Request::Kubelet { path } => send_stream(stream, self.read_kubelet(path).await).await,
             Request::Usage => {
                 let usage = self
                     .usage

@@ -151,7 +151,7 @@ async fn start_node() -> (NodeClient, NodeClient, watch::Sender<bool>) {
             streams: Arc::new(Echo),
             images: Arc::new(Echo),
             usage: Arc::new(Echo),
-            metrics: Arc::new(|| "up 1\n".to_owned()),
+            kubelet: Arc::new(|path| Box::pin(async { Ok(path) })),
             socket: "/nowhere".into(),
             references: None,
         }),
@@ -191,7 +191,9 @@ fn target(node: &str) -> ContainerTarget {
 #[tokio::test]
 async fn exec_logs_and_port_forward_work_across_nodes() {
     let (client, _, _stop) = start_node().await;
-    assert_eq!(client.metrics("n1").await.unwrap(), "up 1\n");
+    for path in ["metrics", "stats/summary"] {
+        assert_eq!(client.kubelet("n1", path.into()).await.unwrap(), path);
+    }
     let (input, stdin) = mpsc::channel(4);
     let (stdout, mut output) = mpsc::channel(4);
     let (stderr, mut errors) = mpsc::channel(4);

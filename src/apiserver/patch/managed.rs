@@ -262,6 +262,31 @@ pub(crate) fn apply(
     Ok(object)
 }
 
+/// Applying a zero value, which is not stored, must not count as a change.
+pub(crate) fn keep_times_if_unchanged(new: &mut Object, old: &Object) {
+    let without_times = |object: &Object| {
+        let (mut rest, path) = (object.clone(), ["metadata", "managedFields"]);
+        rest.remove(&path);
+        let entry = |entry: &Value| {
+            [
+                "manager",
+                "operation",
+                "subresource",
+                "apiVersion",
+                "fieldsV1",
+            ]
+            .map(|key| entry[key].to_string())
+        };
+        (
+            rest,
+            std::collections::BTreeSet::from_iter(object.list(&path).iter().map(entry)),
+        )
+    };
+    if without_times(new) == without_times(old) {
+        new.clone_from(old);
+    }
+}
+
 /// Removes the fields that the manager applied before, omits now, and that no other manager owns.
 fn prune(
     shape: &Shape,

@@ -11,5 +11,5 @@
 pub mod decode;
 
 mod scalar;
-mod schema;
+pub(crate) mod schema;
 mod wire;

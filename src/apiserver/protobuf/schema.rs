@@ -9,36 +9,36 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 
 /// Looks up a message by name, such as `core.v1.Pod`.
-pub(super) fn message(name: &str) -> Option<&'static Message> {
+pub(crate) fn message(name: &str) -> Option<&'static Message> {
     static TABLE: OnceLock<HashMap<&'static str, Message>> = OnceLock::new();
     TABLE.get_or_init(parse_messages).get(name)
 }
 
 /// The fields of a message, by number.
 #[derive(Debug)]
-pub(super) struct Message {
-    pub(super) fields: HashMap<u32, Field>,
+pub(crate) struct Message {
+    pub(crate) fields: HashMap<u32, Field>,
 }
 
 #[derive(Debug)]
-pub(super) struct Field {
+pub(crate) struct Field {
     /// The JSON name, or `None` if the field is inlined.
-    pub(super) name: Option<&'static str>,
-    pub(super) cardinality: Cardinality,
-    pub(super) value: Type,
+    pub(crate) name: Option<&'static str>,
+    pub(crate) cardinality: Cardinality,
+    pub(crate) value: Type,
     /// Whether the Go field is a pointer, in which case a zero value is kept.
-    pub(super) pointer: bool,
+    pub(crate) pointer: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cardinality {
+pub(crate) enum Cardinality {
     Single,
     List,
     Map,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Type {
+pub(crate) enum Type {
     Text,
     Integer,
     Boolean,

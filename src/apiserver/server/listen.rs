@@ -14,9 +14,11 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use orc_base::server::graceful;
 use orc_base::{Error, Result};
+use orc_kube::pki::peer::Peer;
 use rustix::net::sockopt;
 
 use crate::port::{Client, ConnectionHandler, Stop};
+use crate::server::response::Reply;
 use crate::server::service::Service;
 
 /// Per HTTP/2 connection. Each open watch counts as one stream.
@@ -36,48 +38,60 @@ pub struct Api(pub Arc<Service>);
 
 #[async_trait]
 impl ConnectionHandler for Api {
-    async fn serve_connection(&self, client: Client, mut stop: Stop) -> Result<()> {
-        let Client { stream, peer } = client;
-        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        if !is_http2 {
-            enable_keepalive(stream.get_ref().0)?;
-        }
+    async fn serve_connection(&self, client: Client, stop: Stop) -> Result<()> {
         let service = self.0.clone();
-        let handler = service_fn(move |request: Request<Incoming>| {
-            let (service, peer) = (service.clone(), peer.clone());
-            async move { Ok::<_, Infallible>(service.handle(request, peer).await) }
-        });
-        let io = TokioIo::new(stream);
-        let result = if is_http2 {
-            let mut server = http2::Builder::new(TokioExecutor::new());
-            server
-                .timer(TokioTimer::new())
-                .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
-                .max_header_list_size(MAX_HEADER_BYTES as u32)
-                .keep_alive_interval(Duration::from_secs(30))
-                .keep_alive_timeout(Duration::from_secs(20));
-            let connection = server.serve_connection(io, handler);
-            graceful(connection, stop.wait(), |connection| {
-                connection.graceful_shutdown();
-            })
-            .await
-        } else {
-            let mut server = http1::Builder::new();
-            server
-                .timer(TokioTimer::new())
-                .header_read_timeout(HEADER_READ_TIMEOUT)
-                .max_buf_size(MAX_HEADER_BYTES);
-            let connection = server.serve_connection(io, handler).with_upgrades();
-            graceful(connection, stop.wait(), |connection| {
-                connection.graceful_shutdown();
-            })
-            .await
-        };
-        result.map_err(|error| Error::unavailable(error.to_string()))
+        serve_http(client, stop, move |request, peer| {
+            let service = service.clone();
+            async move { service.handle(request, peer).await }
+        })
+        .await
     }
 
     /// Closes watches and streams immediately. Other requests are allowed to finish.
     fn close(&self) {
         self.0.stop();
     }
+}
+
+pub(super) async fn serve_http<F: Future<Output = Reply> + Send + 'static>(
+    client: Client,
+    mut stop: Stop,
+    handle: impl Fn(Request<Incoming>, Option<Peer>) -> F + Send + 'static,
+) -> Result<()> {
+    let Client { stream, peer } = client;
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    if !is_http2 {
+        enable_keepalive(stream.get_ref().0)?;
+    }
+    let handler = service_fn(move |request: Request<Incoming>| {
+        let reply = handle(request, peer.clone());
+        async move { Ok::<_, Infallible>(reply.await) }
+    });
+    let io = TokioIo::new(stream);
+    let result = if is_http2 {
+        let mut server = http2::Builder::new(TokioExecutor::new());
+        server
+            .timer(TokioTimer::new())
+            .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
+            .max_header_list_size(MAX_HEADER_BYTES as u32)
+            .keep_alive_interval(Duration::from_secs(30))
+            .keep_alive_timeout(Duration::from_secs(20));
+        let connection = server.serve_connection(io, handler);
+        graceful(connection, stop.wait(), |connection| {
+            connection.graceful_shutdown();
+        })
+        .await
+    } else {
+        let mut server = http1::Builder::new();
+        server
+            .timer(TokioTimer::new())
+            .header_read_timeout(HEADER_READ_TIMEOUT)
+            .max_buf_size(MAX_HEADER_BYTES);
+        let connection = server.serve_connection(io, handler).with_upgrades();
+        graceful(connection, stop.wait(), |connection| {
+            connection.graceful_shutdown();
+        })
+        .await
+    };
+    result.map_err(|error| Error::unavailable(error.to_string()))
 }

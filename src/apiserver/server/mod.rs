@@ -15,6 +15,7 @@ pub mod audit_log;
 mod authorize;
 mod impersonation;
 pub mod kubeconfig;
+pub mod kubelet;
 pub mod listen;
 mod negotiate;
 mod response;

@@ -31,6 +31,13 @@ pub(super) async fn handle(
             });
         }
         ["metrics"] => return Ok(response::metrics(&state.metrics())),
+        ["metrics", "slis"] => {
+            let checks = [
+                ("ping", "healthz", true),
+                ("store", "readyz", state.ready().is_ok()),
+            ];
+            return Ok(response::metrics(&crate::metrics::health_checks(&checks)));
+        }
         ["version"] => discovery::version(),
         ["api" | "apis"] => {
             return discover(

@@ -74,11 +74,6 @@ impl Query {
     }
 }
 
-/// Of the node proxy, only the metrics endpoints are served: `nodes/NAME/proxy/metrics`.
-pub(super) const NODE_METRICS: &str = "proxy/metrics";
-/// The kubelet's path for container metrics.
-pub(super) const CONTAINER_METRICS: &str = "proxy/metrics/cadvisor";
-
 /// The components of a resource path.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Resource {
@@ -90,7 +85,7 @@ pub(super) struct Resource {
     pub(super) plural: String,
     /// Empty for a collection.
     pub(super) name: String,
-    /// For example `log`.
+    /// For example `log`. A node's `proxy` includes the kubelet's path, as in `proxy/metrics`.
     pub(super) subresource: String,
     /// The part of a pod or service path after `proxy`, not decoded.
     pub(super) proxy_path: String,
@@ -151,24 +146,14 @@ pub(super) fn parse_path(path: &str) -> Result<RequestTarget> {
         subresource: next(),
         proxy_path,
     };
-    let extra = (next(), next());
-    match (
-        resource.subresource.as_str(),
-        extra.0.as_str(),
-        extra.1.as_str(),
-    ) {
-        (_, "", "") => Ok(RequestTarget::Resource(resource)),
-        ("proxy", "metrics", last @ ("" | "cadvisor"))
-            if resource.plural == "nodes" && next().is_empty() =>
+    match &Vec::from_iter(rest)[..] {
+        [] => Ok(RequestTarget::Resource(resource)),
+        path if resource.plural == "nodes"
+            && resource.subresource == "proxy"
+            && resource.namespace.is_empty() =>
         {
-            let subresource = if last.is_empty() {
-                NODE_METRICS
-            } else {
-                CONTAINER_METRICS
-            }
-            .to_owned();
             Ok(RequestTarget::Resource(Resource {
-                subresource,
+                subresource: format!("proxy/{}", path.join("/")),
                 ..resource
             }))
         }

@@ -47,6 +47,15 @@ pub(super) fn metrics(text: &str) -> Reply {
     bytes(200, orc_base::metrics::CONTENT_TYPE, text.to_owned().into())
 }
 
+/// A response of the kubelet API.
+pub(super) fn kubelet(path: &str, body: String) -> Reply {
+    match path.split('/').next() {
+        Some("metrics") => metrics(&body),
+        Some("healthz") => text(200, &body),
+        _ => bytes(200, "application/json", body.into()),
+    }
+}
+
 pub(super) fn bytes(code: u16, media_type: &'static str, bytes: Bytes) -> Reply {
     let mut reply = Response::new(Full::new(bytes).boxed_unsync());
     *reply.status_mut() = StatusCode::from_u16(code).expect("the status code is valid");

@@ -8,7 +8,10 @@ use orc_base::{Kind, Time};
 use serde_json::{Value, json};
 
 use crate::auth::decision::Attributes;
-use crate::auth::jwt::{Binding, BoundObject, Claims, DEFAULT_LIFETIME, MIN_LIFETIME};
+use crate::auth::jwt::{
+    Binding, BoundObject, Claims, DEFAULT_LIFETIME, EXTENDED_LIFETIME, ISSUER, MIN_LIFETIME,
+    POD_LIFETIME,
+};
 use crate::auth::rbac::Policy;
 use crate::server::authorize;
 use crate::server::body;
@@ -172,7 +175,7 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
     let account = state.objects().get(&target, "").await?;
     let mut binding = Binding {
         namespace: resource.namespace.clone(),
-        serviceaccount: bound_ref(&account),
+        serviceaccount: BoundObject::from(&account),
         pod: None,
         secret: None,
         node: None,
@@ -196,15 +199,19 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
         ));
     }
     let audiences = strings(object.list(&["spec", "audiences"]));
-    let claims = Claims::new(binding, &audiences, state.now(), lifetime);
+    let mut claims = Claims::new(binding, &audiences, state.now(), lifetime);
+    let expiry = claims.exp;
+    if lifetime == POD_LIFETIME && claims.binding.pod.is_some() && claims.aud == [ISSUER] {
+        claims.exp = Time::from_secs(claims.iat).plus(EXTENDED_LIFETIME).secs();
+    }
     let token = state.authenticator().sign(&claims)?;
     object.set(&["apiVersion"], "authentication.k8s.io/v1");
     object.set(&["kind"], "TokenRequest");
     object.set(&["metadata", "name"], resource.name.as_str());
     object.set(&["metadata", "namespace"], resource.namespace.as_str());
     object.set(&["spec", "audiences"], json!(claims.aud));
-    object.set(&["spec", "expirationSeconds"], claims.exp - claims.iat);
-    let expires_at = format_time(Time::from_secs(claims.exp));
+    object.set(&["spec", "expirationSeconds"], expiry - claims.iat);
+    let expires_at = format_time(Time::from_secs(expiry));
     object.set(
         &["status"],
         json!({ "token": token, "expirationTimestamp": expires_at }),
@@ -249,7 +256,7 @@ async fn bind(state: &State, object: &Object, binding: &mut Binding) -> Result<(
         return Err(Status::conflict(kind, found.name(), &reason));
     }
     if kind == &SECRET {
-        binding.secret = Some(bound_ref(&found));
+        binding.secret = Some(BoundObject::from(&found));
         return Ok(());
     }
     let account = &binding.serviceaccount.name;
@@ -259,7 +266,7 @@ async fn bind(state: &State, object: &Object, binding: &mut Binding) -> Result<(
             "cannot bind token for serviceaccount {account:?} to pod running with different serviceaccount name."
         )));
     }
-    binding.pod = Some(bound_ref(&found));
+    binding.pod = Some(BoundObject::from(&found));
     let node = Target::new(&NODE, "", found.text(&["spec", "nodeName"]));
     binding.node = state
         .objects()
@@ -267,15 +274,8 @@ async fn bind(state: &State, object: &Object, binding: &mut Binding) -> Result<(
         .await
         .ok()
         .as_ref()
-        .map(bound_ref);
+        .map(BoundObject::from);
     Ok(())
-}
-
-fn bound_ref(object: &Object) -> BoundObject {
-    BoundObject {
-        name: object.name().to_owned(),
-        uid: object.uid().to_owned(),
-    }
 }
 
 fn strings(values: &[Value]) -> Vec<String> {

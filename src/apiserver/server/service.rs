@@ -130,7 +130,12 @@ impl Service {
         };
         let should_audit = !matches!(verb, "get" | "list" | "watch");
         let kind = (&*resource.group, &*resource.version, &*resource.plural);
-        let pending = RequestLabels::new(verb, kind, &resource.subresource);
+        let scope = match (&*resource.name, &*resource.namespace) {
+            ("", "") if verb != "create" => "cluster",
+            ("", _) if verb != "create" => "namespace",
+            _ => "resource",
+        };
+        let pending = RequestLabels::new(verb, kind, &resource.subresource, scope);
         let started = self.state.now();
         let allowed = authorize::check(self.state.objects(), &user, &access).await;
         let should_audit = should_audit || allowed.is_err();
@@ -208,6 +213,22 @@ impl Service {
                 None => proxy::to_workload(&self.state, call, incoming).await,
             };
         }
+        if call.verb == "get"
+            && resource.group.is_empty()
+            && let Some(path) = resource.subresource.strip_prefix("proxy/")
+        {
+            // A name may have the form `NAME:PORT` or `https:NAME:PORT`.
+            let node = resource
+                .name
+                .trim_start_matches("https:")
+                .split(':')
+                .next()
+                .unwrap_or_default();
+            return Ok(response::kubelet(
+                path,
+                self.state.kubelet(node, path).await?,
+            ));
+        }
         call.format = negotiate::require_format(&header(&head.headers, &ACCEPT))?;
         if call.resource.group == METRICS_GROUP {
             return usage::handle(&self.state, &call).await;
@@ -215,14 +236,6 @@ impl Service {
         if let Some(review) = reviews::find(&call) {
             let body = body::read(body).await?;
             return reviews::handle(&self.state, &call, review, &body).await;
-        }
-        if call.verb == "get" && is_node_metrics(&call.resource) {
-            let per_container = call.resource.subresource == request::CONTAINER_METRICS;
-            let text = self
-                .state
-                .node_metrics(&call.resource.name, per_container)
-                .await?;
-            return Ok(response::metrics(&text));
         }
         let kind = verbs::resolve_kind(&self.state, &mut call).await?;
         if call.verb == "watch" {
@@ -317,7 +330,7 @@ fn reject_anonymous_origin(headers: &HeaderMap, credential: &Credential) -> Resu
 }
 
 /// A bearer token takes precedence over the client certificate. Other authorization schemes yield 401.
-fn credential(headers: &HeaderMap, peer: Option<Peer>) -> Result<Credential> {
+pub(super) fn credential(headers: &HeaderMap, peer: Option<Peer>) -> Result<Credential> {
     let Some(value) = headers.get(AUTHORIZATION) else {
         return Ok(peer.map_or(Credential::Anonymous, |peer| {
             Credential::Certificate(Box::new(peer))
@@ -331,13 +344,6 @@ fn credential(headers: &HeaderMap, peer: Option<Peer>) -> Result<Credential> {
         Some(token) if !token.is_empty() => Ok(Credential::Token(Token(token.to_owned()))),
         _ => Err(Status::new(Reason::Unauthorized, "Unauthorized")),
     }
-}
-
-/// Whether the path is one of the kubelet's metrics endpoints under `nodes/NAME/proxy`.
-fn is_node_metrics(resource: &Resource) -> bool {
-    let kind = (&*resource.group, &*resource.version, &*resource.plural);
-    kind == ("", "v1", "nodes")
-        && [request::NODE_METRICS, request::CONTAINER_METRICS].contains(&&*resource.subresource)
 }
 
 fn attributes(verb: &str, resource: &Resource, query: &Query) -> Result<Attributes> {

@@ -32,9 +32,9 @@ const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(20);
 /// Renders this process's metrics in the Prometheus text format.
 pub type Metrics = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// Fetches the metrics of the named node, or of its containers if the flag is `true`.
-pub type NodeMetrics =
-    Box<dyn Fn(&str, bool) -> BoxFuture<'static, orc_base::Result<String>> + Send + Sync>;
+/// Reads a path of the named node's kubelet API.
+pub type Kubelets =
+    Box<dyn Fn(&str, String) -> BoxFuture<'static, orc_base::Result<String>> + Send + Sync>;
 
 /// The dependencies of an API server.
 pub struct ServerDeps {
@@ -53,7 +53,7 @@ pub struct ServerDeps {
     pub ready: Box<dyn Fn() -> orc_base::Result<()> + Send + Sync>,
     /// Backs `/metrics`.
     pub metrics: Metrics,
-    pub node_metrics: NodeMetrics,
+    pub kubelets: Kubelets,
     /// Limit on concurrent watches. Further ones get 429 with `Retry-After`.
     pub max_watches: usize,
 }
@@ -109,8 +109,8 @@ impl State {
         (self.deps.metrics)()
     }
 
-    pub(super) async fn node_metrics(&self, node: &str, per_container: bool) -> Result<String> {
-        Ok((self.deps.node_metrics)(node, per_container).await?)
+    pub(super) async fn kubelet(&self, node: &str, path: &str) -> Result<String> {
+        Ok((self.deps.kubelets)(node, path.to_owned()).await?)
     }
 
     pub(super) fn audit(&self, line: &Line) {

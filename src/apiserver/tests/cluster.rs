@@ -123,7 +123,7 @@ impl Cluster {
             audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
             ready: Box::new(|| Ok(())),
             metrics: Arc::new(|| orc_base::metrics::encode(orc_apiserver::metrics::METRICS)),
-            node_metrics: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),
+            kubelets: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),
             max_watches: 1000,
         });
         let identity = NodeIdentity::new("test", "m1", Role::Manager).unwrap();

@@ -68,7 +68,7 @@ async fn server() -> Server {
         audit: Box::new(move |line| lines.lock().unwrap().push(line.to_string())),
         ready: Box::new(|| Err(Error::unavailable("no leader"))),
         metrics: Arc::new(|| orc_base::metrics::encode(orc_apiserver::metrics::METRICS)),
-        node_metrics: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),
+        kubelets: Box::new(|_, _| Box::pin(async { Ok("up 1\n".to_owned()) })),
         max_watches: 3,
     });
     Server {

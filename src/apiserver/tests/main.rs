@@ -8,5 +8,6 @@ mod cluster;
 mod http;
 mod kubectl;
 mod python;
+mod reference;
 mod remote;
 mod streams;

@@ -10,12 +10,11 @@ use async_trait::async_trait;
 use orc_kube::kinds::{POD, SERVICE_ACCOUNT};
 use orc_kube::{Object, Reason, Result, Target, pod_rules};
 
+use crate::auth::jwt::POD_LIFETIME;
 use crate::local::admission::request::{Plugin, Request};
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME_NAME: &str = "kube-api-access";
-/// Nodes renew the token well before it expires.
-const TOKEN_LIFETIME_S: i64 = 3607;
 
 pub(super) struct ServiceAccount;
 
@@ -102,7 +101,7 @@ fn mount_token(pod: &mut Object) {
 fn token_volume() -> Value {
     let namespace = json!({ "apiVersion": "v1", "fieldPath": "metadata.namespace" });
     json!({ "name": VOLUME_NAME, "projected": { "defaultMode": 0o644, "sources": [
-        { "serviceAccountToken": { "path": "token", "expirationSeconds": TOKEN_LIFETIME_S } },
+        { "serviceAccountToken": { "path": "token", "expirationSeconds": POD_LIFETIME.as_secs() } },
         { "configMap": {
             "name": "kube-root-ca.crt", "items": [{ "key": "ca.crt", "path": "ca.crt" }],
         } },

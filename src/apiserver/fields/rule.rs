@@ -1,0 +1,249 @@
+//! The rules of `rules.txt`.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::{LazyLock, OnceLock};
+
+use orc_kube::field::{Causes, Path};
+use orc_kube::{Quantity, names};
+use regex::Regex;
+use serde_json::Value;
+
+pub(super) struct Rule {
+    /// The fields between the type and `field`. A list stands for each of its items.
+    pub(super) parents: Vec<&'static str>,
+    pub(super) field: &'static str,
+    pub(super) name: &'static str,
+    pub(super) arguments: Vec<&'static str>,
+    pattern: OnceLock<Regex>,
+}
+
+pub(super) static RULES: LazyLock<HashMap<&'static str, Vec<Rule>>> = LazyLock::new(|| {
+    let (mut all, mut types) = (HashMap::<_, Vec<_>>::new(), "");
+    for line in include_str!("rules.txt").lines() {
+        let Some((fields, rules)) = line
+            .strip_prefix("  ")
+            .and_then(|line| line.split_once(' '))
+        else {
+            types = line;
+            continue;
+        };
+        for name in types.split(' ') {
+            all.entry(name).or_default().extend(
+                fields
+                    .split(',')
+                    .flat_map(|field| rules.split("; ").map(move |rule| Rule::parse(field, rule))),
+            );
+        }
+    }
+    all
+});
+
+/// The rules of a message such as `core.v1.Probe`.
+pub(super) fn rules_of(message: &str) -> impl Iterator<Item = &'static Rule> {
+    [message, short_name(message)]
+        .into_iter()
+        .filter_map(|name| RULES.get(name))
+        .flatten()
+}
+
+pub(super) fn short_name(message: &str) -> &str {
+    message.rsplit('.').next().unwrap_or(message)
+}
+
+fn to_text(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+impl Rule {
+    fn parse(field: &'static str, rule: &'static str) -> Self {
+        let (mut parents, mut arguments) = (
+            Vec::from_iter(field.split('.')),
+            Vec::from_iter(rule.split(' ')),
+        );
+        Self {
+            field: parents.pop().unwrap_or(field),
+            name: arguments.remove(0),
+            parents,
+            arguments,
+            pattern: OnceLock::new(),
+        }
+    }
+
+    /// The arguments of `unsupported` are values that need no warning.
+    pub(super) fn is_unsupported(&self, parent: &Value) -> bool {
+        self.name == "unsupported"
+            && parent
+                .get(self.field)
+                .is_some_and(|value| !self.arguments.contains(&to_text(value).as_str()))
+    }
+
+    /// Whether the sibling in the first argument is set, and has one of the further arguments as its value.
+    fn condition(&self, parent: &Value) -> (bool, String) {
+        let (sibling, values) = (self.arguments[0], &self.arguments[1..]);
+        let holds = parent
+            .get(sibling)
+            .is_some_and(|value| values.is_empty() || values.contains(&to_text(value).as_str()));
+        (
+            holds,
+            format!(
+                "when `{sibling}` is {}",
+                if values.is_empty() {
+                    "set".to_owned()
+                } else {
+                    values.join(" or ")
+                }
+            ),
+        )
+    }
+
+    pub(super) fn check(&self, parent: &Value, path: &Path, causes: &mut Causes) {
+        let (value, path) = (&parent[self.field], &path.child(self.field));
+        let (is_set, items) = (
+            !value.is_null(),
+            value.as_array().map_or(&[][..], Vec::as_slice),
+        );
+        match self.name {
+            "required" if !is_set => causes.required(path, ""),
+            "forbidden" if is_set => causes.forbidden(path, ""),
+            "only" | "iff" | "unless" | "or" | "xor" => {
+                match (self.name, is_set, self.condition(parent)) {
+                    ("only" | "iff", true, (false, when)) => {
+                        causes.forbidden(path, &format!("may only be set {when}"));
+                    }
+                    ("unless" | "xor", true, (true, when)) => {
+                        causes.forbidden(path, &format!("may not be set {when}"));
+                    }
+                    ("iff", false, (true, when)) => {
+                        causes.required(path, &format!("must be set {when}"));
+                    }
+                    ("or" | "xor", false, (false, when)) => {
+                        causes.required(path, &format!("must be set except {when}"));
+                    }
+                    _ => {}
+                }
+            }
+            "max-items" if items.len() > self.number(0) as usize => {
+                causes.too_many(path, items.len(), self.number(0) as usize);
+            }
+            "unique" => {
+                let mut seen = HashSet::new();
+                for (index, item) in items.iter().enumerate() {
+                    let key = match self.arguments[..] {
+                        [] => item.clone(),
+                        [key] => item[key].clone(),
+                        _ => self.arguments.iter().map(|key| item[key].clone()).collect(),
+                    };
+                    if let Some(key) = seen.replace(key) {
+                        causes.duplicate(&path.index(index), key);
+                    }
+                }
+            }
+            "keys" | "values" => {
+                for (key, value) in value.as_object().into_iter().flatten() {
+                    let text = if self.name == "keys" {
+                        key.clone()
+                    } else {
+                        to_text(value)
+                    };
+                    causes.check(&path.key(key), &text, self.errors(self.arguments[0], &text));
+                }
+            }
+            "required" | "forbidden" | "max-items" | "default" | "unsupported" => {}
+            _ if value.is_array() => items
+                .iter()
+                .enumerate()
+                .for_each(|(index, item)| self.check_scalar(item, &path.index(index), causes)),
+            _ if is_set => self.check_scalar(value, path, causes),
+            _ => {}
+        }
+    }
+
+    fn check_scalar(&self, value: &Value, path: &Path, causes: &mut Causes) {
+        let text = to_text(value);
+        if self.name != "enum" {
+            for error in self.errors(self.name, &text) {
+                causes.invalid(path, value.clone(), &error);
+            }
+        } else if !self.arguments.contains(&text.as_str()) {
+            causes.unsupported(path, &text, &self.arguments);
+        }
+    }
+
+    fn number(&self, index: usize) -> i64 {
+        self.arguments[index]
+            .parse()
+            .expect("the argument of this rule is a number")
+    }
+
+    fn errors(&self, format: &str, text: &str) -> Vec<String> {
+        let unless =
+            |is_valid: bool, error: &str| Vec::from_iter((!is_valid).then(|| error.to_owned()));
+        let amount = || text.parse::<Quantity>().map_or(1, Quantity::nanos);
+        match format {
+            "label" => names::label(text),
+            "label-value" => names::label_value(text),
+            "path-segment" => names::path_segment(text),
+            "qualified" => names::qualified(text),
+            "qualified-anycase" => names::qualified(&text.to_lowercase()),
+            "subdomain-or-empty" if text.is_empty() => Vec::new(),
+            "subdomain" | "subdomain-or-empty" => names::subdomain(text),
+            "subdomain-anycase" => names::subdomain(&text.to_lowercase()),
+            "wildcard" => names::subdomain(text.strip_prefix("*.").unwrap_or(text)),
+            "host" => unless(
+                text.parse::<IpAddr>().is_err(),
+                "must be a DNS name, not an IP address",
+            ),
+            "ip" => unless(text.parse::<IpAddr>().is_ok(), "must be a valid IP address"),
+            "cidr" => {
+                let is_valid = |(address, bits): (&str, &str)| {
+                    Some(
+                        bits.parse::<u8>().ok()?
+                            <= if address.parse::<IpAddr>().ok()?.is_ipv4() {
+                                32
+                            } else {
+                                128
+                            },
+                    )
+                };
+                unless(
+                    text.trim().split_once('/').and_then(is_valid) == Some(true),
+                    "must be a valid CIDR value",
+                )
+            }
+            "resource" if text.contains('/') => names::qualified(text),
+            "resource" => unless(
+                matches!(text, "cpu" | "memory" | "ephemeral-storage")
+                    || text.starts_with("hugepages-"),
+                "must be a standard resource type or fully qualified",
+            ),
+            "no-parent" => unless(
+                text.split('/').all(|part| part != ".."),
+                "must not contain '..'",
+            ),
+            "positive" => unless(amount() > 0, "must be greater than 0"),
+            "non-negative" => unless(amount() >= 0, "must be greater than or equal to 0"),
+            "range" => {
+                let (low, high) = (self.number(0), self.number(1));
+                unless(
+                    text.parse()
+                        .is_ok_and(|number| (low..=high).contains(&number)),
+                    &format!("must be between {low} and {high}, inclusive"),
+                )
+            }
+            "match" => {
+                let pattern = self.pattern.get_or_init(|| {
+                    Regex::new(&format!("^(?:{})$", self.arguments[0]))
+                        .expect("the rule has a valid pattern")
+                });
+                unless(
+                    pattern.is_match(text),
+                    &format!("must match the regex '{}'", self.arguments[0]),
+                )
+            }
+            _ => unreachable!("rules.txt has the unknown rule {format}"),
+        }
+    }
+}
