@@ -1,5 +1,6 @@
 //! `build`: turns the flags into a build request, runs it and exports the result.
 
+pub(crate) mod builder;
 pub(crate) mod options;
 
 use std::collections::BTreeMap;

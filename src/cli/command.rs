@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use orc_base::{Context, Error};
 use orc_client::exit::Outcome;
+use orc_docker::version;
 use orc_host::swarm::SourceKind;
 use orc_ui::{error, out, terminal};
 
@@ -20,6 +21,7 @@ use crate::context::Contexts;
 use crate::endpoint::{DaemonEndpoint, LocalDaemon};
 use crate::image::{images, login, registry, transfer};
 use crate::kube::command::Kube;
+use crate::plugins;
 use crate::service::command::Service;
 use crate::session::Session;
 use crate::stacks::command::Stack;
@@ -137,7 +139,7 @@ enum Command {
     Image(groups::Images),
     /// Manage builds and the build cache
     #[command(subcommand, visible_alias = "buildx")]
-    Builder(groups::Builder),
+    Builder(crate::build::builder::Builder),
 
     /// Log in to a registry
     Login(login::Login),
@@ -226,10 +228,9 @@ pub fn tree(local: &dyn LocalDaemon) -> clap::Command {
 /// Runs the command line and exits the process.
 pub fn main(args: &[OsString], local: &'static dyn LocalDaemon) -> ! {
     terminal::enable_escapes();
-    let parse = || usage::parse(&|| help::with_grouped_help(tree(local)), args);
-    let outcome = match parse_fast_path(args).map_or_else(parse, Ok) {
-        Ok(matches) => dispatch(args, matches, local),
-        Err(code) => Ok(code),
+    let outcome = match parse_fast_path(args) {
+        Some(matches) => dispatch(args, matches, local),
+        None => parse_and_run(args, local),
     };
     let code = match outcome {
         Ok(code) => code,
@@ -241,24 +242,66 @@ pub fn main(args: &[OsString], local: &'static dyn LocalDaemon) -> ! {
     out::exit(code.into())
 }
 
-fn dispatch(
+fn is_docker(args: &[OsString]) -> bool {
+    let program = args
+        .first()
+        .and_then(|arg| Path::new(arg).file_name()?.to_str());
+    matches!(program, Some("docker" | "docker.exe"))
+}
+
+fn parse_and_run(args: &[OsString], local: &'static dyn LocalDaemon) -> Outcome {
+    if is_docker(args) {
+        if matches!(args, [_, flag] if flag == "-v" || flag == "--version") {
+            let version = version::equivalent(version::ENGINE, env!("CARGO_PKG_VERSION"));
+            out::line(&format!(
+                "Docker version {version}, build {}",
+                orc_base::commit::get()
+            ));
+            return Ok(0);
+        }
+        if let Ok(matches) = global_flags()
+            .allow_external_subcommands(true)
+            .try_get_matches_from(args)
+        {
+            let endpoint = endpoint(args, &matches, local)?;
+            if let Some(plugin) = plugins::find(&endpoint, &matches, || tree(local)) {
+                return block_on(plugins::run(&endpoint, &plugin, args));
+            }
+        }
+    }
+    usage::parse(&|| help::with_grouped_help(tree(local)), args)
+        .map_or_else(Ok, |matches| dispatch(args, matches, local))
+}
+
+fn global_flags() -> clap::Command {
+    let root = clap::Command::new("orc").args_override_self(true);
+    ClientFlags::augment_args(DaemonEndpoint::augment_args(root))
+}
+
+fn endpoint(
     args: &[OsString],
-    mut matches: ArgMatches,
+    matches: &ArgMatches,
     local: &'static dyn LocalDaemon,
-) -> Outcome {
+) -> Result<DaemonEndpoint, Error> {
     let mut endpoint = DaemonEndpoint {
-        client: from_matches(&matches)?,
+        client: from_matches(matches)?,
         local,
-        ..from_matches(&matches)?
+        ..from_matches(matches)?
     };
     if let Some(directory) = &endpoint.client.config {
         // SAFETY: no other thread has been started. Credential helpers read the variable too.
         unsafe { std::env::set_var("DOCKER_CONFIG", directory) };
     }
-    let program = args
-        .first()
-        .and_then(|arg| Path::new(arg).file_name()?.to_str());
-    endpoint.client.as_docker = matches!(program, Some("docker" | "docker.exe"));
+    endpoint.client.as_docker = is_docker(args);
+    Ok(endpoint)
+}
+
+fn dispatch(
+    args: &[OsString],
+    mut matches: ArgMatches,
+    local: &'static dyn LocalDaemon,
+) -> Outcome {
+    let endpoint = endpoint(args, &matches, local)?;
     if let Some(outcome) = local.run(&matches, &endpoint) {
         return outcome;
     }
@@ -287,9 +330,10 @@ fn parse_fast_path(args: &[OsString]) -> Option<ArgMatches> {
         "compose" => Compose::augment_args(clap::Command::new("compose")),
         _ => return None,
     };
-    let root = clap::Command::new("orc").args_override_self(true);
-    let root = ClientFlags::augment_args(DaemonEndpoint::augment_args(root));
-    root.subcommand(command).try_get_matches_from(args).ok()
+    global_flags()
+        .subcommand(command)
+        .try_get_matches_from(args)
+        .ok()
 }
 
 /// Runs a command to completion on a new runtime.

@@ -7,6 +7,7 @@ use orc_client::remote::address::Address;
 use orc_client::remote::context::{Context, DEFAULT};
 use orc_client::remote::endpoint::Endpoint;
 use orc_client::remote::tcp::Tls;
+use orc_spec::flags::parse_bool;
 use orc_ui::format::{Column, Format, Row};
 use orc_ui::out;
 
@@ -172,8 +173,9 @@ impl Settings {
                 Some(("ca", file)) => tls.ca = Some(file.into()),
                 Some(("cert", file)) => tls.cert = Some(file.into()),
                 Some(("key", file)) => tls.key = Some(file.into()),
-                Some(("skip-tls-verify", "true" | "1")) => tls.skip_verify = true,
-                Some(("skip-tls-verify", "false" | "0")) => {}
+                Some(("skip-tls-verify", value)) if parse_bool(value).is_some() => {
+                    tls.skip_verify = parse_bool(value) == Some(true);
+                }
                 _ => {
                     return Err(Error::invalid(format!(
                         "invalid `--docker {setting}`: use host=ADDRESS, ca=FILE, cert=FILE, key=FILE or from=CONTEXT"

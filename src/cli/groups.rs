@@ -149,21 +149,3 @@ impl Images {
         }
     }
 }
-
-/// Manage builds and the build cache
-#[derive(Debug, Subcommand)]
-pub(crate) enum Builder {
-    /// Build an image from a Dockerfile
-    Build(Box<options::Build>),
-    /// Remove build cache
-    Prune(prune::BuilderPrune),
-}
-
-impl Builder {
-    pub(crate) async fn run(self, session: &Session) -> Outcome {
-        match self {
-            Self::Build(command) => command.run(session).await,
-            Self::Prune(command) => command.run(session).await,
-        }
-    }
-}

@@ -71,8 +71,8 @@ impl InspectImages {
 /// Show details of networks
 #[derive(Debug, Args)]
 pub(crate) struct InspectNetworks {
-    // Accepted for Docker compatibility, where it adds details for Swarm networks.
-    #[arg(short, long, hide = true)]
+    /// Show the services and tasks of an overlay network
+    #[arg(short, long)]
     verbose: bool,
     #[command(flatten)]
     args: InspectArgs,
@@ -80,7 +80,12 @@ pub(crate) struct InspectNetworks {
 
 impl InspectNetworks {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        self.args.run(session, Kind::Network).await
+        InspectArgs {
+            size: self.verbose,
+            ..self.args
+        }
+        .run(session, Kind::Network)
+        .await
     }
 }
 

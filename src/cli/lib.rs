@@ -29,6 +29,7 @@ mod inspect;
 mod kube;
 mod network_trace;
 mod networks;
+mod plugins;
 mod project;
 mod routes;
 mod service;

@@ -209,7 +209,7 @@ pub(crate) struct Init {
     node: NodeFlags,
     /// Address pool for task IP addresses
     #[arg(long, value_name = "CIDR")]
-    default_addr_pool: Option<String>,
+    default_addr_pool: Vec<String>,
     /// Prefix length of each node's subnet in the pool
     #[arg(long, value_name = "BITS")]
     default_addr_pool_mask_length: Option<u8>,
@@ -235,7 +235,7 @@ impl Init {
             advertise,
             interface,
             availability: self.node.availability.into(),
-            task_addresses: self.default_addr_pool,
+            task_addresses: first_pool(&self.default_addr_pool),
             task_prefix: self.default_addr_pool_mask_length,
             heartbeat: self.dispatcher_heartbeat,
             data_port: self.data_path_port,
@@ -436,6 +436,9 @@ impl Leave {
 /// Show or rotate the cluster's root CA certificate
 #[derive(Debug, Args)]
 pub(crate) struct Ca {
+    /// Validity of node certificates
+    #[arg(long, value_name = "DURATION", value_parser = orc_base::units::parse_duration, requires = "rotate")]
+    cert_expiry: Option<Duration>,
     /// Rotate the root CA and issue new certificates to all nodes
     #[arg(long)]
     rotate: bool,
@@ -447,9 +450,25 @@ pub(crate) struct Ca {
     quiet: bool,
 }
 
+fn first_pool(pools: &[String]) -> Option<String> {
+    if let [first, _, ..] = pools {
+        out::warning(&format!(
+            "only the first `--default-addr-pool`, {first}, is used: all networks share one range"
+        ));
+    }
+    pools.first().cloned()
+}
+
 impl Ca {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
+        if self.cert_expiry.is_some() {
+            let settings = ClusterSettings {
+                certificate_lifetime: self.cert_expiry,
+                ..ClusterSettings::default()
+            };
+            membership.update_settings(&settings).await?;
+        }
         if self.rotate {
             membership.rotate(Rotate::Root).await?;
         }

@@ -10,6 +10,7 @@ pub(crate) mod ui;
 use clap::{Args, Subcommand};
 use orc_client::exit::{OK, Outcome};
 use orc_docker::Client;
+use orc_docker::version;
 use orc_registry::oci::platform::Platform;
 use orc_ui::{out, views};
 use serde_json::{Value, json};
@@ -60,12 +61,12 @@ impl Version {
     /// Does not start the daemon.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         use orc_host::System as _;
-        let version = env!("CARGO_PKG_VERSION");
+        let version = reported_version(session, env!("CARGO_PKG_VERSION"));
         let template = inspect::template(self.format.as_deref())?;
         let client = connect::connect_if_running(&session.endpoint).await?;
         if let Some(template) = template {
             let server = match client {
-                Some(client) => client.version_json().await?,
+                Some(client) => with_reported_versions(session, client.version_json().await?),
                 None => Value::Null,
             };
             let json = json!({"Client": client_version(session), "Server": server});
@@ -86,7 +87,7 @@ impl Version {
         match server {
             Some((info, json)) => out::line(&format!(
                 "\nServer:\n Version:    {}\n Git commit: {}\n OS/Arch:    linux/{}\n Kernel:     {}",
-                info.version,
+                reported_version(session, &info.version),
                 commit(json["GitCommit"].as_str().unwrap_or_default()),
                 Platform::new("linux", &info.architecture, "").architecture,
                 info.kernel
@@ -97,10 +98,27 @@ impl Version {
     }
 }
 
+fn reported_version(session: &Session, number: &str) -> String {
+    if session.endpoint.client.as_docker {
+        version::equivalent(version::ENGINE, number)
+    } else {
+        version::own(number).to_owned()
+    }
+}
+
+fn with_reported_versions(session: &Session, mut response: Value) -> Value {
+    for pointer in ["/Version", "/ServerVersion", "/Components/0/Version"] {
+        if let Some(Value::String(number)) = response.pointer_mut(pointer) {
+            *number = reported_version(session, number);
+        }
+    }
+    response
+}
+
 /// The client section of `version` and `info`.
 fn client_version(session: &Session) -> Value {
     json!({
-        "Version": env!("CARGO_PKG_VERSION"),
+        "Version": reported_version(session, env!("CARGO_PKG_VERSION")),
         "GitCommit": orc_base::commit::get(),
         "ApiVersion": Client::api_version(),
         "DefaultAPIVersion": Client::api_version(),
@@ -122,10 +140,15 @@ impl Info {
     /// Prints warnings to stderr.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         if let Some(template) = inspect::template(self.format.as_deref())? {
-            let mut json = session.client().await?.info_json().await?;
+            let mut json =
+                with_reported_versions(session, session.client().await?.info_json().await?);
             if let Some(members) = json.as_object_mut() {
                 let mut client = client_version(session);
-                client["Plugins"] = json!([]);
+                client["Plugins"] = if session.endpoint.client.as_docker {
+                    crate::plugins::list(&session.endpoint).await
+                } else {
+                    json!([])
+                };
                 members.insert("ClientInfo".into(), client);
             }
             inspect::show(&template.render_object("cli.Info", &json)?);

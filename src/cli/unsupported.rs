@@ -33,15 +33,10 @@ const BUILDX: &[&str] = &[
     "bake",
     "create",
     "dial-stdio",
-    "du",
     "history",
     "imagetools",
-    "inspect",
-    "ls",
     "rm",
     "stop",
-    "use",
-    "version",
 ];
 
 /// Each row has the commands, their unsupported flags, and the reason.
@@ -114,11 +109,6 @@ const FLAGS: &[(&[&str], &[&str], &str)] = &[
         CLUSTER_VOLUMES_REASON,
     ),
     (
-        &["swarm ca"],
-        &["--cert-expiry"],
-        "use `orc swarm update --cert-expiry`",
-    ),
-    (
         &["swarm init", "swarm update", "swarm ca"],
         &["--external-ca"],
         ROOT_CA_REASON,
@@ -186,7 +176,9 @@ pub(crate) fn command_reason(path: &str) -> Option<&'static str> {
         .strip_prefix("builder ")
         .or(path.strip_prefix("buildx "));
     if buildx.is_some_and(|subcommand| BUILDX.contains(&subcommand)) {
-        return Some("orc has one built-in builder, with the commands `build` and `prune`");
+        return Some(
+            "orc has one built-in builder, and runs Docker's buildx for `bake` and `imagetools` if it is installed and orc is called as `docker`",
+        );
     }
     COMMANDS
         .iter()

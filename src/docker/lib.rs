@@ -26,9 +26,11 @@ mod stream;
 #[cfg(feature = "server")]
 mod tests;
 pub mod tunnel;
+pub mod version;
 mod wire;
 
 pub use crate::client::Client;
+pub use crate::convert::time::rfc3339_nano_fixed;
 #[cfg(feature = "server")]
 pub use crate::server::listen::{Options, serve};
 #[cfg(feature = "server")]

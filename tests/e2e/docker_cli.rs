@@ -13,7 +13,7 @@ fn runs_lists_and_removes() {
     assert!(
         lab.docker("version --format {{.Server.Version}}")
             .ok()
-            .starts_with("0.")
+            .starts_with("28.5.2+orc.0.")
     );
     assert_eq!(
         lab.docker("run --rm example/busybox:1 echo hello").ok(),

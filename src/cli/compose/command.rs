@@ -190,7 +190,7 @@ impl Compose {
             ComposeCommand::Events(command) => command.run(session, &project).await,
             ComposeCommand::Wait(command) => command.run(session, &project).await,
             ComposeCommand::Watch(command) => command.run(session, project).await,
-            ComposeCommand::Version(command) => command.run(),
+            ComposeCommand::Version(command) => command.run(session.endpoint.client.as_docker),
         }
     }
 }

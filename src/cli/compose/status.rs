@@ -239,11 +239,15 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    pub(crate) fn run(&self) -> Outcome {
-        let version = env!("CARGO_PKG_VERSION");
+    pub(crate) fn run(&self, as_docker: bool) -> Outcome {
+        let mut version = env!("CARGO_PKG_VERSION").to_owned();
+        if as_docker {
+            version = orc_docker::version::equivalent(orc_docker::version::COMPOSE, &version);
+        }
         out::line(&match (self.short, self.format.as_str()) {
-            (true, _) => version.to_owned(),
+            (true, _) => version,
             (false, "json") => json!({"version": version}).to_string(),
+            (false, _) if as_docker => format!("Docker Compose version v{version}"),
             (false, _) => format!("orc compose version {version}"),
         });
         Ok(OK)

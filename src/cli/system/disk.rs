@@ -25,14 +25,7 @@ impl Df {
     /// Prints Docker's table. Sizes count allocated blocks, like du(1).
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let format = Format::parse(self.format.as_deref(), false)?;
-        let host = session.host().await?;
-        let report = disk_usage::Report {
-            usage: host.disk_usage(&UsageQuery::everything()).await?,
-            images: host.list_images().await?,
-            containers: host.list_containers(&ContainerFilter::everything()).await?,
-            volumes: host.list_volumes().await?,
-            now: session.now(),
-        };
+        let report = report(session).await?;
         match format {
             _ if !self.verbose => format.print(disk_usage::COLUMNS, &report.summary())?,
             Format::Table => report.print()?,
@@ -45,6 +38,17 @@ impl Df {
         }
         Ok(OK)
     }
+}
+
+pub(crate) async fn report(session: &Session) -> orc_base::Result<disk_usage::Report> {
+    let host = session.host().await?;
+    Ok(disk_usage::Report {
+        usage: host.disk_usage(&UsageQuery::everything()).await?,
+        images: host.list_images().await?,
+        containers: host.list_containers(&ContainerFilter::everything()).await?,
+        volumes: host.list_volumes().await?,
+        now: session.now(),
+    })
 }
 
 /// Verify the integrity of the data on disk

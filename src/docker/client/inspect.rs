@@ -32,15 +32,20 @@ impl Client {
     }
 
     /// The compact JSON of one object. With `size`, a container has its sizes.
-    pub async fn inspect_json(&self, kind: ObjectKind, name: &str, size: bool) -> Result<String> {
+    pub async fn inspect_json(
+        &self,
+        kind: ObjectKind,
+        name: &str,
+        details: bool,
+    ) -> Result<String> {
         if name.is_empty() {
             return Err(Error::invalid("the name or ID is empty"));
         }
         let uri_for = |pattern| RequestUri::with_name(pattern, name);
         let uri = match kind {
-            ObjectKind::Container => uri_for("/containers/{}/json").flag("size", size),
+            ObjectKind::Container => uri_for("/containers/{}/json").flag("size", details),
             ObjectKind::Image => uri_for("/images/{}/json"),
-            ObjectKind::Network => uri_for("/networks/{}"),
+            ObjectKind::Network => uri_for("/networks/{}").flag("verbose", details),
             ObjectKind::Volume => uri_for("/volumes/{}"),
             ObjectKind::Service => uri_for("/services/{}").flag("insertDefaults", true),
             ObjectKind::Task => uri_for("/tasks/{}"),

@@ -71,7 +71,7 @@ mapping! {
         init, no_new_privileges, seccomp_unconfined, seccomp_profile, resources, ipc, pid, uts, cgroup,
         verbatim, console_size, system_mounts, runtime, userns, security_modules,
         // Only the node agent sets these, in process.
-        sandbox, last_words,
+        sandbox, last_words, image_groups,
     }
 }
 

@@ -1,17 +1,9 @@
 //! Converts events to and from Docker's JSON.
 
-use orc_base::{Error, Result, Time};
-use orc_host::event::{Event, Subject};
+use orc_base::{Result, Time};
+use orc_host::event::{Event, Origin, Subject};
 
 use crate::wire::event as wire;
-
-/// The object types that emit events.
-pub(crate) const SUBJECTS: [Subject; 4] = [
-    Subject::Container,
-    Subject::Image,
-    Subject::Network,
-    Subject::Volume,
-];
 
 /// One line of `/events`.
 pub(crate) fn to_wire(event: &Event) -> wire::Event {
@@ -36,7 +28,7 @@ pub(crate) fn to_wire(event: &Event) -> wire::Event {
             id: event.id.clone(),
             attributes: event.attributes.clone(),
         },
-        scope: "local".into(),
+        scope: event.origin.scope().into(),
         time: event.time.secs(),
         time_nano: event.time.nanos(),
     }
@@ -46,19 +38,16 @@ pub(crate) fn to_wire(event: &Event) -> wire::Event {
 pub(crate) fn from_wire(event: wire::Event) -> Result<Event> {
     Ok(Event {
         time: Time::from_nanos(event.time_nano),
-        subject: subject(&event.r#type)?,
+        origin: if event.scope == "swarm" {
+            Origin::Cluster
+        } else {
+            Origin::Host
+        },
+        subject: Subject::parse(&event.r#type)?,
         action: event.action,
         id: event.actor.id,
         attributes: event.actor.attributes,
     })
-}
-
-/// Parses Docker's name for an object type.
-pub(crate) fn subject(name: &str) -> Result<Subject> {
-    SUBJECTS
-        .into_iter()
-        .find(|subject| subject.as_str() == name)
-        .ok_or_else(|| Error::invalid(format!("unknown event type `{name}`")))
 }
 
 #[cfg(test)]
@@ -69,6 +58,7 @@ mod tests {
     fn event_round_trips() {
         let event = Event {
             time: Time::from_nanos(1_234_567_890_123_456_789),
+            origin: Default::default(),
             subject: Subject::Container,
             action: "health_status: healthy".into(),
             id: "abc".into(),
@@ -77,6 +67,6 @@ mod tests {
         let line = to_wire(&event);
         assert_eq!((line.from.as_str(), line.time), ("busybox", 1_234_567_890));
         assert_eq!(from_wire(line).unwrap(), event);
-        assert!(subject("daemon").is_err());
+        assert!(Subject::parse("pod").is_err());
     }
 }

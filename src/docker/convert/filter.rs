@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result, Time};
 use orc_host::container::{Container, ContainerFilter};
-use orc_host::event::{Event, EventFilter};
+use orc_host::event::{Event, EventFilter, Origin, Subject};
 pub(crate) use orc_host::label::Label;
 #[cfg(feature = "server")]
 pub(crate) use orc_host::label::has_labels;
@@ -15,8 +15,8 @@ use orc_host::network::Port;
 use orc_spec::name_filter::{self, NameFilter};
 use serde::Deserialize;
 
+use crate::convert::time;
 use crate::convert::unsupported::printable;
-use crate::convert::{event, time};
 
 /// Filter values by key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -326,6 +326,7 @@ impl ExtraEventFilter {
             let names = names.clone();
             EventFilter {
                 names,
+                origins: Origin::ALL.into(),
                 ..EventFilter::default()
             }
             .matches(event)
@@ -352,7 +353,17 @@ pub(crate) fn split_event_filters(
     until: Option<Time>,
 ) -> Result<(EventFilter, ExtraEventFilter)> {
     let mut extra = ExtraEventFilter::default();
-    for key in ["container", "network", "volume"] {
+    for key in [
+        "container",
+        "network",
+        "volume",
+        "daemon",
+        "plugin",
+        "node",
+        "service",
+        "secret",
+        "config",
+    ] {
         let names = filters.take(key);
         if !names.is_empty() {
             extra.named.push(names);
@@ -362,14 +373,18 @@ pub(crate) fn split_event_filters(
     let types = filters.take("type");
     let subjects: Vec<_> = types
         .iter()
-        .filter_map(|name| event::subject(name).ok())
+        .filter_map(|name| Subject::parse(name).ok())
         .collect();
     let scopes = filters.take("scope");
-    let excludes_local = !scopes.is_empty() && !scopes.iter().any(|scope| scope == "local");
-    extra.matches_nothing = (!types.is_empty() && subjects.is_empty()) || excludes_local;
-    for key in ["daemon", "plugin", "node", "service", "secret", "config"] {
-        extra.matches_nothing |= !filters.take(key).is_empty();
-    }
+    let origins = Vec::from_iter(
+        scopes
+            .iter()
+            .filter_map(|scope| Origin::in_scope(scope))
+            .flatten()
+            .copied(),
+    );
+    extra.matches_nothing =
+        (!types.is_empty() && subjects.is_empty()) || (!scopes.is_empty() && origins.is_empty());
     let names = match extra.named.len() {
         1 => extra.named.remove(0),
         _ => Vec::new(),
@@ -378,6 +393,7 @@ pub(crate) fn split_event_filters(
         since,
         until,
         subjects,
+        origins,
         actions: filters.take("event"),
         names,
         labels: filters.take_labels("label"),
@@ -396,6 +412,10 @@ pub(crate) fn from_event_filter(filter: &EventFilter) -> Filters {
             .iter()
             .map(|subject| subject.as_str().into()),
     );
+    filters.add(
+        "scope",
+        filter.origins.iter().map(|origin| origin.scope().into()),
+    );
     filters.add("event", filter.actions.iter().cloned());
     filters.add("container", filter.names.iter().cloned());
     filters.add("label", filter.labels.iter().map(format_label));
@@ -404,8 +424,6 @@ pub(crate) fn from_event_filter(filter: &EventFilter) -> Filters {
 
 #[cfg(test)]
 mod tests {
-    use orc_host::event::Subject;
-
     use super::*;
 
     #[test]

@@ -91,11 +91,17 @@ pub(crate) fn to_wire(mount: &Mount) -> Result<wire::Mount> {
             options,
         } => wire::Mount {
             r#type: "tmpfs".into(),
+            read_only: options.last().is_some_and(|option| option == "ro"),
             target: target.clone(),
             tmpfs_options: Some(wire::TmpfsOptions {
                 size_bytes: signed(*size_bytes),
                 mode: *mode,
-                options: options.iter().map(|option| split_option(option)).collect(),
+                options: options
+                    .strip_suffix(&["ro".to_owned()])
+                    .unwrap_or(options)
+                    .iter()
+                    .map(|option| split_option(option))
+                    .collect(),
                 ..Default::default()
             }),
             ..Default::default()

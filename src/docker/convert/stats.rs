@@ -125,6 +125,9 @@ pub(crate) fn from_wire(stats: wire::Stats) -> Result<Stats> {
         .map(|(name, usage)| Ok((name.clone(), decode(usage)?)));
     Ok(Stats {
         read_at: read,
+        swap_bytes: None,
+        reads: None,
+        writes: None,
         cpu_ns: Some(cpu.cpu_usage.total_usage),
         cpu_user_ns: Some(cpu.cpu_usage.usage_in_usermode),
         cpu_system_ns: Some(cpu.cpu_usage.usage_in_kernelmode),

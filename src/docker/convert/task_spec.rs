@@ -55,7 +55,7 @@ mapping! {
         platform, entrypoint, command, stop_timeout, mounts, network_mode, networks, extra_hosts, restart,
         restart_pace, init, no_new_privileges, seccomp_unconfined, seccomp_profile, security_modules, resources, log,
         // Only for containers that are not tasks.
-        verbatim, console_size, system_mounts,
+        verbatim, console_size, system_mounts, image_groups,
         // Not in the Docker API; `service_update` preserves them.
         domainname, annotations, stdin_once, exposed_ports, anonymous_volumes, volumes_from, files, ports,
         publish_all, sandbox, auto_remove, privileged, devices, device_rules, api_socket, shm_bytes, ipc,

@@ -23,7 +23,7 @@ pub(crate) fn parse_optional(text: &str) -> Result<Option<Time>> {
 }
 
 /// Formats as RFC 3339 with exactly nine fractional digits, like Docker's log timestamps.
-pub(crate) fn rfc3339_nano_fixed(time: Time) -> String {
+pub fn rfc3339_nano_fixed(time: Time) -> String {
     let seconds = Time::from_secs(time.secs()).to_string();
     let fraction = time.nanos().rem_euclid(1_000_000_000);
     format!("{}.{fraction:09}Z", seconds.trim_end_matches('Z'))

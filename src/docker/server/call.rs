@@ -72,6 +72,11 @@ impl Call {
         self.clock.now()
     }
 
+    /// Recognizes orc's client of any release, on the routes where it does not ask for extensions.
+    pub(crate) fn is_from_orc(&self) -> bool {
+        self.header("host") == Some("orc") && self.header("user-agent").is_none()
+    }
+
     /// Whether the request is from orc's own client, which reads members that Docker does not have.
     pub(crate) fn is_extended(&self) -> bool {
         self.query.flag("orc")

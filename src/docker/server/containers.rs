@@ -22,6 +22,7 @@ use crate::server::call::Call;
 use crate::server::disk;
 use crate::server::ingress::draining;
 use crate::server::reply::{self, Reply};
+use crate::server::task_networks;
 use crate::wire::container as wire;
 use crate::wire::host_config::HostConfig;
 
@@ -37,7 +38,18 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     if !call.is_extended() {
         resolve_images(&call, &mut host_filter).await;
     }
+    let by_network = ContainerFilter {
+        networks: std::mem::take(&mut host_filter.networks),
+        ..ContainerFilter::everything()
+    };
+    let late_limit = host_filter
+        .limit
+        .take_if(|_| !by_network.networks.is_empty());
+    host_filter.all |= late_limit.is_some();
     let mut containers = call.host.list_containers(&host_filter).await?;
+    task_networks::add_to(&call, &mut containers).await;
+    containers.retain(|container| by_network.matches(container));
+    containers.truncate(late_limit.unwrap_or(usize::MAX));
     // For Docker's clients, `exited` does not imply `all`.
     if !call.is_extended() && !host_filter.all && limit.is_none() && host_filter.statuses.is_empty()
     {
@@ -132,7 +144,8 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
 
 /// `GET /containers/{}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
-    let inspected = call.host.inspect_container(&call.name).await?;
+    let mut inspected = call.host.inspect_container(&call.name).await?;
+    task_networks::add_to(&call, std::slice::from_mut(&mut inspected)).await;
     let mut inspect = container::to_wire(&inspected, call.is_extended())?;
     if call.query.flag("size") {
         let sizes = disk::container_sizes(&call, vec![inspected.id.clone()]).await?;
@@ -147,6 +160,15 @@ pub(crate) async fn inspect(call: Call) -> Result<Reply> {
 pub(crate) async fn start(call: Call) -> Result<Reply> {
     if call.query.get("checkpoint").is_some() {
         return Err(Error::unsupported("`checkpoint` is not supported"));
+    }
+    // For orc's own client, a start skips the restart delay.
+    if !call.is_from_orc()
+        && matches!(
+            call.host.inspect_container(&call.name).await?.state,
+            orc_host::container::State::Restarting { .. }
+        )
+    {
+        return Ok(reply::empty(StatusCode::NOT_MODIFIED));
     }
     match call.host.start_container(&call.name).await {
         Ok(()) => Ok(reply::empty(StatusCode::NO_CONTENT)),

@@ -32,12 +32,25 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
     if body.detach {
         return Ok(reply::empty(StatusCode::OK));
     }
-    let mut stdio = output::exec_stdio(attached, call.is_extended());
-    if !call.is_extended() {
-        let found = call.host.inspect_exec(&call.name).await.ok();
-        let keys = found.and_then(|exec| exec.spec.detach_keys);
-        stdio = stdio.for_docker_client(DetachKeys::parse_or_default(keys.as_deref())?);
-    }
+    let stdio = if call.is_extended() {
+        output::exec_stdio(attached, None)
+    } else {
+        let spec = call
+            .host
+            .inspect_exec(&call.name)
+            .await
+            .ok()
+            .map(|exec| exec.spec);
+        let keys = DetachKeys::parse_or_default(
+            spec.as_ref().and_then(|spec| spec.detach_keys.as_deref()),
+        )?;
+        // Without frames, Docker sends only stdout.
+        let outputs = output::OutputStreams {
+            stdout: spec.is_none_or(|spec| spec.stdout),
+            stderr: !body.tty,
+        };
+        output::exec_stdio(attached, Some((outputs, !body.tty))).for_docker_client(keys)
+    };
     Ok(hijack::reply(call.upgrade, call.body, stdio))
 }
 

@@ -139,7 +139,7 @@ pub(crate) async fn inspect(call: Call) -> Result<Reply> {
                     call.printable_name()
                 )));
             }
-            return reply::ok(&network::to_wire(&found));
+            return super::task_networks::inspect(&call, found).await;
         }
         // Services attach to the predefined networks by the same names, so those match any scope.
         Ok(found) if !wants_swarm_scope || is_predefined(&found) => {

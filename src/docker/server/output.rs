@@ -65,9 +65,9 @@ fn time_parameter(call: &Call, name: &str) -> Result<Option<orc_base::Time>> {
 
 /// The output streams that a client requested.
 #[derive(Clone, Copy)]
-struct OutputStreams {
-    stdout: bool,
-    stderr: bool,
+pub(super) struct OutputStreams {
+    pub(super) stdout: bool,
+    pub(super) stderr: bool,
 }
 
 impl OutputStreams {
@@ -138,7 +138,7 @@ async fn attach_stdio(call: &Call, multiplexed: bool) -> Result<Stdio> {
         true => call.host.attach_container(&container.id, from).await?,
         false => empty_attachment(&container),
     };
-    let logs = match logs && !stream {
+    let logs = match logs && !stream && (outputs.stdout || outputs.stderr) {
         true => replay_logs(call, &container, outputs, framed).await?,
         false => Box::pin(streams::empty()),
     };
@@ -215,21 +215,22 @@ fn chunks(output: Stream<Chunk>, outputs: OutputStreams, framed: bool) -> Stream
     }))
 }
 
-/// The stdio of an exec, with all its streams. Without a terminal, stdin is closed when the client
-/// disconnects.
-pub(crate) fn exec_stdio(attached: Attached, eof_closes_terminal: bool) -> Stdio {
+/// The stdio of an exec. Without a terminal, stdin is closed when the client
+/// disconnects. A Docker client requests the streams, and whether they are framed.
+pub(super) fn exec_stdio(attached: Attached, requested: Option<(OutputStreams, bool)>) -> Stdio {
     let all = OutputStreams {
         stdout: true,
         stderr: true,
     };
-    let close_stdin = match (attached.terminal, eof_closes_terminal) {
+    let close_stdin = match (attached.terminal, requested.is_none()) {
         (false, _) => CloseStdin::OnEofOrDisconnect,
         (true, true) => CloseStdin::OnEof,
         (true, false) => CloseStdin::Never,
     };
-    let framed = !attached.terminal;
+    let (outputs, framed) = requested.unwrap_or((all, !attached.terminal));
     Stdio {
         close_stdin,
-        ..stdio(attached, all, true, framed)
+        media_type: if framed { MULTIPLEXED } else { RAW },
+        ..stdio(attached, outputs, true, framed)
     }
 }

@@ -31,9 +31,17 @@ pub(crate) async fn ping(call: Call) -> Result<Reply> {
     Ok(reply)
 }
 
+async fn host_info(call: &Call) -> Result<orc_host::system::Info> {
+    let mut info = call.host.info().await?;
+    if !call.is_from_orc() {
+        info.version = crate::version::equivalent(crate::version::ENGINE, &info.version);
+    }
+    Ok(info)
+}
+
 /// `GET /version`
 pub(crate) async fn version(call: Call) -> Result<Reply> {
-    reply::ok(&info::version(&call.host.info().await?))
+    reply::ok(&info::version(&host_info(&call).await?))
 }
 
 /// `POST /orc/v1/doctor`
@@ -60,7 +68,7 @@ pub(crate) async fn blocked_ports(call: Call) -> Result<Reply> {
 pub(crate) async fn info(call: Call) -> Result<Reply> {
     reply::ok(&wire::Info {
         swarm: clusters::swarm_info(&call).await,
-        ..info::to_wire(&call.host.info().await?, call.now())
+        ..info::to_wire(&host_info(&call).await?, call.now())
     })
 }
 
@@ -74,8 +82,11 @@ pub(crate) async fn events(call: Call) -> Result<Reply> {
     if until.is_some() && since > until {
         return Err(Error::invalid("`since` cannot be after `until`"));
     }
-    let (host_filter, post_filter) =
+    let (mut host_filter, post_filter) =
         filter::split_event_filters(call.query.filters()?, since, until)?;
+    if host_filter.origins.is_empty() && !call.is_from_orc() {
+        host_filter.origins = orc_host::event::Origin::ALL.into();
+    }
     let events = call.host.events(host_filter).await?;
     let lines = events.filter_map(move |event| {
         std::future::ready(match event {

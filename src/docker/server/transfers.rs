@@ -20,6 +20,12 @@ use crate::server::reply::{self, Reply, line};
 /// `POST /images/create`
 pub(crate) async fn create(call: Call) -> Result<Reply> {
     match (call.query.get("fromImage"), call.query.get("fromSrc")) {
+        (Some(name), None) if !call.is_extended() => {
+            let name = familiar(name).to_owned();
+            pull(call)
+                .await
+                .map_err(|error| denied_as_not_found(&name, error))
+        }
         (Some(_), None) => pull(call).await,
         (None, Some(_)) => import(call).await,
         _ => Err(Error::invalid(
@@ -202,6 +208,16 @@ pub(crate) async fn save(call: Call) -> Result<Reply> {
     }
     let tar = call.host.save_images(&names).await?;
     Ok(reply::stream("application/x-tar", tar))
+}
+
+/// Registries answer for an unknown repository as for a private one. Docker's SDKs match these words.
+fn denied_as_not_found(name: &str, error: Error) -> Error {
+    if error.kind() != orc_base::Kind::Denied {
+        return error;
+    }
+    Error::not_found(format!(
+        "pull access denied for {name}, repository does not exist or may require 'docker login': {error}"
+    ))
 }
 
 async fn progress_reply(call: &Call, progress: Stream<Progress>, style: Style) -> Result<Reply> {

@@ -68,6 +68,8 @@ wire! {
         config_from: ConfigFrom,
         config_only: bool,
         containers: Ordered<NetworkContainer>,
+        #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+        services: BTreeMap<String, serde_json::Value>,
         options: BTreeMap<String, String>,
         labels: BTreeMap<String, String>,
     }

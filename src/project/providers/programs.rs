@@ -38,7 +38,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 /// Docker's system-wide plugin directories, searched after the user's own.
-const PLUGIN_DIRS: [&str; 4] = [
+pub const PLUGIN_DIRS: [&str; 4] = [
     "/usr/local/lib/docker/cli-plugins",
     "/usr/local/libexec/docker/cli-plugins",
     "/usr/lib/docker/cli-plugins",
@@ -138,7 +138,7 @@ fn find(name: &str, environment: &BTreeMap<String, String>) -> Option<PathBuf> {
     candidates.find(|file| is_executable(file))
 }
 
-fn is_executable(file: &Path) -> bool {
+pub fn is_executable(file: &Path) -> bool {
     std::fs::metadata(file)
         .is_ok_and(|metadata| metadata.is_file() && os::mode(&metadata) & 0o111 != 0)
 }

@@ -2,9 +2,10 @@
 
 use orc_base::{Error, Result, Time};
 use orc_host::container::ContainerFilter;
-use orc_host::event::{EventFilter, Subject};
+use orc_host::event::{EventFilter, Origin, Subject};
 use orc_host::storage::unused::{PruneFilter, PruneKind, PruneRequest};
 
+use crate::flags::parse_bool;
 use crate::flags::{csv, time};
 use crate::name_filter::NameFilter;
 
@@ -13,6 +14,10 @@ pub fn split_filter<'a>(text: &'a str, example: &str) -> Result<(&'a str, &'a st
     let invalid = || format!("`--filter {text}`: use KEY=VALUE, such as {example}");
     text.split_once('=')
         .ok_or_else(|| Error::invalid(invalid()))
+}
+
+fn flag(text: &str, value: &str) -> Result<bool> {
+    parse_bool(value).ok_or_else(|| Error::invalid(format!("`--filter {text}`: use true or false")))
 }
 
 fn unknown_key(key: &str, known: &str) -> Error {
@@ -78,33 +83,28 @@ pub fn events(filters: &[String], since: Option<Time>, until: Option<Time>) -> R
         let (key, value) = split_filter(text, "name=web")?;
         match key {
             "event" => filter.actions.push(value.to_owned()),
-            "container" | "image" | "network" | "volume" => filter.names.push(value.to_owned()),
+            _ if Subject::parse(key).is_ok() => filter.names.push(value.to_owned()),
+            "scope" => {
+                filter
+                    .origins
+                    .extend(Origin::in_scope(value).ok_or_else(|| {
+                        Error::invalid(format!("`--filter {text}`: use local or swarm"))
+                    })?);
+            }
             "label" => filter.labels.push(csv::split_key_value(value)),
-            "type" => filter.subjects.push(parse_subject(value)?),
+            "type" => filter.subjects.push(Subject::parse(value)?),
             _ => {
                 return Err(unknown_key(
                     key,
-                    "event, type, container, image, network, volume or label",
+                    "event, type, scope, label, or a type such as container",
                 ));
             }
         }
     }
+    if filter.origins.is_empty() {
+        filter.origins = Origin::ALL.into();
+    }
     Ok(filter)
-}
-
-fn parse_subject(text: &str) -> Result<Subject> {
-    let all = [
-        Subject::Container,
-        Subject::Image,
-        Subject::Network,
-        Subject::Volume,
-    ];
-    let found = all.into_iter().find(|subject| subject.as_str() == text);
-    found.ok_or_else(|| {
-        Error::invalid(format!(
-            "`--filter type={text}`: use container, image, network or volume"
-        ))
-    })
 }
 
 /// Parses the filters for listing networks, volumes or images. `label` is accepted in addition to
@@ -119,9 +119,7 @@ pub fn list_filter(
         match key {
             "label" => filter.labels.push(csv::split_key_value(value)),
             "dangling" if allowed_keys.contains(&"dangling") => {
-                filter.dangling = Some(value.parse().map_err(|_| {
-                    Error::invalid(format!("`--filter {text}`: use true or false"))
-                })?);
+                filter.dangling = Some(flag(text, value)?);
             }
             _ if allowed_keys.contains(&key) => {
                 filter.fields.push((key.to_owned(), value.to_owned()));
@@ -180,19 +178,12 @@ pub fn prune(filters: &[String], mut target: PruneKind, now: Time) -> Result<Pru
     let (mut filter, mut all, mut dangling) = (PruneFilter::default(), false, true);
     for text in filters {
         let (key, value) = split_filter(text, "until=24h")?;
-        let flag = || match value {
-            "true" | "1" => Ok(true),
-            "false" | "0" => Ok(false),
-            _ => Err(Error::invalid(format!(
-                "`--filter {text}`: use true or false"
-            ))),
-        };
         match key {
             "until" => filter.until = Some(time::parse(value, now)?),
             "label" => filter.labels.push(csv::split_key_value(value)),
             "label!" => filter.excluded_labels.push(csv::split_key_value(value)),
-            "dangling" => dangling = flag()?,
-            "all" => all = flag()?,
+            "dangling" => dangling = flag(text, value)?,
+            "all" => all = flag(text, value)?,
             _ => return Err(unknown_key(key, "until, label or label!")),
         }
     }
@@ -246,7 +237,7 @@ mod tests {
                 .subjects,
             [Subject::Volume]
         );
-        assert!(events(&strings(&["type=node"]), None, None).is_err());
+        assert!(events(&strings(&["type=pod"]), None, None).is_err());
         let filter = list_filter(
             &strings(&["name=a", "name=b", "dangling=true"]),
             &["name", "dangling"],

@@ -1,6 +1,8 @@
 //! Parses resource and isolation flags: `--memory`, `--cpus`, `--ulimit`, `--device`, block I/O limits,
 //! `--restart`, `--security-opt` and namespace modes.
 
+use crate::flags::parse_bool;
+
 use orc_base::{Context, Error, Result, units};
 use orc_host::container::block_io::{DeviceRate, DeviceWeight};
 use orc_host::container::isolation::SecurityModules;
@@ -196,11 +198,7 @@ pub fn security_options(
                 "invalid security option `{shown}`: use no-new-privileges, seccomp=, systempaths=unconfined, writable-cgroups, apparmor= or label="
             ))
         };
-        let flag = |value: Option<&str>| match value {
-            None | Some("1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(true),
-            Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(false),
-            Some(_) => Err(invalid()),
-        };
+        let flag = |value: Option<&str>| value.map_or(Some(true), parse_bool).ok_or_else(invalid);
         let pair = option.split_once(['=', ':']);
         let mounts = &mut security.system_mounts;
         match pair.map_or((option.as_str(), None), |(key, value)| (key, Some(value))) {

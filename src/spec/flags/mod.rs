@@ -14,3 +14,12 @@ pub mod port;
 pub mod service;
 pub mod time;
 pub mod verbatim;
+
+/// The spellings of Go's `strconv.ParseBool`.
+pub fn parse_bool(text: &str) -> Option<bool> {
+    match text {
+        "1" | "t" | "T" | "true" | "True" | "TRUE" => Some(true),
+        "0" | "f" | "F" | "false" | "False" | "FALSE" => Some(false),
+        _ => None,
+    }
+}

@@ -7,6 +7,7 @@ use orc_base::{Context, Error, Result, os, units};
 use orc_host::container::{Mount, Submounts, VolumesFrom};
 
 use crate::flags::csv::{self, BareQuote};
+use crate::flags::parse_bool;
 use crate::mount::{PROPAGATIONS, VolumeSpec, file_mode};
 
 /// A parsed `-v` flag.
@@ -100,7 +101,9 @@ pub fn mount(text: &str, directory: &Path) -> Result<Mount> {
     for (key, value) in
         csv::parse_options(text, BareQuote::Error).map_err(|reason| fail(reason.into()))?
     {
-        fields.set(key.trim(), value.as_deref()).map_err(fail)?;
+        fields
+            .set(&key.trim().to_lowercase(), value.as_deref())
+            .map_err(fail)?;
     }
     let target = fields
         .target
@@ -222,21 +225,21 @@ impl MountFields {
                 .map(str::to_owned)
                 .ok_or(format!("`{key}` requires a value"))
         };
-        let flag = || match value {
-            None | Some("true" | "1") => Ok(true),
-            Some("false" | "0") => Ok(false),
-            Some(other) => Err(format!("`{key}={other}`: use true or false")),
+        let flag = || {
+            value.map_or(Ok(true), |text| {
+                parse_bool(text).ok_or(format!("`{key}={text}`: use true or false"))
+            })
         };
         let mut only_for = |kind| self.type_specific.push((key.to_owned(), kind));
         match key {
-            "type" => self.kind = Some(required_value()?),
+            "type" => self.kind = Some(required_value()?.to_lowercase()),
             "source" | "src" => self.source = Some(required_value()?),
             "target" | "dst" | "destination" => self.target = Some(required_value()?),
             "readonly" | "ro" => self.read_only = flag()?,
             "consistency" => {}
             "bind-propagation" => {
                 only_for("bind");
-                let propagation = required_value()?;
+                let propagation = required_value()?.to_lowercase();
                 if !PROPAGATIONS.contains(&propagation.as_str()) {
                     return Err(format!(
                         "invalid bind propagation `{propagation}`: use one of {}",

@@ -54,7 +54,7 @@ fn endpoint(text: &str) -> Result<EndpointSpec> {
             let value = value
                 .as_deref()
                 .ok_or_else(|| fail(format!("`{key}` has no value")))?;
-            match key.as_str() {
+            match key.trim().to_lowercase().as_str() {
                 "name" => endpoint.network = resolve_default(value),
                 "alias" => endpoint.aliases.push(value.to_owned()),
                 "ip" => endpoint.ipv4 = Some(ipv4(value)?),

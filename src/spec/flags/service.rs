@@ -34,7 +34,9 @@ fn parse_long_port(text: &str) -> Result<ServicePort> {
     let fail = |reason: &str| Error::invalid(format!("invalid `--publish {text}`: {reason}"));
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     let mut port = ServicePort::default();
-    for (key, value) in csv::parse_options(text, BareQuote::Literal).map_err(fail)? {
+    for (key, value) in
+        csv::parse_options(&text.to_lowercase(), BareQuote::Literal).map_err(fail)?
+    {
         let (key, value) = (key.as_str(), value.as_deref().unwrap_or_default());
         let invalid = || fail(&format!("`{key}={value}` is not a valid port"));
         match key {
@@ -83,7 +85,7 @@ pub fn file_reference(kind: SourceKind, text: &str) -> Result<SourceFile> {
             let invalid = || fail(format!("`{key}={value}` is not a number"));
             value.parse().map_err(|_| invalid())
         };
-        match key {
+        match key.to_lowercase().as_str() {
             "source" | "src" => value.clone_into(&mut file.source),
             "target" => value.clone_into(&mut file.target),
             "uid" => file.uid = number(value)?,

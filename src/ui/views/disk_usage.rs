@@ -106,11 +106,7 @@ impl Report {
         let volume_bytes: u64 = usage.volumes.iter().map(bytes).sum();
         let used_volume_bytes: u64 = usage.volumes.iter().filter(linked).map(bytes).sum();
         let cache = usage.build_cache.iter();
-        let used_cache_bytes: u64 = cache
-            .clone()
-            .filter(|item| item.in_use && !item.shared)
-            .map(|item| item.bytes)
-            .sum();
+
         vec![
             row(
                 "Images",
@@ -147,7 +143,7 @@ impl Report {
                     cache.clone().filter(|item| item.in_use).count(),
                 ),
                 usage.build_cache_bytes,
-                usage.build_cache_bytes.saturating_sub(used_cache_bytes),
+                self.reclaimable_cache_bytes(),
             ),
         ]
     }
@@ -233,6 +229,28 @@ impl Report {
                 .with("Size", size)
         });
         rows.collect()
+    }
+
+    /// The output of `builder du`.
+    pub fn print_build_cache(&self) -> Result<()> {
+        Format::Table.print(CACHE_COLUMNS, &self.cache_rows())?;
+        let [reclaimable, total] =
+            [self.reclaimable_cache_bytes(), self.usage.build_cache_bytes].map(units::format_bytes);
+        out::line(&format!("Reclaimable:\t{reclaimable}\nTotal:\t\t{total}"));
+        Ok(())
+    }
+
+    fn reclaimable_cache_bytes(&self) -> u64 {
+        let used_cache_bytes: u64 = self
+            .usage
+            .build_cache
+            .iter()
+            .filter(|item| item.in_use && !item.shared)
+            .map(|item| item.bytes)
+            .sum();
+        self.usage
+            .build_cache_bytes
+            .saturating_sub(used_cache_bytes)
     }
 
     fn cache_rows(&self) -> Vec<Row> {

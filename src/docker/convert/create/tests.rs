@@ -26,6 +26,7 @@ fn rate(rate: u64) -> Vec<DeviceRate> {
 fn full_spec() -> ContainerSpec {
     let map = |key: &str, value: &str| BTreeMap::from([(key.to_owned(), value.to_owned())]);
     ContainerSpec {
+        image_groups: None,
         image: "busybox:1".into(),
         platform: Some("linux/amd64".into()),
         entrypoint: Some(vec![]),
