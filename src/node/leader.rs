@@ -12,7 +12,7 @@ use orc_apiserver::event_ttl::delete_expired_events;
 use orc_apiserver::membership::reconcile;
 use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result};
-use orc_cluster::autoscale::{RequestRates, autoscale};
+use orc_cluster::autoscale::{MetricSources, RequestRates, autoscale};
 use orc_cluster::control::node::NodeController;
 use orc_cluster::driver::{Driver, Settings};
 use orc_cluster::ingress;
@@ -79,6 +79,16 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
         .clone_from(&roots);
     let driver = Driver::start(manager.objects.clone(), clock.clone(), controller_settings).await?;
     let rates = RequestRates::default();
+    let aggregator = std::sync::Arc::new(manager.aggregator(identity)?);
+    let metrics = MetricSources {
+        usage: &context.node_client,
+        rates: &rates,
+        pods: &context.node_client,
+        adapters: &|group, path| {
+            let aggregator = aggregator.clone();
+            Box::pin(async move { aggregator.get_from_group(group, &path).await })
+        },
+    };
     let daemon = |node: &str| -> Box<dyn Ingress> {
         let (calls, node) = (context.node_client.clone(), node.to_owned());
         Box::new(Client::with_dialer(RemoteDaemon {
@@ -97,13 +107,14 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
         result = reconcile_membership(manager, identity, heartbeat, &roots) => result,
         result = context.run() => result,
         never = crate::paths::survey::run(context) => never,
-        result = autoscale(&*manager.objects, &context.node_client, &rates, &*clock) => result,
+        result = autoscale(&*manager.objects, metrics, &*clock) => result,
         never = ingress::run(manager.objects.clone(), dirs, manager.proxy_ports, &daemon, &rates, &*clock) => never,
         result = sign_requests(&*manager.objects, &manager.members, &*clock) => result,
         result = probe_api_services(manager, identity, &roots) => result,
         never = orc_cluster::images::run(&*manager.objects, context.daemon_connector()) => never,
         result = volumes.run_standbys() => result,
         never = resync_quotas(manager) => never,
+        never = fill_token_secrets(manager, &roots, &*clock) => never,
         never = gc_expired_events(manager, &*clock) => never,
     }
 }
@@ -121,6 +132,18 @@ async fn gc_expired_events(manager: &Manager, clock: &dyn Clock) -> Result<()> {
             tracing::debug!(%error, "delete expired events");
         }
         tokio::time::sleep(EVENT_GC_INTERVAL).await;
+    }
+}
+
+async fn fill_token_secrets(manager: &Manager, roots: &str, clock: &dyn Clock) -> Result<()> {
+    let keys = manager.members.token_keys().await?;
+    loop {
+        if let Err(error) =
+            orc_apiserver::token_secrets::run(&*manager.objects, &keys, roots, clock).await
+        {
+            tracing::debug!(%error, "watch the Secrets of service account tokens");
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 

@@ -6,8 +6,9 @@ use orc_apiserver::join;
 use orc_base::Result;
 use orc_engine::Engine;
 use orc_host::Host;
-use orc_host::container::{Container, ContainerFilter, RemoveOptions};
+use orc_host::container::{Container, RemoveOptions};
 
+use crate::kubelet::containers::pod_containers;
 use crate::record::Identity;
 
 /// The label that identifies the containers and sandboxes of pods.
@@ -29,20 +30,14 @@ pub(crate) async fn clean_up(engine: &Engine) {
     if let Err(error) = remove_pods(engine).await {
         tracing::warn!(%error, "remove this node's pods");
     }
+    if let Err(error) = crate::kubelet::logs::remove_all(engine.dirs()) {
+        tracing::warn!(%error, "remove the log files of this node's pods");
+    }
     crate::vip::release();
     engine.set_cluster_port(None).await;
     if let Err(error) = engine.set_cluster_network(None).await {
         tracing::warn!(%error, "remove the cluster network");
     }
-}
-
-pub(crate) async fn pod_containers(host: &dyn Host) -> Result<Vec<Container>> {
-    let filter = ContainerFilter {
-        all: true,
-        labels: vec![(POD_UID_LABEL.to_owned(), None)],
-        ..ContainerFilter::default()
-    };
-    host.list_containers(&filter).await
 }
 
 async fn remove_pods(host: &dyn Host) -> Result<()> {

@@ -33,6 +33,7 @@ mod format_tests;
 mod in_use;
 mod init_networks;
 mod joining;
+mod kubelet;
 mod leader;
 mod leaving;
 mod listeners;
@@ -133,7 +134,10 @@ impl MemberState {
         match Identity::load(directory, None, clock)? {
             Some(identity) => Ok(Self::starting(identity)),
             None if store_directory(directory).exists()
-                || directory.exists() && !leaving::pod_containers(engine).await?.is_empty() =>
+                || directory.exists()
+                    && !kubelet::containers::pod_containers(engine)
+                        .await?
+                        .is_empty() =>
             {
                 Err(damage::missing_record_error(directory))
             }

@@ -151,15 +151,16 @@ impl Manager {
                 None => Err(Error::unavailable("the cluster has no leader")),
             }),
             metrics: metrics::exporter(Some(self.store.clone())),
-            node_metrics: Box::new(move |node, of_containers| {
+            kubelets: Box::new(move |node, path| {
                 let (node_client, node) = (metrics_client.clone(), node.to_owned());
                 Box::pin(async move {
-                    if of_containers {
+                    // A node of release 0.2.0 serves these only on its daemon socket.
+                    if path == "metrics/cadvisor" {
                         return Client::with_dialer(RemoteDaemon { node_client, node })
                             .container_metrics()
                             .await;
                     }
-                    node_client.metrics(&node).await
+                    node_client.kubelet(&node, path).await
                 })
             }),
             max_watches: MAX_WATCHES,

@@ -74,6 +74,7 @@ async fn configure_new_cluster(running: &RunningNode, node: &str, spec: &InitSpe
     let Some(manager) = &running.manager else {
         return Ok(());
     };
+    orc_apiserver::bootstrap::ensure_namespaces(&*manager.objects).await?;
     nodes::set_availability(&*manager.objects, node, spec.availability).await?;
     if let Some(interval) = spec.heartbeat {
         manager.members.set_heartbeat(interval).await?;

@@ -13,7 +13,8 @@ use orc_kube::{
 };
 use orc_store::Status;
 use orc_swarm::keys::DRAINED;
-use serde_json::{Map, Value, json};
+use orc_swarm::node_labels;
+use serde_json::{Value, json};
 
 use crate::adapters::address;
 use crate::manager::Manager;
@@ -51,8 +52,25 @@ pub(crate) async fn list(manager: &Manager) -> Result<Vec<Node>> {
     Ok(nodes.collect())
 }
 
+/// Publishes the cluster's changes as events of this daemon.
+pub(crate) async fn emit_events(manager: Manager, engine: std::sync::Arc<orc_engine::Engine>) {
+    loop {
+        let status = manager.store.status();
+        let result = orc_cluster::swarm::events::watch(
+            &*manager.objects,
+            |node| to_swarm_node(node, None, &status),
+            |subject, action, id, attributes| {
+                engine.emit_cluster_event(subject, action, id, attributes);
+            },
+        )
+        .await;
+        tracing::debug!(?result, "watch the cluster for events");
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+    }
+}
+
 fn to_swarm_node(object: &Object, raft_id: Option<u64>, status: &Status) -> Node {
-    let labels = object.labels().into_iter();
+    let labels = node_labels::read(object).into_iter();
     let user_labels = labels.filter(|(key, _)| !is_system(key));
     let ready = object.list(&["status", "conditions"]).iter();
     let ready = ready.clone().find(|condition| condition["type"] == "Ready");
@@ -70,9 +88,7 @@ fn to_swarm_node(object: &Object, raft_id: Option<u64>, status: &Status) -> Node
     let display_name = object.annotation(node_keys::DISPLAY_NAME);
     let spec = NodeSpec {
         name: display_name.unwrap_or_default().to_owned(),
-        labels: user_labels
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .collect(),
+        labels: user_labels.collect(),
         is_manager: object.labels().contains_key(node_keys::MANAGER),
         availability: availability(object),
     };
@@ -159,20 +175,8 @@ pub(crate) async fn update(manager: &Manager, name_or_id: &str, spec: &NodeSpec)
         };
         manager.members.set_role(&node.name, role, member).await?;
     }
-    let mut labels: Map<String, Value> = Map::new();
-    let removed = node
-        .spec
-        .labels
-        .keys()
-        .filter(|key| !spec.labels.contains_key(*key));
-    labels.extend(removed.map(|key| (key.clone(), Value::Null)));
-    labels.extend(
-        spec.labels
-            .iter()
-            .map(|(key, value)| (key.clone(), json!(value))),
-    );
-    if !labels.is_empty() {
-        let patch = json!({ "metadata": { "labels": labels } });
+    if spec.labels != node.spec.labels {
+        let patch = node_labels::patch(&node.spec.labels, &spec.labels);
         patch_node(&*manager.objects, &node.name, patch).await?;
     }
     if spec.name != node.spec.name {

@@ -10,6 +10,7 @@ use orc_apiserver::auth::jwt::Keys;
 use orc_apiserver::membership::{ClusterInit, DEFAULT_HEARTBEAT, ensure_node};
 use orc_apiserver::node_rpc::{self, NodeClient};
 use orc_apiserver::port::{self, AlpnHandler};
+use orc_apiserver::server::kubelet::KubeletServer;
 use orc_apiserver::{announce, join};
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Result};
@@ -19,7 +20,7 @@ use orc_engine::Engine;
 use orc_host::network::cluster::Ipv6Prefix;
 use orc_kube::Objects;
 use orc_kube::pki::identity::Role;
-use orc_kube::pki::tls::ClientAuth;
+use orc_kube::pki::tls::{API_PROTOCOLS, ClientAuth};
 use orc_kube::pki::trust::allow_all_peers;
 use orc_kube::remote::RemoteObjects;
 use orc_telemetry::logs::Archive;
@@ -28,6 +29,7 @@ use tokio::task::JoinHandle;
 
 use crate::adapters::{AgentPeers, LocalImages, NodeResolver, api_endpoints, failover_timeout};
 use crate::addresses::is_local;
+use crate::kubelet;
 use crate::listeners::{self, Listeners};
 use crate::manager::Manager;
 use crate::manager_context::ManagerContext;
@@ -135,10 +137,16 @@ impl RunningNode {
             domain: settings.domain.clone(),
         };
         let heartbeat = watch::Sender::new(DEFAULT_HEARTBEAT);
+        let kubelet_listener = kubelet::api::bind(record.listen.ip(), engine).await;
+        let kubelet_address = kubelet_listener
+            .as_ref()
+            .and_then(|listener| listener.local_addr().ok());
+        let services = Arc::new(kubelet::services::Services::new(engine, directory));
         let agent = Agent::new(agent::AgentDeps {
             node: record.node.clone(),
             address: record.join_response.address.ip(),
-            port: record.join_response.address.port(),
+            kubelet_port: kubelet_address.map_or(0, |address| address.port()),
+            services: Some(services.clone()),
             objects: objects.clone(),
             host: engine.clone(),
             clock: identity.clock(),
@@ -154,13 +162,15 @@ impl RunningNode {
             Some(manager) => manager.handlers(&identity, &node_client, keys.clone(), socket)?,
             None => Vec::new(),
         };
-        handlers.push(node_rpc_handler(
+        let [rpc, kubelet_api] = node_handlers(
             &identity,
             manager.as_ref(),
             agent.clone(),
             engine,
             socket,
-        )?);
+            &api,
+        )?;
+        handlers.push(rpc);
         if manager.is_none() {
             handlers.push(announcement_handler(&identity, &api)?);
         }
@@ -184,9 +194,15 @@ impl RunningNode {
             );
             tasks.spawn("API for pods", serving);
         }
-        let sockets = listeners.sockets.into_iter();
+        tasks.spawn("pod log files", services.logs.clone().run());
+        let sockets = listeners
+            .sockets
+            .into_iter()
+            .map(|socket| (socket, handlers.clone()));
+        let sockets = sockets.chain(kubelet_listener.map(|socket| (socket, vec![kubelet_api])));
         let serving = try_join_all(
-            sockets.map(|socket| port::serve(socket, handlers.clone(), stop.subscribe().into())),
+            sockets
+                .map(|(socket, handlers)| port::serve(socket, handlers, stop.subscribe().into())),
         );
         let port_server = tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -208,6 +224,10 @@ impl RunningNode {
             tasks.spawn(
                 "unlock key",
                 autolock::sync_unlock_key(manager.clone(), identity.clone()),
+            );
+            tasks.spawn(
+                "swarm events",
+                crate::nodes::emit_events(manager.clone(), engine.clone()),
             );
             tasks.spawn("virtual IP", vip::hold_while_leader(manager.clone()));
             let context = ManagerContext {
@@ -318,31 +338,56 @@ fn announcement_handler(identity: &Arc<Identity>, api: &Arc<RemoteObjects>) -> R
     })
 }
 
-/// The handler for RPCs from other nodes.
-fn node_rpc_handler(
+/// The handlers for RPCs from other nodes, and for the kubelet API.
+fn node_handlers(
     identity: &Identity,
     manager: Option<&Manager>,
     agent: Arc<Agent>,
     engine: &Arc<Engine>,
     socket: &Path,
-) -> Result<AlpnHandler> {
+    api: &Arc<RemoteObjects>,
+) -> Result<[AlpnHandler; 2]> {
+    let (node, clock) = (identity.record().node, identity.clock());
+    let usage = Arc::new(crate::usage::UsageSampler::new(engine.clone()));
+    let sources = kubelet::api::Sources {
+        node: node.clone(),
+        engine: engine.clone(),
+        agent: agent.clone(),
+        usage: usage.clone(),
+        clock: clock.clone(),
+    };
+    let endpoints = kubelet::api::endpoints(
+        sources,
+        metrics::exporter(manager.map(|manager| manager.store.clone())),
+    );
     let protocols = &[node_rpc::PROTOCOL];
     let peer_check = manager.map_or_else(
         || identity.peer_check(),
         |manager| manager.member_cache.peer_check(),
     );
-    Ok(AlpnHandler {
+    let kubelet_api = AlpnHandler {
+        protocols: API_PROTOCOLS,
+        tls: identity.server_tls(peer_check.clone(), ClientAuth::Optional, API_PROTOCOLS)?,
+        handler: Arc::new(KubeletServer::new(
+            node,
+            endpoints.clone(),
+            api.clone(),
+            clock,
+        )),
+    };
+    let rpc = AlpnHandler {
         protocols,
         tls: identity.server_tls(peer_check, ClientAuth::Required, protocols)?,
         handler: Arc::new(node_rpc::NodeServer {
             streams: agent,
             images: Arc::new(LocalImages(engine.clone())),
-            metrics: metrics::exporter(manager.map(|manager| manager.store.clone())),
-            usage: Arc::new(crate::usage::UsageSampler::new(engine.clone())),
+            kubelet: endpoints,
+            usage,
             socket: socket.to_owned(),
             references: manager.map(Manager::reference_lookup),
         }),
-    })
+    };
+    Ok([rpc, kubelet_api])
 }
 
 /// Whether this manager is a raft voter under its current address.
