@@ -208,6 +208,14 @@ compat: deps-test images all-targets ## Compares orc with a real dockerd, Compos
 	tests/compat/reference.sh target/compat/root
 	$(or $(CARGO_TARGET_DIR),target)/debug/compat $(SETUPS) $(FILES)
 
+target/kube-apiserver:
+	micromamba create --yes --quiet --prefix $(CURDIR)/$@ --channel conda-forge etcd kubernetes-server=1.34
+
+.PHONY: kube-answers
+kube-answers: deps-test target/kube-apiserver ## Records how a real kube-apiserver validates and defaults objects
+	PATH="$(CURDIR)/target/kube-apiserver/bin:$$PATH" tests/compat/kubernetes/record.sh >target/kube-answers.txt
+	mv target/kube-answers.txt tests/compat/kubernetes/answers.txt
+
 corpus: deps-test images ## All hostile archives through all readers, and all mutated ones through three
 	CORPUS=all $(CARGO) test -p orc-image --lib --locked unpack:: -- --include-ignored
 	CORPUS=all $(CARGO) test -p orc --test orc --locked e2e::hostile
@@ -236,7 +244,7 @@ backups: deps-test app-images target/seaweedfs ## Backups, standby copies and CS
 APPS ?= wordpress django etcd sentinel
 
 apps: deps-test app-images ## Real applications through deploy, crash, drain, rollback and handover, on one host and on three nodes
-	images/build.sh django etcd mariadb wordpress
+	images/build.sh django etcd mariadb monitoring patroni wordpress
 	APPS="$(APPS)" $(E2E) --ignored --nocapture real_applications
 
 # The releases 0.1.0 and 0.2.0, and the one that `bench` compares with. Building them needs the repository's history.

@@ -30,10 +30,12 @@ busybox() {
     echo '<h1>Hello from orc</h1>' >"$1/var/www/index.html"
 }
 
-debian() { # ROOT PACKAGES
+debian() { # ROOT PACKAGES [SUITE]
     # Without the hook, the usrmerge package pulls in 50 MB of Perl.
+    local options=(--hook-dir=/usr/share/mmdebstrap/hooks/merged-usr)
+    [ $# = 2 ] || options=(--aptopt='Acquire::Check-Valid-Until "false"')
     mmdebstrap --variant=essential --include="$2" --dpkgopt=force-unsafe-io \
-        --hook-dir=/usr/share/mmdebstrap/hooks/merged-usr bookworm "$1" >"$1.log" 2>&1 || {
+        "${options[@]}" "${3:-bookworm}" "$1" >"$1.log" 2>&1 || {
         tail -n 5 "$1.log" >&2
         return 1
     }
@@ -46,6 +48,9 @@ redis() { debian "$1" redis-server; }
 django() { debian "$1" python3-django,python3-psycopg2; }
 etcd() { debian "$1" etcd-server,etcd-client; }
 mariadb() { debian "$1" mariadb-server-core,mariadb-client-core; }
+# Debian 12's Prometheus lacks discovery for Kubernetes.
+monitoring() { debian "$1" prometheus,prometheus-redis-exporter,redis-server,rsyslog-kubernetes unstable; }
+patroni() { debian "$1" patroni,postgresql-15,python3-kubernetes; }
 wordpress() { debian "$1" nginx-light,php-fpm,php-mysql,wordpress; }
 
 [ $# -gt 0 ] || set -- busybox python redis

@@ -19,6 +19,7 @@ fn run_transcript(lab: &Lab, target: &str, name: &str) {
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", crate::REPOSITORY).env("TARGET", target);
     let preludes = [
+        "agents_prelude",
         "backup_prelude",
         "csi_prelude",
         "handover_prelude",
@@ -110,6 +111,18 @@ fn real_applications() {
     }
 }
 
+#[test]
+#[ignore = "needs the images of `make apps`"]
+fn real_applications_monitoring() {
+    cluster("agents_monitoring");
+}
+
+#[test]
+#[ignore = "needs the images of `make apps`"]
+fn real_applications_patroni() {
+    cluster("agents_patroni");
+}
+
 /// Defines one test per transcript and target. A transcript that runs on both targets is a parity case: its
 /// output must be identical on both.
 macro_rules! transcripts {
@@ -157,6 +170,7 @@ transcripts! {
     platforms: cluster;
     recovery: host;
     stored_labels: cluster;
+    agents_kubelet: cluster;
 }
 
 /// The tests of `make backups`.

@@ -124,6 +124,11 @@ fn applies_job_policies() {
 }
 
 #[test]
+fn terminates_pods() {
+    run_transcript(&CLUSTER.get(), "termination");
+}
+
+#[test]
 fn applies_pod_fields() {
     run_transcript(&CLUSTER.get(), "pod-fields");
 }
@@ -147,6 +152,12 @@ fn adds_custom_resources() {
 #[test]
 fn aggregated_api_server() {
     run_transcript(&Cluster::new("extension", 1, 0), "extension");
+}
+
+/// Taints and drains nodes.
+#[test]
+fn applies_rare_fields() {
+    run_transcript(&Cluster::new("fields", 1, 1), "rare-fields");
 }
 
 #[test]

@@ -66,6 +66,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return pathlib.Path("timed-out").touch()
         if self.path == "/keys":
             return self.answer(json.loads(pathlib.Path("keys.json").read_text()))
+        if "metrics.k8s.io" in self.path:
+            print(self.path, flush=True)
+            return self.answer({"resources": [], "items": [{"value": "1500m"}, {"value": "1"}]})
         if self.path.split("?")[0].endswith("/v1"):
             resource = {"name": "callers", "singularName": "caller", "kind": "Caller", "namespaced": False}
             resources = [{**resource, "verbs": ["get"]}]
