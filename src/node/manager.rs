@@ -247,12 +247,17 @@ pub(crate) fn store_directory(directory: &Path) -> PathBuf {
 /// The API server settings that follow from the cluster's networks.
 pub(crate) fn api_settings(networks: &Networks) -> Settings {
     let defaults = Settings::default();
-    let [control, data, clients] = defaults.reserved_ports;
+    let [control, data, clients, kubelet] = defaults.reserved_ports;
     Settings {
         service_network: networks.service_cidr(),
         ipv6_prefix: networks.ipv6,
         validate_routes: orc_cluster::ingress::review,
-        reserved_ports: [control, networks.data_port.unwrap_or(data), clients],
+        reserved_ports: [
+            control,
+            networks.data_port.unwrap_or(data),
+            clients,
+            kubelet,
+        ],
         ..defaults
     }
 }

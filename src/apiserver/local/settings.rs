@@ -23,7 +23,7 @@ pub struct Settings {
     /// The inclusive range for automatically allocated node ports.
     pub node_ports: (u16, u16),
     /// Ports that the cluster itself uses on nodes. No Service may take them.
-    pub reserved_ports: [u16; 3],
+    pub reserved_ports: [u16; 4],
     /// How often an idle watch gets a bookmark, if it requested them.
     pub bookmark_interval: Duration,
     /// How long a read waits for a `resourceVersion` that the store has not reached.
@@ -41,7 +41,12 @@ impl Default for Settings {
             service_network: Subnet::literal([10, 96, 0, 0], 16),
             ipv6_prefix: None,
             node_ports: (30_000, 32_767),
-            reserved_ports: [2377, 4789, orc_host::network::cluster::CLIENT_TUNNEL_PORT],
+            reserved_ports: [
+                2377,
+                4789,
+                orc_host::network::cluster::CLIENT_TUNNEL_PORT,
+                10250,
+            ],
             bookmark_interval: Duration::from_secs(60),
             version_timeout: Duration::from_secs(3),
             config: Arc::default(),
