@@ -259,6 +259,7 @@ pub(super) fn virtual_port(service: &Service, slices: &[&EndpointSlice]) -> Opti
             .map(|task| SocketAddrV4::new(task, 0))
             .collect(),
         session_affinity: false,
+        affinity_seconds: None,
         clients: Default::default(),
     })
 }

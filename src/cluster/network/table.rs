@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
-use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port};
+use k8s_openapi::api::core::v1::{Node, Service, ServicePort as Port, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::{Subnet, split_cidr};
 use orc_host::network::Protocol;
 use orc_host::network::cluster::{
-    CLIENT_ADDRESS, ClusterNetwork, DualStack, EndpointName, Ipv6Prefix, Member, NameTarget,
-    NodePortClients, PortName, ServiceName, ServicePort,
+    CLIENT_ADDRESS, ClusterNetwork, DEFAULT_AFFINITY_SECONDS, DualStack, EndpointName, Ipv6Prefix,
+    Member, NameTarget, NodePortClients, PortName, ServiceName, ServicePort,
 };
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
 
@@ -183,7 +183,7 @@ fn ports(
             .any(|all| all.get(CLIENT_ADDRESS).is_some_and(|value| value == "keep"));
     let mut all = Vec::new();
     for port in spec.ports.iter().flatten() {
-        let Some(base) = empty_port(port, spec.session_affinity.as_deref()) else {
+        let Some(base) = empty_port(port, spec) else {
             continue;
         };
         let internal = ServicePort {
@@ -257,7 +257,11 @@ fn ports(
 }
 
 /// A port without addresses or endpoints. `None` for protocols other than TCP and UDP.
-fn empty_port(port: &Port, affinity: Option<&str>) -> Option<ServicePort> {
+fn empty_port(port: &Port, spec: &ServiceSpec) -> Option<ServicePort> {
+    let timeout = spec
+        .session_affinity_config
+        .as_ref()
+        .and_then(|config| config.client_ip.as_ref()?.timeout_seconds?.try_into().ok());
     Some(ServicePort {
         addresses: Vec::new(),
         port: port_number(Some(port.port))?,
@@ -265,7 +269,9 @@ fn empty_port(port: &Port, affinity: Option<&str>) -> Option<ServicePort> {
         node_port: None,
         loopback: false,
         endpoints: Vec::new(),
-        session_affinity: affinity == Some("ClientIP"),
+        session_affinity: spec.session_affinity.as_deref() == Some("ClientIP"),
+        affinity_seconds: timeout
+            .filter(|seconds| ![0, DEFAULT_AFFINITY_SECONDS].contains(seconds)),
         clients: Default::default(),
     })
 }

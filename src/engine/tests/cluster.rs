@@ -70,6 +70,7 @@ fn cluster(pods: &str, endpoints: &[Ipv4Addr]) -> ClusterNetwork {
                 .map(|address| SocketAddrV4::new(*address, 8080))
                 .collect(),
             session_affinity: false,
+            affinity_seconds: None,
             clients: Default::default(),
         }],
         domain: "cluster.local".into(),

@@ -185,6 +185,9 @@ impl From<PublicKey> for String {
     }
 }
 
+/// Kubernetes' default timeout of session affinity.
+pub const DEFAULT_AFFINITY_SECONDS: u32 = 10_800;
+
 /// One port of a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServicePort {
@@ -201,9 +204,12 @@ pub struct ServicePort {
     pub loopback: bool,
     /// The backends. If there are none, connections are rejected.
     pub endpoints: Vec<SocketAddrV4>,
-    /// Whether a client is always sent to the same endpoint.
+    /// Whether a client keeps its endpoint.
     #[serde(rename = "remembers_clients")]
     pub session_affinity: bool,
+    /// How long after its last connection it does so, unless that is [`DEFAULT_AFFINITY_SECONDS`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub affinity_seconds: Option<u32>,
     #[serde(default, skip_serializing_if = "NodePortClients::is_any")]
     pub clients: NodePortClients,
 }

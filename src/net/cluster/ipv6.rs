@@ -77,6 +77,7 @@ fn translate_set(set: &mut Set, prefix: Ipv6Prefix) {
             .for_each(|item| translate_value(item, prefix));
     };
     match &mut set.elements {
+        Elements::Expiring { .. } => {}
         Elements::Keys(keys) => keys.iter_mut().for_each(translate_values),
         Elements::Subnets(items) => items
             .iter_mut()
@@ -90,7 +91,9 @@ fn translate_set(set: &mut Set, prefix: Ipv6Prefix) {
 
 fn translate_statement(statement: &mut Statement, prefix: Ipv6Prefix) {
     match statement {
-        Statement::InSet(fields, _) | Statement::Vmap(fields, _) => {
+        Statement::InSet(fields, _)
+        | Statement::Vmap(fields, _)
+        | Statement::UpdateSet(fields, _) => {
             fields.iter_mut().for_each(translate_field);
         }
         Statement::InSubnet(key, range) | Statement::NotInSubnet(key, range) => {
@@ -107,7 +110,9 @@ fn translate_statement(statement: &mut Statement, prefix: Ipv6Prefix) {
             }
         }
         Statement::MetaProtocol(frame @ EtherType::Ip) => *frame = EtherType::Ip6,
-        Statement::DnatBalance(family, ..) | Statement::Reject(family) => *family = Family::Ip6,
+        Statement::DnatBalance(family, ..)
+        | Statement::VmapBalance(family, ..)
+        | Statement::Reject(family) => *family = Family::Ip6,
         _ => {}
     }
 }

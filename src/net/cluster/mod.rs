@@ -1,5 +1,6 @@
 //! Cluster networking: the overlay, isolation between networks, network policies and service load balancing.
 
+mod affinity;
 pub(crate) mod client_tunnel;
 pub(crate) mod delegation;
 pub(crate) mod ipv6;

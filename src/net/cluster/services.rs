@@ -3,10 +3,8 @@
 //! Rendering is deterministic. Services have their own table, so endpoint changes do not touch the rules of
 //! networks. Invariants:
 //!
-//! - A packet costs one map lookup, regardless of the number of services and endpoints.
-//! - New connections are distributed round-robin. With session affinity, the endpoint is chosen by rendezvous
-//!   hashing of the client address. This is stateless: a client reaches the same endpoint from every node and
-//!   after every change, as long as that endpoint exists.
+//! - New connections are distributed round-robin, at the cost of one map lookup regardless of the number of
+//!   services and endpoints. Only services with [session affinity](affinity) differ.
 //! - A service address rejects all ports but the service's own. A service without endpoints rejects
 //!   connections instead of letting them time out.
 //! - Pods keep their source address. Their own node handles their connections to the node ports of any node,
@@ -19,6 +17,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use orc_base::subnet::Subnet;
 use orc_host::network::cluster::{NodePortClients, ServicePort};
 
+use crate::cluster::affinity;
 use crate::cluster::segments::address_set;
 use crate::firewall::ruleset::{
     Balancing, Chain, Elements, Family, Field, HookKind, HookPoint, MapValueType, Rule, Ruleset,
@@ -26,10 +25,6 @@ use crate::firewall::ruleset::{
 };
 use crate::model::Protocol;
 
-/// The number of hash buckets for session affinity.
-const AFFINITY_BUCKETS: u32 = 128;
-/// Fixed, so that a client hashes to the same bucket on every node.
-const HASH_SEED: u32 = 0x6f72_6331;
 /// Before the DNAT of containers' published ports.
 const PRIORITY_BEFORE_DNAT: i32 = -105;
 /// Before the source NAT of networks.
@@ -135,6 +130,16 @@ pub(crate) fn render(
     let has_virtual_ips = sets.iter().any(|set| set.name == VIRTUAL_IPS);
     let mut chains = base_chains(pods, overlay, has_virtual_ips);
     for (name, target) in &targets.0 {
+        if target.service.session_affinity {
+            affinity::render(
+                name,
+                &target.endpoints,
+                target.service.affinity_seconds,
+                &mut sets,
+                &mut chains,
+            );
+            continue;
+        }
         sets.push(target.map(name));
         chains.push(Chain::regular(name, vec![target.rule(name)]));
     }
@@ -278,42 +283,25 @@ fn chain_name(service: &ServicePort) -> String {
 }
 
 impl Target<'_> {
-    fn balancing(&self) -> Balancing {
-        match self.service.session_affinity {
-            true => Balancing::SourceHash {
-                buckets: AFFINITY_BUCKETS,
-                seed: HASH_SEED,
-            },
-            false => Balancing::RoundRobin(self.endpoints.len() as u32),
-        }
-    }
-
     fn rule(&self, name: &str) -> Rule {
+        let balancing = Balancing::RoundRobin(self.endpoints.len() as u32);
         if is_virtual_ip(self.service) {
-            return vec![Statement::DnatBalanceAddress(
-                self.balancing(),
-                name.to_owned(),
-            )];
+            return vec![Statement::DnatBalanceAddress(balancing, name.to_owned())];
         }
         vec![Statement::DnatBalance(
             Family::Ip,
-            self.balancing(),
+            balancing,
             name.to_owned(),
         )]
     }
 
     fn map(&self, name: &str) -> Set {
-        let endpoint = |bucket: u32| match self.balancing() {
-            Balancing::RoundRobin(_) => self.endpoints[bucket as usize],
-            Balancing::SourceHash { .. } => rendezvous_endpoint(&self.endpoints, bucket),
-        };
         let mut types = vec![Type::Address];
         if !is_virtual_ip(self.service) {
             types.push(Type::Port);
         }
         let width = types.len();
-        let element = |bucket: u32| {
-            let endpoint = endpoint(bucket);
+        let element = |(bucket, endpoint): (u32, &SocketAddrV4)| {
             let target = [
                 Value::Address(IpAddr::V4(*endpoint.ip())),
                 Value::Port(endpoint.port()),
@@ -324,29 +312,9 @@ impl Target<'_> {
             name: name.to_owned().into(),
             key: vec![Type::Number],
             to: Some(MapValueType::Data(types)),
-            elements: Elements::Data((0..self.balancing().buckets()).map(element).collect()),
+            elements: Elements::Data((0..).zip(&self.endpoints).map(element).collect()),
         }
     }
-}
-
-/// Rendezvous hashing: the endpoint with the highest weight gets the bucket, so removing an endpoint
-/// reassigns only its own buckets.
-fn rendezvous_endpoint(endpoints: &[SocketAddrV4], bucket: u32) -> SocketAddrV4 {
-    let weight = |endpoint: &&SocketAddrV4| {
-        let number = u64::from(endpoint.ip().to_bits()) << 16 | u64::from(endpoint.port());
-        mix(number ^ mix(u64::from(bucket) + 1))
-    };
-    *endpoints
-        .iter()
-        .max_by_key(weight)
-        .expect("a target has endpoints")
-}
-
-/// The `SplitMix64` finalizer.
-fn mix(number: u64) -> u64 {
-    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    number ^ (number >> 31)
 }
 
 fn base_chains(pods: Option<Subnet>, overlay: Option<&str>, has_virtual_ips: bool) -> Vec<Chain> {
@@ -430,6 +398,7 @@ mod tests {
             loopback: false,
             endpoints: endpoints.iter().map(|e| e.parse().unwrap()).collect(),
             session_affinity: false,
+            affinity_seconds: None,
             clients: Default::default(),
         }
     }
@@ -469,26 +438,5 @@ mod tests {
                 .tables
                 .is_empty()
         );
-    }
-
-    #[test]
-    fn affinity_survives_removal_of_other_endpoints() {
-        let all: Vec<String> = (1..=8).map(|n| format!("10.1.0.{n}:80")).collect();
-        let all: Vec<&str> = all.iter().map(String::as_str).collect();
-        let buckets = |endpoints: &[&str]| -> Vec<SocketAddrV4> {
-            let endpoints = service(1, 80, endpoints).endpoints;
-            (0..AFFINITY_BUCKETS)
-                .map(|bucket| rendezvous_endpoint(&endpoints, bucket))
-                .collect()
-        };
-        let (before, after) = (buckets(&all), buckets(&all[1..]));
-        let reassigned = before.iter().filter(|e| e.ip().octets()[3] == 1).count();
-        assert!(
-            (4..40).contains(&reassigned),
-            "{reassigned} of {AFFINITY_BUCKETS} buckets were reassigned"
-        );
-        for (before, after) in before.iter().zip(&after) {
-            assert!(before == after || before.ip().octets()[3] == 1);
-        }
     }
 }

@@ -56,6 +56,7 @@ pub fn probe() -> Result<Vec<FeatureProbe>> {
             loopback: false,
             endpoints: vec![SocketAddrV4::new(address, 80)],
             session_affinity: false,
+            affinity_seconds: None,
             clients: Default::default(),
         };
         let cut = Partition {

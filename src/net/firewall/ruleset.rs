@@ -83,6 +83,10 @@ pub(crate) enum Elements {
     Subnets(Vec<IpNet>),
     Verdicts(Vec<(Vec<Value>, Verdict)>),
     Data(Vec<(Vec<Value>, Vec<Value>)>),
+    /// Added by [`Statement::UpdateSet`], up to 65,535, and removed this long after their last update.
+    Expiring {
+        seconds: u32,
+    },
 }
 
 /// The types of keys and values.
@@ -229,6 +233,10 @@ pub(crate) enum Statement {
     DnatBalanceAddress(Balancing, String),
     /// `FIELDS vmap @MAP`: applies the verdict for the key, if the map has it.
     Vmap(Vec<Field>, &'static str),
+    /// `BALANCING vmap @MAP`. The family must be that of the table.
+    VmapBalance(Family, Balancing, String),
+    /// `update @SET { FIELDS }`
+    UpdateSet(Vec<Field>, String),
     /// An address, protocol or port field has this value.
     Equals(Field, Value),
     /// Overwrite a port field in a packet of this protocol, without connection tracking.
@@ -263,14 +271,6 @@ pub(crate) enum Balancing {
     RoundRobin(u32),
     /// `jhash ip saddr mod BUCKETS seed SEED`
     SourceHash { buckets: u32, seed: u32 },
-}
-
-impl Balancing {
-    pub(crate) fn buckets(self) -> u32 {
-        match self {
-            Self::RoundRobin(buckets) | Self::SourceHash { buckets, .. } => buckets,
-        }
-    }
 }
 
 /// A header field or metadata key of a packet.

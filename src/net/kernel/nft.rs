@@ -247,7 +247,10 @@ fn chain_request(table: &Table, chain: &Chain) -> Request {
 fn set_request(table: &Table, set: &Set, id: u32) -> Request {
     const INTERVAL: u32 = 0x4;
     const MAP: u32 = 0x8;
-    let interval = match set.elements {
+    const TIMEOUT: u32 = 0x10;
+    const EVAL: u32 = 0x20;
+    let flags = match set.elements {
+        Elements::Expiring { .. } => TIMEOUT | EVAL,
         Elements::Subnets(_) => INTERVAL,
         _ => 0,
     };
@@ -256,10 +259,13 @@ fn set_request(table: &Table, set: &Set, id: u32) -> Request {
     message
         .put_str(1, &table.name)
         .put_str(2, &set.name)
-        .put_be32(3, interval | map)
+        .put_be32(3, flags | map)
         .put_be32(4, type_id(&set.key))
         .put_be32(5, length(&set.key))
         .put_be32(10, id);
+    if let Elements::Expiring { seconds } = set.elements {
+        message.put(11, &(u64::from(seconds) * 1000).to_be_bytes());
+    }
     if set.key == [Type::Interface] {
         // Only affects `nft list`: the key is in native byte order, but nft assumes network order without
         // `NFTNL_UDATA_SET_KEYBYTEORDER`.
@@ -354,6 +360,7 @@ fn encode(elements: &Elements) -> Vec<Element<'_>> {
     match elements {
         Elements::Keys(keys) => keys.iter().map(|key| element(key, None)).collect(),
         Elements::Subnets(subnets) => intervals(subnets),
+        Elements::Expiring { .. } => Vec::new(),
         Elements::Verdicts(pairs) => pairs
             .iter()
             .map(|(key, verdict)| element(key, Some(ElementValue::Verdict(verdict))))
@@ -545,32 +552,37 @@ pub(crate) fn put_statement(expressions: &mut Message, statement: &Statement) {
         Statement::CtStatusDnat => test_ct_bits(expressions, 2, DESTINATION_NAT, NOT_EQUAL),
         Statement::CtStatusNotDnat => test_ct_bits(expressions, 2, DESTINATION_NAT, EQUAL),
         Statement::DnatMap(family, fields, map) => {
-            let address = match family {
-                Family::Ip6 => Type::Address6,
-                Family::Ip | Family::Inet | Family::Bridge => Type::Address,
-            };
             load(expressions, fields);
             lookup(expressions, map, Some(REGISTER));
-            rewrite_destination(expressions, *family, address);
+            rewrite_destination(expressions, *family);
         }
         Statement::DnatBalance(family, balancing, map) => {
-            let (source, address) = match family {
-                Family::Ip6 => (Field::Source6, Type::Address6),
-                _ => (Field::Source, Type::Address),
-            };
-            select_bucket(expressions, *balancing, source, address);
+            select_bucket(expressions, *balancing, *family);
             lookup(expressions, map, Some(REGISTER));
-            rewrite_destination(expressions, *family, address);
+            rewrite_destination(expressions, *family);
         }
         Statement::DnatBalanceAddress(balancing, map) => {
             const DESTINATION: u32 = 1;
-            select_bucket(expressions, *balancing, Field::Source, Type::Address);
+            select_bucket(expressions, *balancing, Family::Ip);
             lookup(expressions, map, Some(REGISTER));
             rewrite_address(expressions, DESTINATION, Family::Ip);
         }
         Statement::Vmap(fields, map) => {
             load(expressions, fields);
             lookup(expressions, map, Some(VERDICT_REGISTER));
+        }
+        Statement::VmapBalance(family, balancing, map) => {
+            select_bucket(expressions, *balancing, *family);
+            lookup(expressions, map, Some(VERDICT_REGISTER));
+        }
+        Statement::UpdateSet(fields, set) => {
+            const UPDATE: u32 = 1;
+            load(expressions, fields);
+            expression(expressions, "dynset", |data| {
+                data.put_str(1, set)
+                    .put_be32(3, UPDATE)
+                    .put_be32(4, REGISTER);
+            });
         }
         Statement::Equals(field, value) => {
             load(expressions, &[*field]);
@@ -711,8 +723,16 @@ fn load(expressions: &mut Message, fields: &[Field]) {
     }
 }
 
+fn source_address(family: Family) -> (Field, Type) {
+    match family {
+        Family::Ip6 => (Field::Source6, Type::Address6),
+        Family::Ip | Family::Inet | Family::Bridge => (Field::Source, Type::Address),
+    }
+}
+
 /// Loads the selected bucket into the first register, in native byte order.
-fn select_bucket(expressions: &mut Message, balancing: Balancing, source: Field, address: Type) {
+fn select_bucket(expressions: &mut Message, balancing: Balancing, family: Family) {
+    let (source, address) = source_address(family);
     match balancing {
         Balancing::RoundRobin(buckets) => expression(expressions, "numgen", |data| {
             const INCREMENTAL: u32 = 0;
@@ -736,8 +756,9 @@ fn select_bucket(expressions: &mut Message, balancing: Balancing, source: Field,
 }
 
 /// DNAT to the address in the first register and the port that follows it.
-fn rewrite_destination(expressions: &mut Message, family: Family, address: Type) {
+fn rewrite_destination(expressions: &mut Message, family: Family) {
     const DESTINATION: u32 = 1;
+    let (_, address) = source_address(family);
     expression(expressions, "nat", |data| {
         data.put_be32(1, DESTINATION)
             .put_be32(2, u32::from(family_number(family)))

@@ -120,6 +120,7 @@ mod tests {
                 loopback: false,
                 endpoints: vec![],
                 session_affinity: false,
+                affinity_seconds: None,
                 clients: Default::default(),
             };
             let mut ports = NodePorts::default();

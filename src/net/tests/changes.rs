@@ -98,6 +98,7 @@ fn service(number: u8, port: u16, endpoints: &[u8]) -> ServicePort {
                 .map(|last| SocketAddrV4::new([10, 1, 0, *last].into(), port)),
         ),
         session_affinity: port == 443,
+        affinity_seconds: None,
         clients: Default::default(),
     }
 }

@@ -41,6 +41,9 @@ impl fmt::Display for Set {
         if let Elements::Subnets(_) = self.elements {
             writeln!(f, "\t\tflags interval")?;
         }
+        if let Elements::Expiring { seconds } = self.elements {
+            writeln!(f, "\t\tflags dynamic,timeout; timeout {seconds}s")?;
+        }
         let elements = self.elements.texts();
         if !elements.is_empty() {
             writeln!(
@@ -57,6 +60,7 @@ impl Elements {
     fn texts(&self) -> Vec<String> {
         let key = |key: &Vec<Value>| joined(key, " . ");
         match self {
+            Self::Expiring { .. } => Vec::new(),
             Self::Keys(keys) => keys.iter().map(key).collect(),
             Self::Subnets(subnets) => subnets.iter().map(IpNet::to_string).collect(),
             Self::Verdicts(pairs) => pairs
@@ -138,6 +142,10 @@ impl fmt::Display for Statement {
                 write!(f, "dnat ip to {balancing} map @{map}")
             }
             Self::Vmap(fields, map) => write!(f, "{} vmap @{map}", joined(fields, " . ")),
+            Self::VmapBalance(_, balancing, map) => write!(f, "{balancing} vmap @{map}"),
+            Self::UpdateSet(fields, set) => {
+                write!(f, "update @{set} {{ {} }}", joined(fields, " . "))
+            }
             Self::Equals(field, value) => write!(f, "{field} {value}"),
             Self::SetPort(_, field, port) => write!(f, "{field} set {port}"),
             Self::DnatPort(port) => write!(f, "dnat to :{port}"),

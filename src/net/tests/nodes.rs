@@ -33,6 +33,7 @@ fn service(protocol: Protocol, endpoints: &[&Sandbox]) -> ServicePort {
         loopback: false,
         endpoints: endpoints.iter().map(|sandbox| endpoint(sandbox)).collect(),
         session_affinity: false,
+        affinity_seconds: None,
         clients: Default::default(),
     }
 }
@@ -130,7 +131,7 @@ fn round_robin_follows_endpoint_changes() {
 }
 
 #[test]
-fn session_affinity_is_stable() {
+fn session_affinity_is_stable_until_it_expires() {
     with_test_env(|env| {
         let front = env.network("front");
         let all: Vec<Sandbox> = ["a", "b", "c", "d"]
@@ -160,6 +161,22 @@ fn session_affinity_is_stable() {
         for (before, after) in before.iter().zip(&after) {
             assert!(before == "a" || before == after, "{before} {after}");
         }
+        assert_eq!(
+            backends(&Vec::from_iter(&all)),
+            after,
+            "a new endpoint took clients"
+        );
+
+        let expiring = ServicePort {
+            session_affinity: true,
+            affinity_seconds: Some(1),
+            ..service(Protocol::Tcp, &[&all[0], &all[1]])
+        };
+        set_services(env, vec![expiring]);
+        let backend = || count_responses(&clients[0].namespace, CLUSTER_IP, 8000, 1);
+        let first = backend();
+        std::thread::sleep(std::time::Duration::from_millis(1500));
+        assert_ne!(backend(), first);
     });
 }
 

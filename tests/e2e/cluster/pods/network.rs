@@ -80,6 +80,11 @@ fn pods_and_services_are_reachable() {
             (found.starts_with('n') && count_by_node(&found).len() == 1).then_some(())
         },
     );
+    wait_until("session affinity expires", || {
+        let found = run_in_client("ask brief 80; ask brief 80; sleep 2; ask brief 80");
+        let nodes = Vec::from_iter(found.lines().filter(|line| line.starts_with('n')));
+        matches!(nodes[..], [a, b, c] if a == b && b != c).then_some(())
+    });
     wait_until("all requests reach the node-local endpoint", || {
         let found = run_in_client("for i in 1 2 3; do ask local 80; done");
         (count_by_node(&found) == [("n4", 3)].into()).then_some(())
@@ -126,7 +131,8 @@ fn pods_and_services_are_reachable() {
         )
         .ok();
 
-    // A pod that no longer matches the selector stops receiving traffic.
+    // A pod that no longer matches the selector stops receiving traffic. Its replacement must not start.
+    namespace.kubectl("delete daemonset web --cascade=orphan");
     namespace.kubectl(&format!("label pod {} app-", client[1]));
     wait_until("the relabelled pod receives no traffic", || {
         let found = run_in_client("for i in 1 2 3 4 5; do ask web 80; done");

@@ -37,6 +37,15 @@ spec: { selector: { app: web }, sessionAffinity: ClientIP, ports: [{ port: 80, t
 ---
 apiVersion: v1
 kind: Service
+metadata: { name: brief }
+spec:
+  selector: { app: web }
+  sessionAffinity: ClientIP
+  sessionAffinityConfig: { clientIP: { timeoutSeconds: 1 } }
+  ports: [{ port: 80, targetPort: http }]
+---
+apiVersion: v1
+kind: Service
 metadata: { name: local }
 spec:
   type: NodePort
