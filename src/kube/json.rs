@@ -27,6 +27,12 @@ pub fn from_yaml(text: &str) -> Result<Value, String> {
     })
 }
 
+/// Writes one YAML document.
+pub fn to_yaml(value: &Value) -> orc_base::Result<String> {
+    serde_saphyr::to_string(value)
+        .map_err(|error| orc_base::Error::internal(format!("serialize as YAML: {error}")))
+}
+
 /// A string field, or `""` if it is missing.
 pub fn text<'v>(value: &'v Value, name: &str) -> &'v str {
     value[name].as_str().unwrap_or_default()

@@ -17,6 +17,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The API groups that orc serves, at version `v1` unless another is given.
 const GROUPS: &str = "admissionregistration apps authentication authorization autoscaling autoscaling/v2 batch certificates coordination core discovery events flowcontrol networking node policy rbac resource scheduling storage";
+const META_KINDS: &str =
+    "APIGroupList APIResourceList APIVersions DeleteOptions PartialObjectMetadataList Status";
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -87,10 +89,10 @@ fn messages(types: &Types) -> Result<BTreeMap<String, String>> {
                 .iter()
                 .any(|field| field.go_type == go_type)
         };
-        has("metav1.TypeMeta") && has("metav1.ObjectMeta")
+        has("metav1.TypeMeta") && (has("metav1.ObjectMeta") || has("metav1.ListMeta"))
     };
     let mut pending: BTreeSet<String> = types.keys().filter(is_kind).cloned().collect();
-    pending.insert("meta.v1.DeleteOptions".to_owned());
+    pending.extend(META_KINDS.split(' ').map(|kind| format!("meta.v1.{kind}")));
     let mut messages = BTreeMap::new();
     while let Some(name) = pending.pop_first() {
         let mut line = String::new();
@@ -149,7 +151,7 @@ fn type_notation(types: &Types, package: &str, go_type: &str) -> Result<String> 
         ("[]byte", _) => "bytes",
         (_, "meta.v1.Time") => "time",
         (_, "meta.v1.MicroTime") => "micro",
-        (_, "meta.v1.Duration") => "duration",
+        (_, "meta.v1.Verbs") => "items",
         (_, "meta.v1.FieldsV1" | "runtime.RawExtension" | "apiextensions.v1.JSON") => "raw",
         (_, "resource.Quantity") => "quantity",
         (_, "intstr.IntOrString") => "intstr",

@@ -9,10 +9,9 @@ use orc_base::{Context, Error, Result};
 use serde_json::{Map, Value};
 
 use crate::protobuf::scalar;
-use crate::protobuf::schema::{Cardinality, Field, Message, Type, message};
-use crate::protobuf::wire::{FieldReader, WireValue};
+use crate::protobuf::schema::{Cardinality, Field, Message, Type, known_message, message_of_kind};
+use crate::protobuf::wire::{FieldReader, MAGIC, WireValue};
 
-const MAGIC: &[u8] = b"k8s\0";
 /// The maximum message nesting. Kubernetes' own types stay below 20.
 const MAX_DEPTH: usize = 64;
 /// The maximum number of values in one object. A value can take two bytes on the wire and a hundred in
@@ -30,12 +29,7 @@ pub fn object(body: &[u8]) -> Result<Value> {
         kind,
         raw,
     } = envelope(unknown)?;
-    let name = message_name(&api_version, &kind);
-    let found = message(&name).ok_or_else(|| {
-        Error::unsupported(format!(
-            "protobuf is not supported for apiVersion {api_version:?}, kind {kind:?}: use JSON"
-        ))
-    })?;
+    let found = message_of_kind(&api_version, &kind)?;
     let mut object = Map::new();
     object.insert("apiVersion".to_owned(), api_version.into());
     object.insert("kind".to_owned(), kind.clone().into());
@@ -85,17 +79,6 @@ fn envelope(bytes: &[u8]) -> Result<Envelope<'_>> {
         }
     }
     Ok(envelope)
-}
-
-/// Maps `apps/v1` and `Deployment` to `apps.v1.Deployment`. Only the first label of the group is used.
-fn message_name(api_version: &str, kind: &str) -> String {
-    // DeleteOptions is sent with each group's `apiVersion`, but is a single message.
-    if kind == "DeleteOptions" {
-        return "meta.v1.DeleteOptions".to_owned();
-    }
-    let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
-    let group = group.split('.').next().unwrap_or_default();
-    format!("{group}.{version}.{kind}")
 }
 
 struct Decoder {
@@ -230,7 +213,7 @@ impl Decoder {
             (Type::Quantity, WireValue::Bytes(bytes)) => scalar::quantity(bytes)?.into(),
             (Type::IntOrString, WireValue::Bytes(bytes)) => scalar::int_or_string(bytes)?,
             (Type::Raw, WireValue::Bytes(bytes)) => scalar::raw(bytes)?,
-            (Type::Duration, WireValue::Bytes(bytes)) => scalar::duration(bytes)?.into(),
+
             (Type::StringList, WireValue::Bytes(bytes)) => scalar::string_list(bytes)?,
             (Type::Message(inner), WireValue::Bytes(bytes)) => {
                 let mut object = Map::new();
@@ -251,10 +234,6 @@ impl Decoder {
         };
         Ok(Some(value))
     }
-}
-
-fn known_message(name: &str) -> &'static Message {
-    message(name).expect("a test checks that every referenced message exists")
 }
 
 fn is_zero(value: &Value) -> bool {

@@ -1,4 +1,4 @@
-//! Messages that are a single value in JSON: times, quantities, `IntOrString`, raw JSON and durations.
+//! Messages that are a single value in JSON: times, quantities, `IntOrString` and raw JSON.
 
 use chrono::{DateTime, Datelike as _, SecondsFormat, Utc};
 use orc_base::{Error, Result};
@@ -48,18 +48,6 @@ pub(super) fn int_or_string(bytes: &[u8]) -> Result<Value> {
     Ok(if is_text { text.into() } else { number.into() })
 }
 
-/// `metav1.Duration`, in Go's duration syntax.
-pub(super) fn duration(bytes: &[u8]) -> Result<String> {
-    let mut nanos = 0;
-    let mut fields = FieldReader::new(bytes);
-    while let Some(field) = fields.next()? {
-        if let (1, WireValue::Varint(value)) = field {
-            nanos = integer(value);
-        }
-    }
-    Ok(format!("{}s", seconds(nanos)))
-}
-
 /// A message that only wraps a list of strings.
 pub(super) fn string_list(bytes: &[u8]) -> Result<Value> {
     let mut items = Vec::new();
@@ -81,17 +69,6 @@ pub(super) fn utf8(bytes: &[u8]) -> Result<String> {
     let text = std::str::from_utf8(bytes)
         .map_err(|_| Error::invalid("protobuf: string is not valid UTF-8"))?;
     Ok(text.to_owned())
-}
-
-fn seconds(nanos: i64) -> String {
-    let sign = if nanos < 0 { "-" } else { "" };
-    let nanos = nanos.unsigned_abs();
-    let (whole, fraction) = (nanos / 1_000_000_000, nanos % 1_000_000_000);
-    let digits = format!("{fraction:09}");
-    match digits.trim_end_matches('0') {
-        "" => format!("{sign}{whole}"),
-        digits => format!("{sign}{whole}.{digits}"),
-    }
 }
 
 /// Returns `None` for the zero time.
@@ -155,11 +132,5 @@ mod tests {
         assert_eq!(int_or_string(&[0x08, 0, 0x10, 80]).unwrap(), 80);
         let text = [0x08, 1, 0x10, 0, 0x1a, 3, b'2', b'5', b'%'];
         assert_eq!(int_or_string(&text).unwrap(), "25%");
-    }
-
-    #[test]
-    fn writes_durations_in_seconds() {
-        assert_eq!(seconds(1_500_000_000), "1.5");
-        assert_eq!(seconds(-90_000_000_000), "-90");
     }
 }

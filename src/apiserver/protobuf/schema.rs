@@ -5,8 +5,10 @@
 //! is a list and `{t}` a map with string keys. `t?` is a pointer in Kubernetes' Go types, so an explicit zero
 //! is kept. The name `+` marks a message whose fields are inlined into its parent in JSON.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
+
+use orc_base::{Error, Result};
 
 /// Looks up a message by name, such as `core.v1.Pod`.
 pub(crate) fn message(name: &str) -> Option<&'static Message> {
@@ -14,10 +16,28 @@ pub(crate) fn message(name: &str) -> Option<&'static Message> {
     TABLE.get_or_init(parse_messages).get(name)
 }
 
+pub(super) fn known_message(name: &str) -> &'static Message {
+    message(name).expect("a test checks that every referenced message exists")
+}
+
+/// Finds `apps.v1.Deployment` for `apps/v1` and `Deployment`. Kinds such as `DeleteOptions` and `Status` belong to
+/// every group.
+pub(super) fn message_of_kind(api_version: &str, kind: &str) -> Result<&'static Message> {
+    let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
+    let group = group.split('.').next().unwrap_or_default();
+    let found = message(&format!("{group}.{version}.{kind}"))
+        .or_else(|| message(&format!("meta.v1.{kind}")));
+    found.ok_or_else(|| {
+        Error::unsupported(format!(
+            "protobuf is not supported for apiVersion {api_version:?}, kind {kind:?}: use JSON"
+        ))
+    })
+}
+
 /// The fields of a message, by number.
 #[derive(Debug)]
 pub(crate) struct Message {
-    pub(crate) fields: HashMap<u32, Field>,
+    pub(crate) fields: BTreeMap<u32, Field>,
 }
 
 #[derive(Debug)]
@@ -50,7 +70,6 @@ pub(crate) enum Type {
     IntOrString,
     /// Embedded JSON.
     Raw,
-    Duration,
     /// A message that only wraps a list of strings.
     StringList,
     Message(&'static str),
@@ -104,7 +123,7 @@ fn parse_type(text: &'static str) -> Type {
         "quantity" => Type::Quantity,
         "intstr" => Type::IntOrString,
         "raw" => Type::Raw,
-        "duration" => Type::Duration,
+
         "items" => Type::StringList,
         _ => Type::Message(text.strip_prefix('@').expect("unknown field type")),
     }

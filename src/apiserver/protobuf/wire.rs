@@ -5,6 +5,10 @@
 //! never causes an allocation.
 
 use orc_base::{Error, Result};
+use prost::encoding::{WireType, double, encode_key, encode_varint, int64};
+
+/// Precedes the envelope of every object.
+pub(super) const MAGIC: &[u8] = b"k8s\0";
 
 /// A field's value, by wire type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +88,29 @@ impl<'b> FieldReader<'b> {
     fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         let taken = self.take(N)?;
         Ok(taken.try_into().expect("take returns exactly N bytes"))
+    }
+}
+
+/// The encoded fields of one message.
+#[derive(Debug, Default)]
+pub(super) struct FieldWriter(pub(super) Vec<u8>);
+
+impl FieldWriter {
+    pub(super) fn integer(&mut self, number: u32, value: i64) -> &mut Self {
+        int64::encode(number, &value, &mut self.0);
+        self
+    }
+
+    pub(super) fn double(&mut self, number: u32, value: f64) -> &mut Self {
+        double::encode(number, &value, &mut self.0);
+        self
+    }
+
+    pub(super) fn bytes(&mut self, number: u32, value: impl AsRef<[u8]>) -> &mut Self {
+        encode_key(number, WireType::LengthDelimited, &mut self.0);
+        encode_varint(value.as_ref().len() as u64, &mut self.0);
+        self.0.extend_from_slice(value.as_ref());
+        self
     }
 }
 

@@ -13,6 +13,7 @@
 pub mod audit;
 pub mod audit_log;
 mod authorize;
+mod encoding;
 mod impersonation;
 pub mod kubeconfig;
 pub mod kubelet;

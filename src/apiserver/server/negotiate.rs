@@ -2,7 +2,18 @@
 
 use orc_kube::{Reason, Result, Status};
 
-/// The representation of a response. All of them are encoded as JSON.
+pub(super) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+pub(super) const YAML: &str = "application/yaml";
+
+/// In the server's order of preference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Encoding {
+    Json,
+    Yaml,
+    Protobuf,
+}
+
+/// The representation of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ResponseFormat {
     /// Full objects.
@@ -21,32 +32,32 @@ pub(super) enum ResponseFormat {
     },
 }
 
-/// The first supported format in an `Accept` header, if any.
-fn preferred_format(accept: &str) -> Option<ResponseFormat> {
+/// The first supported format of the best encoding in an `Accept` header. Fails with 406.
+pub(super) fn select(accept: &str) -> Result<(Encoding, ResponseFormat)> {
     if accept.trim().is_empty() {
-        return Some(ResponseFormat::Plain);
+        return Ok((Encoding::Json, ResponseFormat::Plain));
     }
-    accept.split(',').take(32).find_map(parse_media_range)
-}
-
-/// Like [`preferred_format`], but fails with 406.
-pub(super) fn require_format(accept: &str) -> Result<ResponseFormat> {
-    preferred_format(accept).ok_or_else(not_acceptable)
+    let supported = accept.split(',').take(32).filter_map(parse_media_range);
+    supported
+        .min_by_key(|(encoding, _)| *encoding)
+        .ok_or_else(not_acceptable)
 }
 
 pub(super) fn not_acceptable() -> Status {
     Status::new(
         Reason::NotAcceptable,
-        "only the following media types are accepted: application/json",
+        "only the following media types are accepted: application/json, application/yaml, and application/vnd.kubernetes.protobuf for built-in kinds",
     )
 }
 
-fn parse_media_range(range: &str) -> Option<ResponseFormat> {
+fn parse_media_range(range: &str) -> Option<(Encoding, ResponseFormat)> {
     let mut parts = range.split(';').map(str::trim);
-    let media = parts.next()?;
-    if !matches!(media, "application/json" | "*/*" | "application/*") {
-        return None;
-    }
+    let encoding = match parts.next()? {
+        "application/json" | "*/*" | "application/*" => Encoding::Json,
+        PROTOBUF => Encoding::Protobuf,
+        YAML => Encoding::Yaml,
+        _ => return None,
+    };
     let (mut group, mut version, mut kind) = ("", "", "");
     for part in parts {
         match part.split_once('=') {
@@ -56,7 +67,7 @@ fn parse_media_range(range: &str) -> Option<ResponseFormat> {
             _ => {}
         }
     }
-    match (kind, group, version) {
+    let format = match (kind, group, version) {
         ("", _, _) => Some(ResponseFormat::Plain),
         ("Table", "meta.k8s.io", "v1") => Some(ResponseFormat::Table { version: "v1" }),
         ("Table", "meta.k8s.io", "v1beta1") => Some(ResponseFormat::Table { version: "v1beta1" }),
@@ -70,12 +81,18 @@ fn parse_media_range(range: &str) -> Option<ResponseFormat> {
             Some(ResponseFormat::Discovery { version: "v2beta1" })
         }
         _ => None,
-    }
+    }?;
+    let has_message = matches!(format, ResponseFormat::Plain | ResponseFormat::Metadata);
+    (has_message || encoding != Encoding::Protobuf).then_some((encoding, format))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn preferred_format(accept: &str) -> Option<ResponseFormat> {
+        Some(select(accept).ok()?.1)
+    }
 
     #[test]
     fn parses_kubectl_accept_headers() {

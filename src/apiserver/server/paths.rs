@@ -40,12 +40,7 @@ pub(super) async fn handle(
         }
         ["version"] => discovery::version(),
         ["api" | "apis"] => {
-            return discover(
-                state,
-                segments[0] == "api",
-                negotiate::require_format(accept)?,
-            )
-            .await;
+            return discover(state, segments[0] == "api", negotiate::select(accept)?.1).await;
         }
         ["api", version] => catalog(state, false)
             .await?
@@ -66,7 +61,7 @@ pub(super) async fn handle(
             return Ok(response::bytes(200, media, V2_PROTOBUF.into()));
         }
         ["openapi", "v2"] => {
-            negotiate::require_format(accept)?;
+            negotiate::select(accept)?;
             Documents(context.definitions().await?).v2()
         }
         ["openapi", "v3"] => Documents(context.definitions().await?).index(),

@@ -16,12 +16,14 @@ use crate::metrics::RequestLabels;
 use crate::server::audit::Line;
 use crate::server::audit_log::AuditEntry;
 use crate::server::impersonation::Impersonation;
-use crate::server::negotiate::{self, ResponseFormat};
+use crate::server::negotiate::{self, Encoding, ResponseFormat};
 use crate::server::request::{self, Query, RequestTarget, Resource};
 use crate::server::response::{self, Reply};
 use crate::server::session::{self, Handshake};
 use crate::server::state::{Call, ServerDeps, State};
-use crate::server::{authorize, body, paths, proxy, reviews, upgrade, usage, verbs, watch};
+use crate::server::{
+    authorize, body, encoding, paths, proxy, reviews, upgrade, usage, verbs, watch,
+};
 use orc_kube::pki::peer::Peer;
 use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
@@ -229,7 +231,22 @@ impl Service {
                 self.state.kubelet(node, path).await?,
             ));
         }
-        call.format = negotiate::require_format(&header(&head.headers, &ACCEPT))?;
+        let (encoding, format) = negotiate::select(&header(&head.headers, &ACCEPT))?;
+        call.format = format;
+        let is_watch = call.verb == "watch";
+        match self.handle_resource(call, encoding, body).await {
+            Ok(reply) if is_watch => encoding::watch(encoding, reply),
+            result => encoding::document(encoding, result).await,
+        }
+    }
+
+    /// Responds in JSON.
+    async fn handle_resource<B>(&self, mut call: Call, encoding: Encoding, body: B) -> Result<Reply>
+    where
+        B: Body + Send,
+        B::Data: Send,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
         if call.resource.group == METRICS_GROUP {
             return usage::handle(&self.state, &call).await;
         }
@@ -238,6 +255,13 @@ impl Service {
             return reviews::handle(&self.state, &call, review, &body).await;
         }
         let kind = verbs::resolve_kind(&self.state, &mut call).await?;
+        // Checked here, so that a write does not succeed with an error response.
+        if encoding == Encoding::Protobuf
+            && call.custom.is_some()
+            && call.format == ResponseFormat::Plain
+        {
+            return Err(negotiate::not_acceptable());
+        }
         if call.verb == "watch" {
             return watch::handle(&self.state, call, kind).await;
         }
@@ -308,13 +332,14 @@ impl Service {
                 &self.state.aggregator().resources(&api).await?,
             ));
         }
-        paths::handle(
-            &self.state,
-            &segments,
-            &header(&head.headers, &ACCEPT),
-            query,
-        )
-        .await
+        let accept = header(&head.headers, &ACCEPT);
+        let result = paths::handle(&self.state, &segments, &accept, query).await;
+        match (&segments[..], negotiate::select(&accept)) {
+            (["api" | "apis", ..] | ["openapi", "v2"], Ok((encoding, _))) => {
+                encoding::document(encoding, result).await
+            }
+            _ => result,
+        }
     }
 }
 

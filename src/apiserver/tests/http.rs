@@ -125,6 +125,59 @@ fn config_map(name: &str) -> String {
 }
 
 #[tokio::test]
+async fn clients_without_json_get_protobuf_or_yaml() {
+    use orc_apiserver::protobuf::decode;
+    const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+    let server = server().await;
+    let body = r#"{"metadata": {"name": "a"}, "data": {"a": "yes", "b": "0644", "c": " x\n"}}"#;
+    server
+        .send(Method::POST, CONFIG_MAPS, "application/json", body)
+        .await;
+    let get = async |path: &str, accept: &str| {
+        let mut request = request(Method::GET, path, "", "");
+        request
+            .headers_mut()
+            .insert("accept", accept.parse().unwrap());
+        let (head, mut body) = server
+            .service
+            .handle(request, Some(admin()))
+            .await
+            .into_parts();
+        assert!(
+            head.headers["content-type"]
+                .to_str()
+                .unwrap()
+                .starts_with(accept),
+            "{path}"
+        );
+        body.frame().await.unwrap().unwrap().into_data().unwrap()
+    };
+    for (path, pointer) in [
+        (CONFIG_MAPS, "/items/0/data"),
+        (&format!("{CONFIG_MAPS}/a"), ""),
+        (&format!("{CONFIG_MAPS}/b"), "/message"),
+        ("/api", "/versions"),
+        ("/apis", "/groups/0/name"),
+    ] {
+        let (_, expected) = server.get(path).await;
+        let decoded = decode::object(&get(path, PROTOBUF).await).unwrap();
+        assert_eq!(
+            decoded.pointer(pointer).unwrap(),
+            expected.pointer(pointer).unwrap()
+        );
+        let yaml = get(path, "application/yaml").await;
+        assert_eq!(
+            orc_kube::json::from_yaml(str::from_utf8(&yaml).unwrap()).unwrap(),
+            expected
+        );
+    }
+    let frame = get(&format!("{CONFIG_MAPS}?watch=true"), PROTOBUF).await;
+    assert_eq!(frame[..4], (frame.len() as u32 - 4).to_be_bytes());
+    assert!(frame[4..].starts_with(b"\x0a\x05ADDED\x12"));
+    assert!(frame.ends_with(&get(&format!("{CONFIG_MAPS}/a"), PROTOBUF).await));
+}
+
+#[tokio::test]
 async fn anonymous_users_only_reach_health_and_version() {
     let server = server().await;
     for (path, code) in [
