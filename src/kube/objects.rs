@@ -217,6 +217,9 @@ pub struct WriteOptions {
 }
 
 impl WriteOptions {
+    /// With this field manager, an administrator can create an object that only earlier releases accepted.
+    pub const RESTORE_MANAGER: &str = "orc-restore";
+
     /// Default options with this field manager.
     pub fn by(manager: &str) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Type-checks the rule of a custom resource against its schema.
+//! Type-checks the rule of a custom resource against its schema, and the expressions of admission without one.
 //!
 //! The check is gradual: what it cannot infer, such as the result of most library functions, is `dyn` and fits
 //! everywhere. So it can miss an error that kube-apiserver finds, which then shows when the rule runs.
@@ -14,11 +14,11 @@ use crate::cel::compile::{parse, unescape};
 use crate::go_regex;
 
 /// Type names, and the namespaces of functions.
-const GLOBALS: &str = "base64 bool bytes cel double dyn format google int ip list lists map math null_type optional optional_type sets string strings type uint";
+const GLOBALS: &str = "base64 bool bytes cel double dyn format google int ip jsonpatch list lists map math null_type optional optional_type sets string strings type uint";
 /// Macros that the parser may leave unexpanded. Their arguments declare variables.
 const MACROS: &str = "all bind exists existsOne exists_one optFlatMap optMap sortBy transformList transformMap transformMapEntry";
 /// Kubernetes' other functions.
-const FUNCTIONS: &str = "add asApproximateFloat asInteger bool byte bytes cidr compareTo containsCIDR containsIP date datetime distinct dns1035Label dns1035LabelPrefix dns1123Label dns1123LabelPrefix dns1123Subdomain dns1123SubdomainPrefix double duration dyn equivalent family findAll first flatten format getDate getDayOfMonth getDayOfWeek getDayOfYear getEscapedPath getFullYear getHost getHostname getHours getMilliseconds getMinutes getMonth getPort getQuery getScheme getSeconds hasValue includes intersects ip isCIDR isCanonical isGlobalUnicast isGreaterThan isIP isInteger isLessThan isLinkLocalMulticast isLinkLocalUnicast isLoopback isQuantity isSemver isSorted isURL isUnspecified join labelValue last major masked max min minor named none of ofNonZeroValue or orValue patch prefixLength qualifiedName quantity quote range reverse semver sign slice sort sub sum timestamp type uint unwrap unwrapOpt uri url uuid validate value";
+const FUNCTIONS: &str = "add asApproximateFloat asInteger bool byte bytes cidr compareTo containsCIDR containsIP date datetime distinct dns1035Label dns1035LabelPrefix dns1123Label dns1123LabelPrefix dns1123Subdomain dns1123SubdomainPrefix double duration dyn equivalent escapeKey family findAll first flatten format getDate getDayOfMonth getDayOfWeek getDayOfYear getEscapedPath getFullYear getHost getHostname getHours getMilliseconds getMinutes getMonth getPort getQuery getScheme getSeconds hasValue includes intersects ip isCIDR isCanonical isGlobalUnicast isGreaterThan isIP isInteger isLessThan isLinkLocalMulticast isLinkLocalUnicast isLoopback isQuantity isSemver isSorted isURL isUnspecified join labelValue last major masked max min minor named none of ofNonZeroValue or orValue patch prefixLength qualifiedName quantity quote range reverse semver sign slice sort sub sum timestamp type uint unwrap unwrapOpt uri url uuid validate value";
 
 #[derive(Clone, PartialEq)]
 enum Type<'s> {
@@ -135,6 +135,21 @@ pub(crate) fn check_rule(
         return Err(format!("cel expression must evaluate to a {expected}"));
     }
     Ok(())
+}
+
+/// Checks an expression of an admission policy or webhook, which must have compiled. Needs a large stack.
+pub(crate) fn check_admission(source: &str) -> Result<(), String> {
+    let names = [
+        "namespaceObject",
+        "object",
+        "oldObject",
+        "params",
+        "request",
+        "variables",
+    ];
+    Variables(names.map(|name| (name, Type::Dyn)).into())
+        .infer(&parse(source)?)
+        .map(drop)
 }
 
 /// Later ones shadow earlier ones.

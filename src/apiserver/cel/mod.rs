@@ -1,6 +1,4 @@
 //! The Common Expression Language, for the validation rules of custom resources and for admission.
-//!
-//! Only the rules of custom resources are type-checked.
 
 mod check;
 mod compile;
@@ -9,6 +7,6 @@ mod scope;
 mod value;
 
 pub(crate) use cel::Value as CelValue;
-pub(crate) use check::check_rule;
+pub(crate) use check::{check_admission, check_rule};
 pub(crate) use scope::{Scope, run};
 pub(crate) use value::{from_json, optional, to_json};

@@ -1,4 +1,4 @@
-//! Normalizes and validates the specs that clients submit, by the Go types of their fields.
+//! Normalizes and validates the objects that clients submit, by the Go types of their fields.
 //!
 //! Writes of controllers and of the Swarm API are exempt: they copy templates that were stored under earlier rules, and
 //! a template in another form would start a rollout.
@@ -17,44 +17,46 @@ pub(crate) use crate::fields::normalize::normalize;
 use crate::fields::rule::{rules_of, short_name};
 use crate::protobuf::schema::{Cardinality, Type, message};
 
-const KINDS: [&str; 14] = [
-    "CronJob",
-    "DaemonSet",
-    "Deployment",
-    "HorizontalPodAutoscaler",
-    "Ingress",
-    "Job",
-    "NetworkPolicy",
-    "PersistentVolumeClaim",
-    "Pod",
-    "PodDisruptionBudget",
-    "ReplicaSet",
-    "ReplicationController",
-    "Service",
-    "StatefulSet",
-];
+/// The kinds that are compared with a real kube-apiserver.
+const KINDS: &str = "CSIDriver ClusterRole ClusterRoleBinding ConfigMap CronJob DaemonSet Deployment EndpointSlice \
+    Endpoints HorizontalPodAutoscaler Ingress IngressClass Job LimitRange MutatingWebhookConfiguration NetworkPolicy \
+    PersistentVolume PersistentVolumeClaim Pod PodDisruptionBudget PriorityClass ReplicaSet ReplicationController \
+    ResourceQuota Role RoleBinding RuntimeClass Secret Service ServiceAccount StatefulSet StorageClass \
+    ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration";
 
 type Visitor<'a> = &'a mut dyn FnMut(&str, &mut Value, &Path);
 
 pub(crate) fn applies_to(kind: &ObjectKind) -> bool {
-    !kind.custom && KINDS.contains(&kind.kind)
+    !kind.custom && KINDS.split(' ').any(|name| name == kind.kind)
 }
 
-/// Visits a copy of an object's spec, parents first, and returns it.
-fn visit_spec(kind: &ObjectKind, object: &Object, visit: Visitor<'_>) -> Value {
+/// Whether this module covers a top-level field. For most kinds, that is only `spec`.
+fn is_content(key: &str) -> bool {
+    !matches!(key, "apiVersion" | "kind" | "metadata" | "status")
+}
+
+fn content(object: &Object) -> Value {
+    let fields = object.as_map().iter().filter(|(key, _)| is_content(key));
+    fields
+        .map(|(key, value)| (key.clone(), value.clone()))
+        .collect()
+}
+
+/// Visits an object's [`content`], parents first, and returns it.
+fn visit_content(kind: &ObjectKind, object: &Object, visit: Visitor<'_>) -> Value {
     let group = kind
         .group
         .split('.')
         .find(|part| !part.is_empty())
         .unwrap_or("core");
-    let mut root = Value::from_iter([("spec", object.get(&["spec"]).clone())]);
+    let mut root = content(object);
     walk(
         &format!("{group}.{}.{}", kind.version, kind.kind),
         &mut root,
         &Path::new(""),
         visit,
     );
-    root["spec"].take()
+    root
 }
 
 fn walk(name: &str, value: &mut Value, path: &Path, visit: Visitor<'_>) {
@@ -97,7 +99,7 @@ fn descend(
 fn review(kind: &ObjectKind, object: &Object) -> (Causes, Vec<String>) {
     let (mut causes, mut warnings, mut object) = (Causes::default(), Vec::new(), object.clone());
     normalize(kind, &mut object, None);
-    visit_spec(kind, &object, &mut |name, value, path| {
+    visit_content(kind, &object, &mut |name, value, path| {
         // Kubernetes validates these only when it creates the claims.
         if path.to_string().starts_with("spec.volumeClaimTemplates") {
             return;
@@ -124,12 +126,19 @@ pub(crate) fn validate(
     object: &Object,
     old: Option<&Object>,
 ) -> Result<Vec<String>> {
-    if old.is_some_and(|old| old.at(&["spec"]) == object.at(&["spec"])) {
+    let (new, previous) = (content(object), old.map(content));
+    if previous.as_ref() == Some(&new) {
         return Ok(Vec::new());
     }
     let (mut causes, warnings) = review(kind, object);
     if let Some(old) = old.filter(|_| !causes.is_empty()) {
         causes.remove_known(&review(kind, old).0);
+    }
+    if let Some(old) = previous {
+        for rule in rules_of(kind.kind) {
+            rule.check_update([&new, &old], &mut causes);
+        }
+        relations::check_update(kind, &new["spec"], &old["spec"], &mut causes);
     }
     Status::check(kind, object.name(), causes).map(|()| warnings)
 }

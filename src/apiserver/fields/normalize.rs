@@ -1,4 +1,4 @@
-//! Gives a spec the form that a round trip through Kubernetes' Go types gives it.
+//! Gives an object the form that a round trip through Kubernetes' Go types gives it.
 
 use orc_kube::json::{fields, set_default, text};
 use orc_kube::kinds::{POD, default_pull_policy};
@@ -6,22 +6,24 @@ use orc_kube::{Object, ObjectKind, resources};
 use serde_json::Value;
 
 use crate::fields::rule::{rules_of, short_name};
-use crate::fields::{descend, visit_spec};
+use crate::fields::{content, descend, is_content, visit_content};
 use crate::protobuf::schema::{Cardinality, Field, Type, message};
 
 /// Drops zero values and adds defaults. What means the same as in `old` keeps the form that it has there.
 pub(crate) fn normalize(kind: &ObjectKind, object: &mut Object, old: Option<&Object>) {
-    let mut spec = normal_spec(kind, object);
+    let mut normal = normal_content(kind, object);
     if let Some(old) = old {
-        keep_form(&mut spec, old.get(&["spec"]), &normal_spec(kind, old));
+        keep_form(&mut normal, &content(old), &normal_content(kind, old));
     }
-    if !spec.is_null() {
-        object.set(&["spec"], spec);
+    let fields = object.as_map_mut();
+    fields.retain(|key, _| !is_content(key));
+    if let Value::Object(normal) = normal {
+        fields.extend(normal);
     }
 }
 
-fn normal_spec(kind: &ObjectKind, object: &Object) -> Value {
-    visit_spec(kind, object, &mut |name, value, path| {
+fn normal_content(kind: &ObjectKind, object: &Object) -> Value {
+    visit_content(kind, object, &mut |name, value, path| {
         if let (Some(message), Some(map)) = (message(name), value.as_object_mut()) {
             map.retain(|key, value| {
                 !message
@@ -77,7 +79,7 @@ fn is_omitted(field: &Field, value: &Value) -> bool {
         _ if value.is_null() => true,
         (Cardinality::List, _) => value.as_array().is_some_and(Vec::is_empty),
         (Cardinality::Map, _) => value.as_object().is_some_and(serde_json::Map::is_empty),
-        (_, Type::Text | Type::Integer | Type::Boolean) => {
+        (_, Type::Bytes | Type::Text | Type::Integer | Type::Boolean) => {
             !field.pointer && (value == "" || value == 0 || value == false)
         }
         _ => false,

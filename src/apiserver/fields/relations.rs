@@ -1,13 +1,14 @@
 //! The checks that compare distant fields, which `rules.txt` cannot express.
 
-use orc_kube::ObjectKind;
 use orc_kube::field::{Causes, Path};
 use orc_kube::json::{has, items, text};
 use orc_kube::kinds::{POD, STATEFUL_SET};
 use orc_kube::resources::parse_list;
+use orc_kube::{ObjectKind, names};
 use serde_json::Value;
 
 use crate::fields::normalize::container_total;
+use crate::protobuf::schema::message;
 
 /// Above this number of completions, a Job with a backoff limit per index must limit its failed indexes.
 const MAX_INDEXES: i64 = 100_000;
@@ -85,8 +86,53 @@ pub(super) fn check(
             check.0.required(&path.child("reference"), "");
         }
         "JobSpec" => check.job(value, path),
+        "PersistentVolumeSource" => {
+            let sources = message("core.v1.PersistentVolumeSource")
+                .into_iter()
+                .flat_map(|source| source.fields.values());
+            if sources
+                .filter_map(|field| field.name)
+                .filter(|name| has(value, name))
+                .count()
+                != 1
+            {
+                check
+                    .0
+                    .required(path, "must specify exactly one volume type");
+            }
+        }
+        "Subject" if value["kind"] == "ServiceAccount" => {
+            let name = text(value, "name");
+            check
+                .0
+                .check(&path.child("name"), name, names::subdomain(name));
+        }
         _ => {}
     }
+}
+
+/// Compares the spec of an update with the stored one.
+pub(super) fn check_update(kind: &ObjectKind, new: &Value, old: &Value, causes: &mut Causes) {
+    let (field, may_change, error) = match kind.kind {
+        "Job" => (
+            "completions",
+            new["completions"] == new["parallelism"],
+            "can only be modified in tandem with spec.parallelism",
+        ),
+        "Service" => (
+            "healthCheckNodePort",
+            !has(old, "healthCheckNodePort"),
+            "field is immutable",
+        ),
+        _ => return,
+    };
+    Check(causes).that(
+        may_change || new[field] == old[field],
+        new,
+        &Path::new("spec"),
+        field,
+        error,
+    );
 }
 
 fn each<'a>(

@@ -72,12 +72,8 @@ impl Rule {
         }
     }
 
-    /// The arguments of `unsupported` are values that need no warning.
     pub(super) fn is_unsupported(&self, parent: &Value) -> bool {
-        self.name == "unsupported"
-            && parent
-                .get(self.field)
-                .is_some_and(|value| !self.arguments.contains(&to_text(value).as_str()))
+        self.name == "unsupported" && parent.get(self.field).is_some()
     }
 
     /// Whether the sibling in the first argument is set, and has one of the further arguments as its value.
@@ -151,13 +147,29 @@ impl Rule {
                     causes.check(&path.key(key), &text, self.errors(self.arguments[0], &text));
                 }
             }
-            "required" | "forbidden" | "max-items" | "default" | "unsupported" => {}
+            "required" | "forbidden" | "max-items" | "default" | "immutable" | "unsupported" => {}
             _ if value.is_array() => items
                 .iter()
                 .enumerate()
                 .for_each(|(index, item)| self.check_scalar(item, &path.index(index), causes)),
             _ if is_set => self.check_scalar(value, path, causes),
             _ => {}
+        }
+    }
+
+    /// Checks `immutable`, which only kinds have. With arguments, it applies while their condition holds.
+    pub(super) fn check_update(&self, objects: [&Value; 2], causes: &mut Causes) {
+        let [new, old] =
+            objects.map(|object| self.parents.iter().fold(object, |value, key| &value[key]));
+        if self.name == "immutable"
+            && new[self.field] != old[self.field]
+            && (self.arguments.is_empty() || self.condition(new).0 && self.condition(old).0)
+        {
+            causes.invalid(
+                &Path::new(&self.parents.join(".")).child(self.field),
+                new[self.field].clone(),
+                "field is immutable",
+            );
         }
     }
 
@@ -213,6 +225,17 @@ impl Rule {
                     "must be a valid CIDR value",
                 )
             }
+            "domain-prefixed" => unless(
+                text.split_once('/').is_some_and(|(domain, path)| {
+                    names::subdomain(domain).is_empty()
+                        && !path.is_empty()
+                        && path
+                            .chars()
+                            .all(|c| c.is_ascii_alphanumeric() || "-/._~%!$&'()*+,=:".contains(c))
+                }),
+                "must be a domain-prefixed path, such as example.com/name",
+            ),
+            "resource" if self.arguments.iter().skip(1).any(|extra| *extra == text) => Vec::new(),
             "resource" if text.contains('/') => names::qualified(text),
             "resource" => unless(
                 matches!(text, "cpu" | "memory" | "ephemeral-storage")

@@ -4,6 +4,7 @@
 //! transaction and plans again if one fails.
 
 use orc_base::Time;
+use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_store::{Change, Consistency, Entry, Key, Precondition};
 use serde_json::{Value, json};
 
@@ -169,7 +170,11 @@ impl Planner<'_> {
         let user = self.options.user.as_ref();
         fields::applies_to(self.strategy.kind)
             && user.is_some_and(|user| {
-                user.node().is_none() && !user.extra.contains_key(crate::auth::decision::SESSION)
+                let is_restore = self.options.manager == WriteOptions::RESTORE_MANAGER
+                    && user.is_in_group(ADMIN_GROUP);
+                !is_restore
+                    && user.node().is_none()
+                    && !user.extra.contains_key(crate::auth::decision::SESSION)
             })
     }
 

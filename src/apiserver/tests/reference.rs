@@ -74,13 +74,21 @@ fn leaves(pointer: String, value: &Value, found: &mut Leaves) {
     }
 }
 
-fn spec_leaves(object: &Value) -> Leaves {
+fn content_leaves(object: &Value) -> Leaves {
     let mut found = Leaves::new();
-    leaves("/spec".to_owned(), &object["spec"], &mut found);
+    for (key, value) in object.as_object().unwrap() {
+        if !["apiVersion", "kind", "metadata", "status"].contains(&key.as_str()) {
+            leaves(format!("/{key}"), value, &mut found);
+        }
+    }
     found
 }
 
 fn mutate(seed: &Value, pointer: &str, value: &Value) -> Value {
+    try_mutate(seed, pointer, value).unwrap()
+}
+
+fn try_mutate(seed: &Value, pointer: &str, value: &Value) -> Option<Value> {
     let operation = match seed.pointer(pointer) {
         _ if value.is_null() => "remove",
         Some(_) => "replace",
@@ -90,8 +98,8 @@ fn mutate(seed: &Value, pointer: &str, value: &Value) -> Value {
         seed.clone(),
         json!({ "op": operation, "path": pointer, "value": value }),
     );
-    json_patch::patch(&mut sent, &[serde_json::from_value(patch).unwrap()]).unwrap();
-    sent
+    json_patch::patch(&mut sent, &[serde_json::from_value(patch).unwrap()]).ok()?;
+    Some(sent)
 }
 
 /// How orc's answer differs, one line for each field.
@@ -107,7 +115,8 @@ async fn compare(
         (Ok(_), None) => vec![format!("{kind} accepts {variant}")],
         (Err(status), Some(_)) => vec![format!("{kind} refuses {variant}: {}", status.message())],
         (Ok(stored), Some(changes)) => {
-            let (mut expected, actual) = (spec_leaves(sent), spec_leaves(&stored.into_value()));
+            let (mut expected, actual) =
+                (content_leaves(sent), content_leaves(&stored.into_value()));
             expected.extend(changes);
             let keys = expected
                 .keys()
@@ -122,21 +131,53 @@ async fn compare(
     }
 }
 
+async fn compare_update(
+    objects: &LocalObjects,
+    stored: &Object,
+    pointer: &str,
+    value: &Value,
+    is_immutable: bool,
+) -> Option<String> {
+    let kind = stored.kind();
+    let target = Target::for_object(kinds::by_kind(stored.api_version(), kind).unwrap(), stored);
+    let result = match try_mutate(&stored.clone().into_value(), pointer, value) {
+        Some(sent) => objects
+            .update(&target, Object::from_value(sent).unwrap(), &as_user(true))
+            .await
+            .map_err(|status| status.message().to_owned()),
+        None => Err("the stored object lacks this field".to_owned()),
+    };
+    match result {
+        Ok(_) => is_immutable.then(|| format!("{kind} updates {pointer}={value}")),
+        Err(error) => (!is_immutable).then(|| format!("{kind} keeps {pointer}={value}: {error}")),
+    }
+}
+
 #[tokio::test]
 async fn accepts_and_stores_what_kube_apiserver_does() {
     let read = |name| std::fs::read_to_string(format!("{DIRECTORY}/{name}")).unwrap();
     let (objects, mut seed, mut defaults, mut differences) =
         (cluster().await, Value::Null, Leaves::new(), Vec::new());
+    let mut existing = None;
     for line in read("answers.txt").lines() {
         if let Some(header) = line.strip_prefix("=== ") {
             (seed, defaults) = serde_json::from_str(header).unwrap();
             differences.extend(compare(&objects, &seed, "the seed", Some(defaults.clone())).await);
+            let other = cluster().await;
+            existing = create(&other, &seed, &as_user(false))
+                .await
+                .ok()
+                .map(|stored| (other, stored));
             continue;
         }
         let columns = Vec::from_iter(line.split('\t'));
         let pointer = columns[0];
         for [values, answer] in columns[1..].as_chunks().0 {
-            let changes = (*answer != "refused").then(|| {
+            let (is_immutable, answer) = (
+                answer.ends_with(" immutable"),
+                answer.trim_end_matches(" immutable"),
+            );
+            let changes = (answer != "refused").then(|| {
                 let (added, dropped): (Leaves, Vec<String>) =
                     serde_json::from_str(&answer.replace("\"@", &format!("\"{pointer}"))).unwrap();
                 Leaves::from_iter(
@@ -148,6 +189,10 @@ async fn accepts_and_stores_what_kube_apiserver_does() {
                 )
             });
             for value in serde_json::from_str::<Vec<Value>>(values).unwrap() {
+                if let Some((other, stored)) = existing.as_ref().filter(|_| changes.is_some()) {
+                    differences
+                        .extend(compare_update(other, stored, pointer, &value, is_immutable).await);
+                }
                 differences.extend(
                     compare(
                         &objects,
@@ -166,11 +211,9 @@ async fn accepts_and_stores_what_kube_apiserver_does() {
     {
         let (regex, count) = (regex::Regex::new(pattern).unwrap(), differences.len());
         differences.retain(|line| !regex.is_match(line));
-        assert_ne!(
-            differences.len(),
-            count,
-            "orc no longer differs in {pattern}"
-        );
+        if differences.len() == count {
+            differences.push(format!("unused pattern {pattern}"));
+        }
     }
     assert!(differences.is_empty(), "\n{}", differences.join("\n"));
 }

@@ -13,6 +13,7 @@ use orc_kube::kinds::{self, CRD, NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME
 use orc_kube::volume_keys::{INITIALIZED, NODE_LABEL};
 use orc_kube::{
     DeleteOptions, ListOptions, Object, Objects, Patch, Propagation, Reason, Scope, Target,
+    WriteOptions,
 };
 use orc_ui::out;
 use serde_json::{Value, json};
@@ -442,8 +443,15 @@ async fn create(api: &dyn Objects, object: Value) -> Result<()> {
     let is_definition = object["kind"] == CRD.kind;
     // Other namespaces depend on the cluster's own definition.
     if !(is_definition && exists(api, &target).await?) {
-        api.patch(&target, &Patch::Apply(object), &send::options(false, true))
-            .await?;
+        let (patch, mut options) = (Patch::Apply(object), send::options(false, true));
+        match api.patch(&target, &patch, &options).await {
+            Err(status) if status.reason() == Reason::Invalid => {
+                options.manager = WriteOptions::RESTORE_MANAGER.into();
+                api.patch(&target, &patch, &options).await?;
+                out::warning(&format!("restored as it was stored: {}", status.message()));
+            }
+            result => drop(result?),
+        }
     }
     let is_established = |definition: Object| {
         orc_kube::custom::has_condition(definition.get(&["status"]), "Established")

@@ -24,6 +24,7 @@ SCALARS: dict[str, list[Json]] = {
     "int64": [-1, 0, 1, 101, 1 << 33],
     "IntOrString": [-1, 0, 1, 70000, "", "a", "A b", "0%", "50%", "150%"],
     "Quantity": ["-1", "0", "0.5", "1024Mi", "x"],
+    "byte": ["", "YQ==", "a"],
     "Time": [],
 }
 # Generated values.
@@ -33,10 +34,10 @@ server = http.client.HTTPSConnection("127.0.0.1", 6443, context=ssl.create_defau
 schemas: dict[str, Json] = {}
 
 
-def call(path: str, body: Json = None) -> Json:
+def call(path: str, body: Json = None, method: str = "") -> Json:
     """Returns None if the server refuses the request."""
-    headers = {"Authorization": "Bearer test", "Content-Type": "application/json"}
-    server.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+    headers = {"Authorization": "Bearer test", "Content-Type": "application/json" + "-patch+json" * (method == "PATCH")}
+    server.request(method or ("POST" if body else "GET"), path, body and json.dumps(body), headers)
     response = server.getresponse()
     text = response.read()
     return json.loads(text) if response.status < 300 else None
@@ -101,6 +102,16 @@ def leaves(pointer: str, value: Json) -> Iterator[tuple[str, Json]]:
         yield pointer, "*" if VOLATILE.search(pointer) else value
 
 
+def content(fields: dict[str, Json]) -> dict[str, Json]:
+    return {key: value for key, value in fields.items() if key not in ("apiVersion", "kind", "metadata", "status")}
+
+
+def patch(pointer: str, value: Json) -> Json:
+    """For a list's item, `add` would insert."""
+    operation = "remove" if value is None else "replace" if pointer.split("/")[-1].isdigit() else "add"
+    return [{"op": operation, "path": pointer, "value": value}]
+
+
 def dump(value: Json) -> str:
     return json.dumps(value, separators=(",", ":"), sort_keys=True)
 
@@ -110,34 +121,43 @@ def record(seed: Json) -> None:
     seed = json.loads(json.dumps({"apiVersion": "v1", "metadata": {"name": "a"}, **seed}))
     base = "/api/v1" if seed["apiVersion"] == "v1" else f"/apis/{seed['apiVersion']}"
     resource = next(found for found in call(base)["resources"] if found["kind"] == seed["kind"])
-    url = f"{base}{'/namespaces/default' * resource['namespaced']}/{resource['name']}?dryRun=All"
+    url = f"{base}{'/namespaces/default' * resource['namespaced']}/{resource['name']}"
     definitions = call(f"/openapi/v3{base}")["components"]["schemas"]
     schemas.update(definitions)
     schema = next(found for name, found in definitions.items() if name.endswith("." + seed["kind"]))
 
     def changes(sent: Json) -> dict[str, Json] | None:
         """The leaves that the server added, changed or removed."""
-        stored = call(url, sent)
+        stored = call(f"{url}?dryRun=All", sent)
         if not stored:
             return None
-        before, after = (dict(leaves("/spec", found.get("spec"))) for found in (sent, stored))
+        before, after = (dict(leaves("", content(found))) for found in (sent, stored))
         return {key: after.get(key) for key in before | after if before.get(key) != after.get(key)}
 
     defaults = changes(seed)
     if defaults is None:
         sys.exit(f"the server refuses the seed {dump(seed)}")
     print("===", dump([seed, defaults]))
-    for pointer, tried in [(vary, values)] if values else variants("/spec", schema["properties"]["spec"], seed["spec"]):
-        if values or (re.search(vary, pointer) if vary else "/template/spec/" not in pointer):
-            answers: dict[str, list[Json]] = {}
-            for value in tried:
-                found = changes(mutate(seed, pointer, value))
-                answer = "refused"
-                if found is not None:
-                    added = {key: new for key, new in found.items() if (key, new) not in defaults.items()}
-                    answer = dump([added, sorted(defaults.keys() - found.keys())])
-                answers.setdefault(answer.replace(f'"{pointer}', '"@'), []).append(value)
-            print(pointer, *(f"{dump(group)}\t{answer}" for answer, group in answers.items()), sep="\t")
+    fields = [(vary, values)] if values else [
+        (pointer, tried)
+        for key, field in content(schema["properties"]).items()
+        for pointer, tried in variants(f"/{key}", field, seed.get(key))
+        if (re.search(vary, pointer) if vary else "/template/spec/" not in pointer)
+    ]
+    created = {pointer: [(value, changes(mutate(seed, pointer, value))) for value in tried] for pointer, tried in fields}
+    stored = f"{url}/{call(url, seed)['metadata']['name']}"
+    for pointer, results in created.items():
+        answers: dict[str, list[Json]] = {}
+        for value, found in results:
+            answer = "refused"
+            if found is not None:
+                added = {key: new for key, new in found.items() if (key, new) not in defaults.items()}
+                answer = dump([added, sorted(defaults.keys() - found.keys())])
+                if not call(f"{stored}?dryRun=All", patch(pointer, value), "PATCH"):
+                    answer += " immutable"
+            answers.setdefault(answer.replace(f'"{pointer}', '"@'), []).append(value)
+        print(pointer, *(f"{dump(group)}\t{answer}" for answer, group in answers.items()), sep="\t")
+    call(stored, {"gracePeriodSeconds": 0, "propagationPolicy": "Background"}, "DELETE")
 
 
 call("/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "default"}, "automountServiceAccountToken": False})

@@ -227,3 +227,45 @@
   - self.?z.hasValue()
   - isURL(self.s) && ip(self.s).family() == 4 && quantity(self.s).isInteger()
   - "!format.dns1123Label().validate(self.s).hasValue()"
+
+- {kind: ConfigMap, data: {k: v}}
+- {kind: Secret, data: {k: dg==}}
+- {kind: Secret, type: kubernetes.io/tls, immutable: true, data: {tls.crt: dg==, tls.key: dg==}}
+- {kind: ServiceAccount, imagePullSecrets: [{name: s}]}
+- {kind: Endpoints, subsets: [{addresses: [{ip: 10.0.0.2}], ports: [{port: 80}]}]}
+- {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, endpoints: [{addresses: [10.0.0.2], hints: {forZones: [{name: z}]}}], ports: [{port: 80}]}
+- {apiVersion: networking.k8s.io/v1, kind: IngressClass, spec: {controller: x.io/c, parameters: {kind: K, name: p}}}
+- {kind: LimitRange, spec: {limits: [{type: Container, min: {cpu: 100m}, max: {cpu: "2"}}]}}
+- {kind: ResourceQuota, spec: {hard: {pods: "9"}, scopeSelector: {matchExpressions: [{scopeName: PriorityClass, operator: In, values: [p]}]}}}
+- kind: PersistentVolume
+  spec:
+    accessModes: [ReadWriteOnce]
+    capacity: {storage: 1Gi}
+    local: {path: /v}
+    nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: k, operator: Exists}]}]}}
+- kind: PersistentVolume
+  metadata: {name: b}
+  vary: /csi
+  spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, csi: {driver: d, volumeHandle: h, nodeStageSecretRef: {name: s, namespace: s}}}
+- {apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: p, allowedTopologies: [{matchLabelExpressions: [{key: k, values: [v]}]}]}
+- {apiVersion: storage.k8s.io/v1, kind: CSIDriver, spec: {tokenRequests: [{audience: s}]}}
+- {apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, value: 5}
+- {apiVersion: node.k8s.io/v1, kind: RuntimeClass, handler: h, overhead: {podFixed: {cpu: "1"}}, scheduling: {nodeSelector: {k: v}}}
+- {apiVersion: &rbac rbac.authorization.k8s.io/v1, kind: Role, rules: [{apiGroups: [g], resources: [r], verbs: [get]}]}
+- {apiVersion: *rbac, kind: ClusterRole, rules: [{nonResourceURLs: [/u], verbs: [get]}], aggregationRule: {clusterRoleSelectors: [{matchLabels: {k: v}}]}}
+- {apiVersion: *rbac, kind: RoleBinding, roleRef: {kind: Role, name: r}, subjects: [{kind: User, name: u}]}
+- {apiVersion: *rbac, kind: ClusterRoleBinding, roleRef: {kind: ClusterRole, name: r}, subjects: [{kind: ServiceAccount, name: s, namespace: s}]}
+- apiVersion: &admission admissionregistration.k8s.io/v1
+  kind: ValidatingWebhookConfiguration
+  webhooks:
+  - name: w.x.io
+    admissionReviewVersions: [v1]
+    sideEffects: None
+    clientConfig: {service: {name: s, namespace: s}}
+    matchConditions: [{name: m, expression: "true"}]
+    rules: &rules [{apiGroups: [g], apiVersions: [v1], resources: [r], operations: [CREATE]}]
+- {apiVersion: *admission, kind: MutatingWebhookConfiguration, webhooks: [{name: w.x.io, admissionReviewVersions: [v1], sideEffects: None, clientConfig: {url: "https://w.test"}}]}
+- apiVersion: *admission
+  kind: ValidatingAdmissionPolicy
+  spec: {matchConstraints: {resourceRules: *rules}, paramKind: {apiVersion: v1, kind: ConfigMap}, validations: [{expression: "true"}]}
+- {apiVersion: *admission, kind: ValidatingAdmissionPolicyBinding, spec: {policyName: p, validationActions: [Deny], paramRef: {name: p, parameterNotFoundAction: Deny}}}

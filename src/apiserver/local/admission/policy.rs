@@ -318,12 +318,19 @@ impl Plugin for CelValidation {
     }
 
     async fn validate(&self, request: &Request<'_>, object: &Object) -> Result<()> {
-        let mut causes = Causes::default();
-        cel::run(|scope| {
-            for field in ["spec", "webhooks"] {
-                compile_all(scope, object.get(&[field]), &Path::new(field), &mut causes);
-            }
-        })?;
+        let errors = |object: &Object| {
+            let mut causes = Causes::default();
+            cel::run(|scope| {
+                for field in ["spec", "webhooks"] {
+                    compile_all(scope, object.get(&[field]), &Path::new(field), &mut causes);
+                }
+            })
+            .map(|()| causes)
+        };
+        let mut causes = errors(object)?;
+        if let Some(old) = request.old.filter(|_| !causes.is_empty()) {
+            causes.remove_known(&errors(old)?);
+        }
         Status::check(request.kind, object.name(), causes)
     }
 }
@@ -337,11 +344,12 @@ fn compile_all(scope: &Scope, value: &Value, path: &Path, causes: &mut Causes) {
             name.as_str(),
             "expression" | "messageExpression" | "valueExpression"
         );
-        match value
-            .as_str()
-            .filter(|_| is_expression)
-            .map(|source| scope.uses(source, "authorizer"))
-        {
+        match value.as_str().filter(|_| is_expression).map(|source| {
+            if scope.uses(source, "authorizer")? {
+                return Ok(true);
+            }
+            cel::check_admission(source).map(|()| false)
+        }) {
             Some(Err(detail)) => causes.invalid(
                 &path.child(name),
                 value.clone(),
