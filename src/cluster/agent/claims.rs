@@ -27,6 +27,9 @@ use crate::volume::record::RESTORED;
 
 /// How long to wait after a failed watch or deletion.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// A new local claim is bound just after its first pod is scheduled, which is not worth a warning.
+const BINDING_TIMEOUT: Duration = Duration::from_secs(5);
+const BINDING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reads the claim of a pod's volume, and the PersistentVolume that is bound to it.
 pub(super) async fn read(
@@ -36,7 +39,14 @@ pub(super) async fn read(
 ) -> Result<(PersistentVolumeClaim, Object)> {
     let name = claims::claim_name(&desired.pod, source).unwrap_or_default();
     let target = Target::new(&PERSISTENT_VOLUME_CLAIM, desired.pod.namespace(), &name);
-    let claim: PersistentVolumeClaim = deps.objects.get(&target, "").await?.to()?;
+    let deadline = Instant::now() + BINDING_TIMEOUT;
+    let claim = loop {
+        let claim: PersistentVolumeClaim = deps.objects.get(&target, "").await?.to()?;
+        if claims::volume_name(&claim).is_some() || Instant::now() >= deadline {
+            break claim;
+        }
+        tokio::time::sleep(BINDING_POLL_INTERVAL).await;
+    };
     if !claims::may_use(&desired.pod, source, &claim) {
         return Err(Error::conflict(format!(
             "persistentvolumeclaim {name:?} was not created for this pod"

@@ -206,7 +206,10 @@ impl PodState {
         {
             let previous = reported_probe_state(&desired, &attempt.id)
                 .filter(|_| !is_restarted && !container.is_compose);
-            let probes = ProbeState::new(&container.spec, since, previous, now);
+            let mut probes = ProbeState::new(&container.spec, since, previous, now);
+            if desired.is_task() {
+                probes.delay_first_failure(&container.spec);
+            }
             self.transient.probes.insert(attempt.id.clone(), probes);
         }
         if !attempt.is_running() {

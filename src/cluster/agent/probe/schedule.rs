@@ -104,6 +104,16 @@ impl ProbeState {
         }
     }
 
+    /// Docker runs the first health check after one interval, so a task's earlier failures do not count.
+    pub(crate) fn delay_first_failure(&mut self, container: &Container) {
+        let period = container
+            .startup_probe
+            .as_ref()
+            .and_then(|probe| probe.period_seconds);
+        let schedule = &mut self.schedules[ProbeKind::Startup as usize];
+        schedule.next_counted = schedule.next_counted.plus(seconds(period, 10));
+    }
+
     /// When to run this probe next. `None` if it is undefined or does not currently apply.
     pub(crate) fn next(&self, kind: ProbeKind, container: &Container) -> Option<Time> {
         kind.probe(container)?;
@@ -247,6 +257,24 @@ mod tests {
             }
         }
         log
+    }
+
+    #[test]
+    fn a_task_has_one_interval_for_each_retry() {
+        let container = Container {
+            startup_probe: Some(probe(5, 3)),
+            ..Container::default()
+        };
+        let (mut probes, mut last) = (
+            ProbeState::new(&container, Time::EPOCH, None, Time::EPOCH),
+            Time::EPOCH,
+        );
+        probes.delay_first_failure(&container);
+        while let Some(at) = probes.next(ProbeKind::Startup, &container) {
+            probes.record(ProbeKind::Startup, &container, false, at, at);
+            last = at;
+        }
+        assert_eq!(last.secs(), 15);
     }
 
     #[test]
