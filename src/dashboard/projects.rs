@@ -14,7 +14,7 @@ use orc_docker::Client;
 use orc_docker::storage::Storage as _;
 use orc_project::connection::Connection;
 use orc_project::deploy::options::RunOptions;
-use orc_project::deploy::rollback;
+use orc_project::deploy::{revisions, rollback};
 use orc_project::target::select;
 use orc_ui::progress::Mode;
 use serde::Deserialize;
@@ -27,8 +27,15 @@ const MAX_OPERATIONS: usize = 16;
 #[derive(Deserialize)]
 #[serde(tag = "verb", rename_all = "camelCase")]
 pub(crate) enum Operation {
-    Scale { service: String, replicas: u64 },
-    Rollback { revision: u64 },
+    Scale {
+        service: String,
+        replicas: u64,
+    },
+    Rollback {
+        revision: u64,
+    },
+    /// Deploys the last revision again.
+    Start,
 }
 
 type Job = (String, Operation, oneshot::Sender<Result<()>>);
@@ -68,6 +75,12 @@ impl Queue {
                 match operation {
                     Operation::Scale { service, replicas } => {
                         rollback::scale(&work, &service, replicas).await
+                    }
+                    Operation::Start => {
+                        let last = revisions::read(&work).await?.revisions.pop();
+                        rollback::roll_back(&work, last.map(|last| last.number), Up::default())
+                            .await
+                            .map(drop)
                     }
                     Operation::Rollback { revision } => {
                         rollback::roll_back(&work, Some(revision), Up::default())

@@ -88,6 +88,19 @@ pub struct NodeSample {
     pub host: Sample,
     /// Running containers, by ID.
     pub containers: BTreeMap<String, Sample>,
+    /// In bytes, for the running containers that have one.
+    #[serde(default, rename = "memoryLimits")]
+    pub memory_limits: BTreeMap<String, u64>,
+    /// The file system of the data root.
+    #[serde(default)]
+    pub disk: Option<DiskSpace>,
+}
+
+/// In bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskSpace {
+    pub size: u64,
+    pub available: u64,
 }
 
 /// The resources used by one project and namespace on one node.

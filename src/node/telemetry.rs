@@ -17,7 +17,7 @@ use orc_host::network::trace::{
 };
 use orc_host::stream::Stream;
 use orc_host::telemetry::{
-    LogEvent, LogQuery, NodeSample, Report, Sample, TailUpdate, Telemetry, Usage,
+    DiskSpace, LogEvent, LogQuery, NodeSample, Report, Sample, TailUpdate, Telemetry, Usage,
 };
 use orc_kube::kinds::{NETWORK_POLICY, POD};
 use orc_kube::{Object, Target, selector};
@@ -184,7 +184,12 @@ impl Telemetry for DaemonTelemetry {
     }
 
     async fn resources(&self, local: bool) -> Result<Report<NodeSample>> {
+        let disk = rustix::fs::statvfs(self.engine.dirs().data()).ok();
         let own = NodeSample {
+            disk: disk.map(|disk| DiskSpace {
+                size: disk.f_blocks * disk.f_frsize,
+                available: disk.f_bavail * disk.f_frsize,
+            }),
             node: self.node.clone(),
             ..self.meter.latest().await?
         };

@@ -140,6 +140,9 @@ impl State {
             let series = self.series.entry(reading.origin.id.clone()).or_default();
             (reading.origin.id.clone(), series.add(reading))
         });
+        let limits = container_stats
+            .iter()
+            .map(|reading| (reading.origin.id.clone(), reading.stats.memory_limit_bytes));
         self.latest = NodeSample {
             node: String::new(),
             cpus: machine.cpus,
@@ -152,6 +155,10 @@ impl State {
                 ..Sample::default()
             },
             containers: containers.collect(),
+            memory_limits: limits
+                .filter(|(_, limit)| (1..machine.memory_bytes).contains(limit))
+                .collect(),
+            disk: None,
         };
         self.series.retain(|_, series| series.expire(now));
         self.last_sampled = Some(Instant::now());

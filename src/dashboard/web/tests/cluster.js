@@ -59,7 +59,8 @@ test("a pod that is not ready does not count as running", async () => {
   };
   const spec = JSON.stringify({ spec: { containers: [container], terminationGracePeriodSeconds: 0 } });
   onManager(`kubectl run deaf --image=example/busybox:1 --overrides='${spec}'`);
-  await page.goto(`${ui.origin}/pods/default/deaf`);
+  await page.goto(`${ui.origin}/resources/pods/default/deaf`);
+  await link(page, "Logs, metrics and terminal").click();
   await shows(page, /^Not ready$/);
   onManager("kubectl delete pod deaf");
 });
@@ -71,6 +72,7 @@ test("a stack has its graph, scales, and rolls back", async () => {
   assert.equal(await link(page, "8080").getAttribute("href"), "http://n1:8080/");
   await act(page, "Scale", "api", 3);
   await shows(link(page, "api: Running"), "3/3 ready");
+  await shows(region(page, "Routes"), "http://shop.localhost/");
   await look(page, "stack");
   onManager("orc service update -d --env-add RELEASE=two shop_web");
   await page.goto(`${ui.origin}/namespaces/shop?tab=revisions&service=web`);

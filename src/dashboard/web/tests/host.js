@@ -32,6 +32,7 @@ test("failures come first, with their reasons", async () => {
   await shows(problems, "Exited with code 3");
   await shows(problems, "Is unhealthy: last probe: disk is full");
   await shows(region(page, "Projects"), / [KM]iB$/);
+  await shows(region(page, "Host"), /iB free of/);
   await look(page, "overview");
   await link(page, "sick").click();
   await link(page, "Why").click();
@@ -47,6 +48,7 @@ test("a project has its graph and port links, and scales", async () => {
   assert.equal(await page.locator("path.depends").count(), 3);
   assert.equal(await page.locator("path.member").count(), 5);
   assert.equal(await link(page, "8080").getAttribute("href"), "http://localhost:8080/");
+  await shows(region(page, "Routes"), "http://shop.localhost/");
   await look(page, "project");
   const first = sh("orc inspect -f '{{.Id}}' shop-api-1");
   await act(page, "Scale", "api", 3);
@@ -73,6 +75,11 @@ test("a refused port needs attention, and an idle service is not stopped", async
   await page.goto(`${ui.origin}/projects/blog`);
   await shows(region(page, "Services"), "Idle");
   await shows(region(page, "Containers"), "Idle");
+  sh("orc compose -p blog down");
+  await shows(page, "This project has no containers");
+  await page.getByRole("button", { name: "Start project blog" }).click();
+  await shows(page, "Start project blog: done");
+  await link(page, "wrong: Running").waitFor();
   sh("orc compose -p blog down");
   await page.goto(`${ui.origin}/projects/shop`);
 });
@@ -143,7 +150,10 @@ test("configuration hides secret values, and metrics are charted", async () => {
   await shows(page, "DB_PASSWORD=<hidden>");
   await look(page, "container-configuration");
   await link(page, "Metrics").click();
-  await shows(page.getByRole("figure").filter({ hasText: "Memory" }).locator("figcaption"), /[1-9].* [KM]iB/);
+  await shows(
+    page.getByRole("figure").filter({ hasText: "Memory" }).locator("figcaption"),
+    /[1-9].* [KM]iB \/ 64(\.0)? MiB/,
+  );
   await look(page, "metrics");
 });
 

@@ -24,6 +24,7 @@ services:
     <<: *service
     command: sleep 1d
     environment: { DB_PASSWORD: hunter2 }
+    mem_limit: 64m
     volumes: ["data:/data"]
     networks: [back]
 networks: { front: {}, back: {} }

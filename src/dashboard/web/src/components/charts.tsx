@@ -7,6 +7,7 @@ import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 
 import { get } from "../data/api";
+import { store } from "../data/store";
 import type { Sample } from "../data/types";
 import * as format from "../format";
 import { useAbortable, useLoad } from "../hooks";
@@ -51,7 +52,7 @@ function Chart({ metric, samples }: { metric: Metric; samples: Sample[] }): VNod
     const series = Object.keys(metric.series).map((label, index) => ({
       label,
       stroke: COLORS[index],
-      fill: `${COLORS[index]}22`,
+      fill: label === "Limit" ? undefined : `${COLORS[index]}22`,
       width: 2,
       value: (_: uPlot, value: number | null) => (value === null ? "–" : metric.text(value)),
     }));
@@ -107,6 +108,9 @@ export function Charts({ container, node }: { container: string; node: string })
   const loaded = useLoad(container, () => get<Sample[]>(`docker/orc/v1/resources/${container}`, { node }), {
     everyMs: 5000,
   });
+  const limit = store.nodeSamples.get(node)?.memoryLimits?.[container];
+  const withLimit = (metric: Metric): Metric =>
+    limit && metric.title === "Memory" ? { ...metric, series: { ...metric.series, Limit: () => limit } } : metric;
   return (
     <Await loaded={loaded}>
       {(samples) =>
@@ -115,7 +119,7 @@ export function Charts({ container, node }: { container: string; node: string })
         ) : (
           <div class="grid charts">
             {METRICS.map((metric) => (
-              <Chart metric={metric} samples={samples} />
+              <Chart key={`${metric.title}/${limit}`} metric={withLimit(metric)} samples={samples} />
             ))}
           </div>
         )

@@ -166,6 +166,14 @@ export function MachineSummary({ machine: { name, status, sample } }: { machine:
             max={sample.memory}
             text={`${format.bytes(sample.host.memory)} of ${format.bytes(sample.memory)}`}
           />
+          {sample.disk && (
+            <Meter
+              label="Disk"
+              value={sample.disk.size - sample.disk.available}
+              max={sample.disk.size}
+              text={`${format.bytes(sample.disk.available)} free of ${format.bytes(sample.disk.size)}`}
+            />
+          )}
         </>
       ) : (
         <p class="muted">{status.reason ?? "No metrics yet."}</p>

@@ -41,6 +41,7 @@ export interface Diagnosis {
 }
 
 export interface Route {
+  cluster: boolean;
   name: string;
   urls: string[];
   ready: number;
@@ -202,6 +203,9 @@ export interface NodeSample {
   memory: number;
   host: Sample;
   containers: Record<string, Sample>;
+  /** An older node lacks these. */
+  memoryLimits?: Record<string, number>;
+  disk?: { size: number; available: number } | null;
 }
 
 export interface Membership {

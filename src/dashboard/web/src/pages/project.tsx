@@ -8,8 +8,10 @@ import { Graph } from "../components/graph";
 import { Logs } from "../components/logs";
 import { Revisions } from "../components/revisions";
 import { ContainerActions, InstanceTable, ServiceTable } from "../components/tables";
-import { instancesOf, type Project } from "../data/model";
-import { useParameter } from "../hooks";
+import { get } from "../data/api";
+import { instancesOf, path, type Project } from "../data/model";
+import { useLoad, useParameter } from "../hooks";
+import { ProjectRoutes } from "./routes";
 
 function Services({ project }: { project: Project }): VNode {
   const [service, setService] = useParameter("service");
@@ -33,6 +35,7 @@ function Services({ project }: { project: Project }): VNode {
           <ServiceTable services={services.filter((one) => !service || one.name === service)} />
         </Section>
       )}
+      {!service && <ProjectRoutes project={project} />}
       <Section title={service ? `${noun} of ${service}` : noun} aside={filters}>
         <InstanceTable instances={instances} />
       </Section>
@@ -40,12 +43,21 @@ function Services({ project }: { project: Project }): VNode {
   );
 }
 
+/** A project's revisions outlive its containers. */
+function StartAgain({ name }: { name: string }): VNode | null {
+  const revisions = useLoad(name, () => get<unknown[]>("revisions", { project: name }));
+  if (!revisions.data?.length) return null;
+  return <Action verb="Start" subject={`project ${name}`} action={{ on: "project", name, verb: "start" }} />;
+}
+
 export function ProjectPage({ project, name }: { project?: Project; name: string }): VNode {
   const above: [string, string] = ["Overview", "/"];
   if (!project) {
     return (
       <>
-        <Heading title={name} above={above} />
+        <Heading title={name} above={above}>
+          {location.pathname === path("projects", name) && <StartAgain name={name} />}
+        </Heading>
         <Empty>This project has no containers or workloads. They appear here as soon as they are created.</Empty>
       </>
     );

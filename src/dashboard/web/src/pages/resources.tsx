@@ -28,6 +28,7 @@ interface KubeTable {
 }
 
 const REFRESH_MS = 1000;
+const WORKLOADS = ["daemonsets.apps", "deployments.apps", "jobs.batch", "statefulsets.apps"];
 
 async function discover(): Promise<Kind[]> {
   type Resource = { name: string; kind: string; namespaced: boolean; verbs: string[] };
@@ -141,7 +142,12 @@ export function Resources({ id, rest }: { id: string; rest: string[] }): VNode {
   if (name !== undefined) {
     return (
       <>
-        <Heading title={rest.join("/")} above={[kind?.kind ?? id, path("resources", id)]} />
+        <Heading title={rest.join("/")} above={[kind?.kind ?? id, path("resources", id)]}>
+          {id === "pods" && <a href={path("pods", ...rest)}>Logs, metrics and terminal</a>}
+          {WORKLOADS.includes(id) && (
+            <a href={`${path("namespaces", ...rest.slice(0, 1))}?service=${encodeURIComponent(name)}`}>Pods</a>
+          )}
+        </Heading>
         <Await loaded={kinds}>
           {() =>
             kind ? (

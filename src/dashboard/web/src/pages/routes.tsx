@@ -2,9 +2,11 @@
 
 import type { VNode } from "preact";
 
-import { Await, Badge, Failure, Heading, Table } from "../components/basics";
+import { Await, Badge, Failure, Heading, Section, Table } from "../components/basics";
 import { get } from "../data/api";
+import type { Project } from "../data/model";
 import { routeProblems } from "../data/status";
+import { store } from "../data/store";
 import type { Route } from "../data/types";
 import { useLoad } from "../hooks";
 
@@ -38,6 +40,26 @@ function State({ route }: { route: Route }): VNode {
         <div class="muted">{line}</div>
       ))}
     </>
+  );
+}
+
+export function ProjectRoutes({ project }: { project: Project }): VNode | null {
+  const routes = store.routes.filter(
+    (one) => one.cluster === project.isCluster && one.name.split("/").at(-2) === project.name,
+  );
+  if (routes.length === 0) return null;
+  return (
+    <Section title="Routes">
+      <Table
+        rows={routes}
+        id={(one) => one.name}
+        empty="No routes."
+        columns={[
+          ["URLs", (one) => one.urls.map((url) => <Url url={url} />)],
+          ["State", (one) => <State route={one} />],
+        ]}
+      />
+    </Section>
   );
 }
 
