@@ -6,7 +6,7 @@ use orc_client::exit::{OK, Outcome};
 use orc_host::ingress::{Ingress as _, RouteStatus};
 use orc_project::routes;
 use orc_ui::format::{Format, Row};
-use orc_ui::out;
+use orc_ui::{out, terminal};
 
 use crate::format_flags::FormatFlags;
 use crate::session::Session;
@@ -20,10 +20,11 @@ const COLUMNS: [(&str, &str); 7] = [
     ("P95", "P95"),
     ("STATUS", "Status"),
 ];
+const TRAFFIC_COLUMNS: std::ops::Range<usize> = 3..6;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Routes {
-    /// List routes with their traffic in the last minute
+    /// List routes with their traffic in the last minute, if the terminal has room for it
     #[command(visible_alias = "list")]
     Ls {
         #[command(flatten)]
@@ -45,6 +46,7 @@ impl Routes {
                 let format = format.parse()?;
                 out::warnings(&report.warnings);
                 let is_table = matches!(format, Format::Table);
+                let is_narrow = is_terminal_too_narrow(&report.routes);
                 let mut rows = Vec::new();
                 for mut route in report.routes {
                     // A worker serves the cluster's routes, but cannot list their tasks.
@@ -57,7 +59,11 @@ impl Routes {
                     }
                     rows.push(row(route, is_table));
                 }
-                format.print(&COLUMNS, &rows)?;
+                let mut columns = COLUMNS.to_vec();
+                if is_table && is_narrow {
+                    columns.drain(TRAFFIC_COLUMNS);
+                }
+                format.print(&columns, &rows)?;
             }
             Self::Ca if report.ca_certificates.is_empty() => {
                 return Err(Error::not_found(
@@ -73,6 +79,16 @@ impl Routes {
         }
         Ok(OK)
     }
+}
+
+fn is_terminal_too_narrow(routes: &[RouteStatus]) -> bool {
+    /// The gaps and the columns after the URLs.
+    const FIXED_WIDTH: usize = 52;
+    let width = |cell: fn(&RouteStatus) -> usize| routes.iter().map(cell).max().unwrap_or(0);
+    let needed =
+        width(|route| route.name.len()) + width(|route| route.urls.join(", ").len()) + FIXED_WIDTH;
+    terminal::stdout_is_terminal()
+        && terminal::size().is_some_and(|size| usize::from(size.columns) < needed)
 }
 
 fn row(route: RouteStatus, is_table: bool) -> Row {

@@ -58,7 +58,7 @@ pub struct OperationEvent {
 pub enum Phase {
     /// The step has started.
     Started,
-    /// The step is waiting, with the reason: `db: healthy (probe 3 of 10: connection refused)`.
+    /// The step is waiting, with the reason: `db: not healthy yet (probe 3 of 10: connection refused)`.
     Waiting(String),
     /// Progress of an image layer.
     Progress(Progress),
@@ -358,7 +358,7 @@ impl<'a> Step<'a> {
     fn emit(&self, text: &str, phase: Phase) {
         self.context.observer.event(OperationEvent {
             id: self.operation.id,
-            subject: self.operation.action.subject(),
+            subject: self.operation.action.progress_subject(),
             text: text.to_owned(),
             phase,
         });

@@ -49,6 +49,8 @@ const SPINNER_FRAME_MS: u128 = 100;
 const MIN_RATE_SECONDS: f64 = 0.5;
 /// In characters.
 const BAR_WIDTH: u64 = 20;
+/// A longer status of a running operation gets its own line, so that 80 columns do not cut it off.
+const MAX_INLINE_STATUS: usize = 32;
 
 impl Line {
     pub(crate) fn new(subject: &str, start: Instant) -> Self {
@@ -117,14 +119,16 @@ impl Line {
                 Some(YELLOW),
             ),
         };
+        let is_long = self.result.is_none() && self.text.chars().count() > MAX_INLINE_STATUS;
         let head = format!(
             " {symbol} {:width$}  {:<12} {:>5.1}s",
             self.subject,
-            self.text,
+            if is_long { "Waiting" } else { &self.text },
             elapsed.as_secs_f64()
         );
         let color = color.filter(|_| style.colored);
         let mut lines = vec![(head, color)];
+        lines.extend(is_long.then(|| (format!("   {}", self.text), None)));
         if self.result.is_none() {
             lines.extend(self.layers.values().map(|layer| (layer.render(now), None)));
             lines.extend(self.build_lines(now).map(|line| (line, None)));
@@ -262,6 +266,14 @@ mod tests {
             header: "up".into(),
             colored: false,
         }
+    }
+
+    #[test]
+    fn a_long_status_gets_its_own_line() {
+        let (start, mut lines) = lines(1);
+        let reason = "web: not healthy yet (probe 2 of 40: connection refused)";
+        lines[0].apply(event(1, "Waiting", Phase::Waiting(reason.into())), start);
+        assert_eq!(lines[0].render(&style(), 20, start)[1].0.trim(), reason);
     }
 
     #[test]

@@ -492,7 +492,7 @@ fn unhealthy_dependency_shows_probe_and_log_tail() {
     assert_eq!(output.code, 1, "{output}");
     assert!(
         output.stderr.lines().any(|line| {
-            line.starts_with(" Container why-db-1 Waiting: db: healthy (probe ")
+            line.starts_with(" Container why-db-1 Waiting: db: not healthy yet (probe ")
                 && line.ends_with(" of 20: connection refused)")
         }),
         "{output}"

@@ -52,8 +52,8 @@ fn start_first_update_keeps_container_names() {
         let found = lines.iter().position(|line| line.ends_with(suffix));
         found.unwrap_or_else(|| panic!("no line ends with {suffix}: {output}"))
     };
-    assert!(position("_demo-web-1 Ready") < position("Container demo-web-1 Stopping"));
-    assert!(position(" demo-web-1 Renamed") < position(" demo-web-2 Creating"));
+    assert!(position(" demo-web-1 (new) Ready") < position("Container demo-web-1 Stopping"));
+    assert!(position(" demo-web-1 Recreated") < position(" demo-web-2 Creating"));
     let containers = running(&lab, &directory);
     assert_eq!(containers.len(), 2, "{containers:?}");
     for (number, line) in containers.iter().enumerate() {

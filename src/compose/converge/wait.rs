@@ -71,7 +71,7 @@ pub(crate) struct WaitRequest<'a> {
 }
 
 /// Waits until all containers reach the condition. Calls `on_progress` whenever the status text changes, for
-/// example `db: healthy (probe 3 of 10: connection refused)`.
+/// example `db: not healthy yet (probe 3 of 10: connection refused)`.
 pub(crate) async fn wait(
     host: &dyn Host,
     events: &ContainerEvents,
@@ -81,14 +81,14 @@ pub(crate) async fn wait(
     let deadline = request.timeout.map(|timeout| Instant::now() + timeout);
     let condition = request.condition;
     for name in request.containers {
-        let label = match request.containers.len() {
-            1 => request.service,
-            _ => name,
-        };
         let mut receiver = events.0.subscribe();
         let mut last = String::new();
         loop {
             let container = host.inspect_container(name).await?;
+            let label = match request.containers.len() {
+                1 => request.service,
+                _ => &container.name,
+            };
             let state = match wait_status(&container, condition) {
                 WaitStatus::Reached => break,
                 WaitStatus::Failed(error) => {
@@ -96,7 +96,10 @@ pub(crate) async fn wait(
                 }
                 WaitStatus::Pending(state, detail) => {
                     if detail != last {
-                        on_progress(format!("{label}: {} ({detail})", condition.as_str()));
+                        on_progress(format!(
+                            "{label}: not {} yet ({detail})",
+                            condition.as_str()
+                        ));
                         last = detail;
                     }
                     state
@@ -144,7 +147,7 @@ pub(crate) async fn wait_stable(
                 if since.elapsed() >= min_ready {
                     return Ok(());
                 }
-                format!("{name}: ready for {}", format_duration(min_ready))
+                format!("must stay ready for {}", format_duration(min_ready))
             }
             WaitStatus::Pending(_, detail) => match &container.state {
                 State::Restarting { exit } => {
@@ -153,7 +156,7 @@ pub(crate) async fn wait_stable(
                 }
                 _ => {
                     ready_since = None;
-                    format!("{name}: ready ({detail})")
+                    format!("not ready yet ({detail})")
                 }
             },
         };

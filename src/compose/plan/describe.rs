@@ -12,7 +12,7 @@ use crate::provider::metadata::Verb;
 const MAX_COMMAND_CHARS: usize = 60;
 
 impl Action {
-    /// The object of the step as progress output shows it, such as `Container demo-web-1`.
+    /// The object of the step, such as `Container demo-web-1`.
     pub fn subject(&self) -> String {
         match self {
             Self::Cluster(action) => action.subject(),
@@ -40,6 +40,17 @@ impl Action {
             Self::SetRoutes { project, .. } => format!("Routes {project}"),
             Self::Pause { .. } => "Pause".into(),
             Self::Wait { containers, .. } => format!("Container {}", containers.join(", ")),
+        }
+    }
+
+    /// Like [`Self::subject`], but a replacement container does not show its temporary name.
+    pub(crate) fn progress_subject(&self) -> String {
+        let subject = self.subject();
+        match subject.strip_prefix("Container ") {
+            Some(name) if final_name(name) != name => {
+                format!("Container {} (new)", final_name(name))
+            }
+            _ => subject,
         }
     }
 
@@ -95,7 +106,7 @@ impl Action {
             Self::StopContainer { .. } => ("Stopping", "Stopped"),
             Self::RestartContainer { .. } => ("Restarting", "Started"),
             Self::KillContainer { .. } => ("Killing", "Killed"),
-            Self::RenameContainer { .. } => ("Renaming", "Renamed"),
+            Self::RenameContainer { .. } => ("Recreating", "Recreated"),
             Self::SetRoutes { changes, .. } if changes.values().all(Option::is_none) => {
                 ("Removing", "Removed")
             }

@@ -59,13 +59,16 @@ async fn health_wait_reports_probe_count_and_output() {
     let plan = plan_of(&host, &project, &up()).await.unwrap();
     let messages = MessageRecorder::default();
     let scenario = async {
-        wait_until(async || messages.contains("db: healthy (no probe yet)")).await;
+        wait_until(async || messages.contains("db: not healthy yet (no probe yet)")).await;
         host.fail_probe("demo-db-1", "\n connection refused \nmore\n")
             .unwrap();
-        wait_until(async || messages.contains("db: healthy (probe 1 of 10: connection refused)"))
-            .await;
+        wait_until(async || {
+            messages.contains("db: not healthy yet (probe 1 of 10: connection refused)")
+        })
+        .await;
         host.fail_probe("demo-db-1", "").unwrap();
-        wait_until(async || messages.contains("db: healthy (probe 2 of 10: exit code 1)")).await;
+        wait_until(async || messages.contains("db: not healthy yet (probe 2 of 10: exit code 1)"))
+            .await;
         host.set_health("demo-db-1", HealthStatus::Healthy).unwrap();
     };
     let (result, ()) = tokio::join!(converge(&plan, &host, &messages), scenario);
@@ -80,8 +83,10 @@ async fn health_wait_names_each_replica() {
     let messages = MessageRecorder::default();
     let scenario = async {
         for name in ["demo-db-1", "demo-db-2"] {
-            wait_until(async || messages.contains(&format!("{name}: healthy (no probe yet)")))
-                .await;
+            wait_until(async || {
+                messages.contains(&format!("{name}: not healthy yet (no probe yet)"))
+            })
+            .await;
             host.set_health(name, HealthStatus::Healthy).unwrap();
         }
     };
@@ -96,10 +101,12 @@ async fn unhealthy_dependency_reports_probe_and_log_tail() {
     let plan = plan_of(&host, &project, &up()).await.unwrap();
     let messages = MessageRecorder::default();
     let scenario = async {
-        wait_until(async || messages.contains("db: healthy (no probe yet)")).await;
+        wait_until(async || messages.contains("db: not healthy yet (no probe yet)")).await;
         host.fail_probe("demo-db-1", "connection refused").unwrap();
-        wait_until(async || messages.contains("db: healthy (probe 1 of 10: connection refused)"))
-            .await;
+        wait_until(async || {
+            messages.contains("db: not healthy yet (probe 1 of 10: connection refused)")
+        })
+        .await;
         host.set_health("demo-db-1", HealthStatus::Unhealthy)
             .unwrap();
     };
