@@ -368,6 +368,11 @@ fn images_are_pinned_pushed_and_the_project_published() {
         !text.stderr.contains("PORT"),
         "an uninterpolated variable should not be reported: {text}"
     );
+    lab.sh(
+        &project,
+        &format!("echo y | orc compose publish {name} | grep @sha256:"),
+    )
+    .ok();
     let published = lab
         .sh(
             &project,

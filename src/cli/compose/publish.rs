@@ -103,7 +103,7 @@ impl Publish {
         Ok(OK)
     }
 
-    /// Prompts if there is sensitive content. Fails if stdin is not a terminal.
+    /// Prompts if there is sensitive content. A script that does not confirm gets an error.
     async fn confirm(&self, warnings: &[String]) -> Result<bool> {
         if warnings.is_empty() || self.yes {
             return Ok(true);
@@ -112,16 +112,16 @@ impl Publish {
             .iter()
             .map(|concern| format!("\n  {}", escape::line(concern)))
             .collect();
-        if !terminal::stdin_is_terminal() {
-            return Err(Error::denied(format!(
-                "anyone with read access to {} would see:{list}\nuse `-y` to publish anyway, or remove this from the files",
-                self.repository
-            )));
-        }
-        prompt::confirm_async(format!(
+        let warning = format!(
             "Anyone with read access to {} will see:{list}",
             self.repository
-        ))
-        .await
+        );
+        let is_confirmed = prompt::confirm_async(warning).await?;
+        if !is_confirmed && !terminal::stdin_is_terminal() {
+            return Err(Error::denied(
+                "nothing was published: use `-y` to publish anyway, or remove this from the files",
+            ));
+        }
+        Ok(is_confirmed)
     }
 }
