@@ -29,6 +29,11 @@ pub(crate) fn example_steps(name: &str) -> Vec<(String, String)> {
 
 fn check_example(lab: &Lab, name: &str) {
     let before = lab.snapshot();
+    run_example(lab, name);
+    before.assert_no_leaks(lab);
+}
+
+fn run_example(lab: &Lab, name: &str) {
     let copy = lab.path().join(name);
     run(std::process::Command::new("cp")
         .arg("-a")
@@ -38,7 +43,6 @@ fn check_example(lab: &Lab, name: &str) {
         let printed = lab.sh(&copy, &command).ok();
         assert_eq!(printed, output, "wrong output of `{command}` in {name}");
     }
-    before.assert_no_leaks(lab);
 }
 
 #[test]
@@ -161,4 +165,10 @@ fn ipv6() {
 #[test]
 fn rolling() {
     check_example(&Lab::with_busybox("rolling"), "rolling");
+}
+
+#[test]
+fn routes() {
+    // The local CA and the access log outlive the project, so this has no leak check.
+    run_example(&Lab::with_busybox("routes"), "routes");
 }
