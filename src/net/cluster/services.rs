@@ -4,7 +4,7 @@
 //! networks. Invariants:
 //!
 //! - New connections are distributed round-robin, at the cost of one map lookup regardless of the number of
-//!   services and endpoints. Only services with [session affinity](affinity) differ.
+//!   services and endpoints. Only services with session affinity differ.
 //! - A service address rejects all ports but the service's own. A service without endpoints rejects
 //!   connections instead of letting them time out.
 //! - Pods keep their source address. Their own node handles their connections to the node ports of any node,
