@@ -1,4 +1,5 @@
 # Two services share one host name, with HTTPS from a local CA. Neither publishes a port.
+# Open https://shop.localhost, or https://shop.localhost:8443 with a rootless daemon.
 services:
   web:
     image: ${REGISTRY:-}example/busybox:1

@@ -112,6 +112,8 @@ fn examples_run_rootless() {
         let name = entry.file_name().to_string_lossy().into_owned();
         text += &format!("$ cp -r $SOURCE/compose-examples/{name} ~ && cd ~/{name}\n");
         for (command, output) in example_steps(&name) {
+            // Without root, routes are on unprivileged ports.
+            let command = command.replace("shop.localhost/", "shop.localhost:8443/");
             let command = command.replace('\'', r"'\''");
             text += &format!("$ sh -c '{command}' 2>~/errors || ! cat ~/errors\n{output}");
         }
