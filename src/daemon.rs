@@ -25,6 +25,7 @@ pub(crate) mod install;
 mod log;
 mod log_rotation;
 mod memory;
+mod mirrors;
 mod network_config;
 #[cfg(target_env = "gnu")]
 mod nss;
@@ -265,6 +266,6 @@ async fn serve(
         ..orc_docker::Options::default()
     };
     let served = orc_docker::serve(listener, engine.clone(), member, docker, shutdown).await;
-    engine.release_networks().await;
+    engine.close().await;
     served
 }

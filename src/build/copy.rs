@@ -12,6 +12,7 @@
 //! descriptor-relative, and an existing symlink in the image is replaced, never followed.
 
 pub(crate) mod copy_input;
+pub(crate) mod deferred;
 pub(crate) mod fingerprint;
 pub(crate) mod owner;
 pub(crate) mod select;
@@ -35,6 +36,7 @@ use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
 use orc_linux::userns;
 
+use crate::copy::deferred::Deferred;
 use crate::copy::owner::Ids;
 use crate::executor::cancel::CancelToken;
 use crate::source::entry::{Entry, FileStamp, Kind, Meta};
@@ -97,29 +99,51 @@ impl<'a> Copier<'a> {
     }
 
     /// Copies `source` to `target`, an unresolved path as written in the Dockerfile.
-    pub(crate) fn copy(&mut self, view: &View, source: &CopySource, target: &Path) -> Result<()> {
+    /// With `defer`, new directories stay empty, and their contents are returned.
+    pub(crate) fn copy(
+        &mut self,
+        view: &'a View,
+        source: &'a CopySource,
+        target: &Path,
+        defer: bool,
+    ) -> Result<Option<Deferred<'a>>> {
         let to = self.prepare_target(source, target)?;
         self.hard_links.clear();
         if !source.entry.is_directory() {
-            return self.copy_entry(view, &source.path, &source.entry, &to);
+            return self
+                .copy_entry(view, &source.path, &source.entry, &to)
+                .map(|()| None);
         }
-        let mut directories = Vec::new();
-        for entry in &source.descendants {
+        let (mut directories, mut deferred, mut rest) =
+            (Vec::new(), HashMap::new(), source.descendants.as_slice());
+        while let Some(entry) = rest.split_off_first() {
             self.cancel.check()?;
             let (from, to) = (source.path.join(&entry.path), to.join(&entry.path));
-            match entry.is_directory() {
-                true => {
-                    self.create_directory(&to)?;
-                    directories.push((from, to, entry));
-                }
-                false => self.copy_entry(view, &from, entry, &to)?,
+            if !entry.is_directory() {
+                self.copy_entry(view, &from, entry, &to)?;
+                continue;
             }
+            if self.create_directory(&to)? && defer {
+                let (inside, after) =
+                    rest.split_at(rest.partition_point(|next| next.path.starts_with(&entry.path)));
+                deferred.insert(to.clone(), inside);
+                rest = after;
+            }
+            directories.push((from, to, entry));
         }
         // Done last and deepest first, because creating an entry changes its directory's mtime.
         for (from, to, entry) in directories.iter().rev() {
             self.copy_directory_metadata(view, from, to, entry)?;
         }
-        Ok(())
+        Ok((!deferred.is_empty()).then(|| Deferred {
+            view,
+            from: &source.path,
+            to,
+            directories: deferred,
+            owner: self.owner,
+            chmod: self.chmod,
+            cancel: self.cancel,
+        }))
     }
 
     /// Resolves the destination of `source` and creates its parent directories.
@@ -181,14 +205,17 @@ impl<'a> Copier<'a> {
         }
     }
 
-    fn create_directory(&mut self, to: &Path) -> Result<()> {
+    /// Returns whether it is new.
+    fn create_directory(&mut self, to: &Path) -> Result<bool> {
         let (parent, name) = self.open_parent(to)?;
         match rustix::fs::mkdirat(&*parent, name, Mode::RWXU) {
             Err(Errno::EXIST) => match file_type_at(parent.as_fd().as_fd(), name)? {
-                Some(FileType::Directory) => Ok(()),
+                Some(FileType::Directory) => Ok(false),
                 _ => Err(not_a_directory(to)),
             },
-            other => other.context(|| format!("create directory /{}", to.display())),
+            other => other
+                .map(|()| true)
+                .context(|| format!("create directory /{}", to.display())),
         }
     }
 
@@ -214,7 +241,7 @@ impl<'a> Copier<'a> {
             Kind::File => self.copy_file(view, from, entry, to),
             Kind::Symlink(text) => self.copy_symlink(text, entry, to),
             Kind::Node(kind) => self.copy_node(*kind, entry, to),
-            Kind::Directory => self.create_directory(to),
+            Kind::Directory => self.create_directory(to).map(drop),
         };
         copied.context(|| format!("copy /{} to /{}", from.display(), to.display()))
     }

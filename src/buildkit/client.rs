@@ -15,7 +15,9 @@ use orc_base::task::Tasks;
 use orc_base::{Context, Error, Kind, Result, server, url};
 use orc_host::image::Credentials;
 use orc_host::image::build::MAX_SECRET_BYTES;
-use orc_host::image::build_session::{BuildResult, BuildSession, FileFilter, TransferProgress};
+use orc_host::image::build_session::{
+    BuildResult, BuildSession, Directory, FileFilter, TransferProgress,
+};
 use orc_host::stream::Stream;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
@@ -42,9 +44,16 @@ const MAX_AGENT_CONNECTIONS: usize = 16;
 /// Go's servers accept messages of up to 4 MiB.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
 
+/// The connection to a client's services.
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) channel: Channel,
+    pub(crate) shared_key: Option<String>,
+}
+
 /// The session client of one build.
 pub(crate) struct Client {
-    sessions: Rendezvous<Channel>,
+    sessions: Rendezvous<Session>,
     /// Empty if the client has no session.
     session: String,
     /// Directories in other sessions: `bake` shares those that several targets use.
@@ -55,7 +64,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(
-        sessions: Rendezvous<Channel>,
+        sessions: Rendezvous<Session>,
         session: String,
         directory_sessions: BTreeMap<String, String>,
     ) -> Self {
@@ -78,7 +87,7 @@ impl Client {
         if self.session.is_empty() {
             return Err(Error::unsupported("the client has opened no session"));
         }
-        self.sessions.get(&self.session).await
+        Ok(self.sessions.get(&self.session).await?.channel)
     }
 
     /// Calls a unary method. Returns `None` if the client lacks the service or the item.
@@ -146,15 +155,28 @@ impl Client {
 
 #[async_trait]
 impl BuildSession for Client {
+    async fn directory_key(&self, name: &str) -> Option<String> {
+        let session = self.directory_sessions.get(name).unwrap_or(&self.session);
+        if name != "context" || session.is_empty() {
+            return None;
+        }
+        self.sessions
+            .get(session)
+            .await
+            .ok()?
+            .shared_key
+            .filter(|key| !key.is_empty())
+    }
+
     async fn copy_directory(
         &self,
         name: &str,
         filter: &FileFilter,
-        destination: &Path,
+        destination: Directory,
         progress: &TransferProgress<'_>,
     ) -> Result<()> {
         let channel = match self.directory_sessions.get(name) {
-            Some(session) => self.sessions.get(session).await?,
+            Some(session) => self.sessions.get(session).await?.channel,
             None => self.channel().await?,
         };
         let headers = headers(&[

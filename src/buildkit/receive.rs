@@ -4,7 +4,8 @@
 //! and the contents of several files arrive interleaved. The sender is not trusted: entries are written
 //! by the code that unpacks archives, which confines them to the destination, and every buffer is bounded.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -12,11 +13,13 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use orc_archive::entry::{Device, Entry, EntryKind};
 use orc_archive::limits::Limits;
+use orc_archive::linux::mirror::Mirror;
 use orc_archive::linux::unpack::{ExtractOptions, Unpacker};
 use orc_archive::pipe::blocking;
+use orc_base::clock::{Clock, SystemClock};
 use orc_base::error::excerpt;
 use orc_base::{Error, Result, Time};
-use orc_host::image::build_session::TransferProgress;
+use orc_host::image::build_session::{Directory, TransferProgress};
 use orc_host::stream::Stream;
 use orc_linux::root::Root;
 use rustix::fs::FileType;
@@ -36,17 +39,17 @@ pub(crate) const WINDOW_FILES: usize = 64;
 const WINDOW_BYTES: u64 = 4 << 20;
 /// Maximum data buffered for files that are not being written yet. Files can grow after they are listed.
 const MAX_BUFFERED_BYTES: usize = 32 << 20;
+const RACY_WINDOW: Duration = Duration::from_secs(2);
 const QUEUED_PACKETS: usize = 32;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Writes the files from `incoming` under `destination`. Requests to the sender go to `outgoing`.
+/// Updates the mirror at `destination` from `incoming`. Requests to the sender go to `outgoing`.
 pub(crate) async fn receive(
     mut incoming: Stream<Bytes>,
     outgoing: mpsc::Sender<Bytes>,
-    destination: &Path,
+    destination: Directory,
     progress: &TransferProgress<'_>,
 ) -> Result<()> {
-    let root = Root::open(destination)?;
     let (packets, queue) = mpsc::channel(QUEUED_PACKETS);
     let receiver = Receiver {
         queue,
@@ -71,7 +74,7 @@ pub(crate) async fn receive(
         progress(total);
         Ok::<_, Error>(())
     };
-    let mut write = std::pin::pin!(blocking(move || receiver.write(root)));
+    let mut write = std::pin::pin!(blocking(move || receiver.update((*destination).as_ref())));
     let mut read = std::pin::pin!(read);
     tokio::select! {
         biased;
@@ -100,8 +103,30 @@ struct Pending {
 }
 
 impl Receiver {
-    fn write(mut self, root: Root) -> Result<()> {
-        let entries = self.read_listing()?;
+    fn update(mut self, directory: &Path) -> Result<()> {
+        let (mirror, now) = (Mirror::open(directory)?, SystemClock.now());
+        let (mut current, mut added, mut entries) =
+            (HashSet::new(), BTreeMap::new(), self.read_listing()?);
+        entries.retain(|(_, entry)| {
+            let version = version(entry, now);
+            current.insert(version);
+            // Only regular files have anything to transfer.
+            let is_present = matches!(entry.kind, EntryKind::File(_))
+                && mirror.versions().get(&entry.name) == Some(&version);
+            if !is_present {
+                added.insert(entry.name.clone(), version);
+            }
+            !is_present
+        });
+        mirror.update(
+            |version| !current.contains(&version),
+            added,
+            |root| self.write(root, &entries),
+        )?;
+        self.send(PACKET_FIN, 0)
+    }
+
+    fn write(&mut self, root: Root, entries: &[(u32, Entry)]) -> Result<()> {
         let limits = Limits::default();
         let mut tree = Unpacker::for_files(root, ExtractOptions::default(), limits);
         // The listing has its own bound, and nothing is compressed.
@@ -112,7 +137,7 @@ impl Receiver {
         });
         let mut files = files.peekable();
         let mut budget = limits.file_bytes;
-        for (id, entry) in &entries {
+        for (id, entry) in entries {
             while let Some((id, size)) = files.next_if(|(_, size)| self.has_room(*size)) {
                 let file = Pending {
                     size,
@@ -131,8 +156,7 @@ impl Receiver {
                 })
             })?;
         }
-        tree.finish()?;
-        self.send(PACKET_FIN, 0)
+        tree.finish().map(drop)
     }
 
     fn has_room(&self, size: u64) -> bool {
@@ -220,6 +244,31 @@ impl Receiver {
         let sent = self.outgoing.blocking_send(encode(&packet));
         sent.map_err(|_| interrupted())
     }
+}
+
+/// The protocol has neither ctime nor inode, so a change must show in the size or the modification time. Whole
+/// seconds, as from an archive, and very recent times are too weak for that, so such a file is never current.
+fn version(entry: &Entry, now: Time) -> u64 {
+    let Entry {
+        name,
+        kind,
+        mode,
+        uid: _,
+        gid: _,
+        mtime,
+        xattrs,
+    } = entry;
+    let mut hasher = DefaultHasher::new();
+    let size = if let EntryKind::File(size) = kind {
+        Some(size)
+    } else {
+        None
+    };
+    (name, size, mode, mtime.nanos(), xattrs).hash(&mut hasher);
+    if *mtime == Time::from_secs(mtime.secs()) || now.since(*mtime) < RACY_WINDOW {
+        now.nanos().hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 fn interrupted() -> Error {

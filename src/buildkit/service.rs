@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future, stream};
 use orc_base::{Error, Result};
-use orc_docker::buildkit::{BuildKit, BuildProgress, Connection, Output};
+use orc_docker::buildkit::{BuildKit, BuildProgress, Connection, Output, SHARED_KEY_HEADER};
 use orc_host::Host;
 use orc_host::image::build::BuildRequest;
 use orc_host::stream::Stream;
@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 
+use crate::client::Session;
 use crate::frontend::{self, Options};
 use crate::gateway::Gateway;
 use crate::progress::Progress;
@@ -41,7 +42,7 @@ type Updates = Arc<Mutex<Option<mpsc::Receiver<Bytes>>>>;
 #[derive(Clone)]
 pub struct Service {
     host: Arc<dyn Host>,
-    sessions: Rendezvous<Channel>,
+    sessions: Rendezvous<Session>,
     gateways: Rendezvous<Arc<Gateway>>,
     updates: Rendezvous<Updates>,
 }
@@ -113,9 +114,14 @@ impl Service {
         let id = call.headers.get(SESSION_ID_HEADER);
         let id = id.and_then(|id| id.to_str().ok()).map(String::from);
         let id = id.ok_or_else(|| Status::invalid_argument("missing session ID"))?;
+        let shared_key = call
+            .headers
+            .get(SHARED_KEY_HEADER)
+            .and_then(|key| key.to_str().ok())
+            .map(String::from);
         let (connection, outgoing) = tunnel::open(call.messages);
         tokio::spawn(async move {
-            if let Err(error) = self.serve_session(id, connection).await {
+            if let Err(error) = self.serve_session(id, shared_key, connection).await {
                 tracing::debug!(%error, "BuildKit session ended");
             }
         });
@@ -180,9 +186,20 @@ impl BuildKit for Service {
         orc_grpc::serve(connection, Arc::new(handler)).await
     }
 
-    async fn serve_session(&self, id: String, connection: Box<dyn Connection>) -> Result<()> {
+    async fn serve_session(
+        &self,
+        id: String,
+        shared_key: Option<String>,
+        connection: Box<dyn Connection>,
+    ) -> Result<()> {
         let (channel, driver) = Channel::connect(connection).await?;
-        let _registration = self.sessions.insert(&id, channel)?;
+        let _registration = self.sessions.insert(
+            &id,
+            Session {
+                channel,
+                shared_key,
+            },
+        )?;
         driver.await
     }
 

@@ -14,19 +14,19 @@ use orc_spec::flags::build::parse_fields;
 use orc_spec::reference::Reference;
 use tonic::Status;
 
-use crate::client::Client;
+use crate::client::{Client, Session};
 use crate::diagnostics::Diagnostics;
 use crate::exporters::{self, Exporter, FinishedBuild};
 use crate::frontend::Options;
 use crate::progress::Progress;
 use crate::proto::control::SolveRequest;
 use crate::rendezvous::Rendezvous;
-use orc_grpc::{Channel, status};
+use orc_grpc::status;
 
 /// The state of one `Solve` call.
 pub(crate) struct Solver {
     host: Arc<dyn Host>,
-    sessions: Rendezvous<Channel>,
+    sessions: Rendezvous<Session>,
     /// Holds the session, the exporters, the cache backends and the entitlements.
     request: SolveRequest,
     progress: Progress,
@@ -36,7 +36,7 @@ pub(crate) struct Solver {
 impl Solver {
     pub(crate) fn new(
         host: Arc<dyn Host>,
-        sessions: Rendezvous<Channel>,
+        sessions: Rendezvous<Session>,
         request: SolveRequest,
         progress: Progress,
     ) -> Self {

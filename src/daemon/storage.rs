@@ -15,7 +15,7 @@ use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
 use orc_compose::state::labels::PROJECT;
-use orc_docker::storage::{MAX_HISTORY_BYTES, StagingDirectory, Storage};
+use orc_docker::storage::{MAX_HISTORY_BYTES, MirrorUpdate, StagingDirectory, Storage};
 use orc_engine::Engine;
 use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
@@ -26,7 +26,9 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio_util::io::StreamReader;
 
-use orc_archive::pipe::tar_stream;
+use orc_archive::pipe::{blocking, tar_stream};
+
+use super::mirrors::Mirrors;
 
 const HISTORY: Format = Format {
     name: "Compose history",
@@ -45,6 +47,7 @@ pub(crate) struct DiskStorage {
     history: PathBuf,
     handovers: PathBuf,
     staging: PathBuf,
+    mirrors: Mirrors,
     locks: Mutex<BTreeMap<Name, Arc<Mutex<()>>>>,
 }
 
@@ -59,6 +62,7 @@ impl DiskStorage {
             staging,
             engine,
             locks: Mutex::default(),
+            mirrors: Mirrors::default(),
         }
     }
 
@@ -174,7 +178,27 @@ impl Storage for DiskStorage {
         let guard = RemoveOnDrop(path.clone());
         let tar = StreamReader::new(tar.map_err(std::io::Error::other));
         files::receive(Root::open(&path)?, ExtractOptions::default(), tar).await?;
-        Ok(lease(StagingDirectory { name, path }, guard))
+        Ok(lease(
+            StagingDirectory {
+                name,
+                path,
+                versions: Vec::new(),
+            },
+            guard,
+        ))
+    }
+
+    async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>> {
+        self.mirrors.open(self.engine.image_store(), key).await
+    }
+
+    async fn update_mirror(
+        &self,
+        name: &Name,
+        update: MirrorUpdate,
+        tar: Stream<Bytes>,
+    ) -> Result<()> {
+        self.mirrors.update(name, update, tar).await
     }
 
     async fn download(&self, name: &Name) -> Result<Stream<Bytes>> {
@@ -204,11 +228,4 @@ fn remove(directory: &Path) {
     if let Err(error) = fs::remove_dir_all(directory) {
         tracing::warn!(%error, "cannot remove a staging directory");
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let joined = tokio::task::spawn_blocking(work).await;
-    joined.map_err(|error| Error::internal(error.to_string()))?
 }

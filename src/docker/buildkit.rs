@@ -34,6 +34,9 @@ pub enum BuildProgress {
     Image(String),
 }
 
+/// Identifies the main context of a session across builds.
+pub const SHARED_KEY_HEADER: &str = "x-docker-expose-session-sharedkey";
+
 /// The routes `/grpc`, `/session` and `/build?version=2`.
 #[async_trait]
 pub trait BuildKit: Send + Sync {
@@ -41,7 +44,12 @@ pub trait BuildKit: Send + Sync {
     async fn serve_control(&self, connection: Box<dyn Connection>) -> Result<()>;
 
     /// Makes the client's gRPC services available to builds until it disconnects.
-    async fn serve_session(&self, id: String, connection: Box<dyn Connection>) -> Result<()>;
+    async fn serve_session(
+        &self,
+        id: String,
+        shared_key: Option<String>,
+        connection: Box<dyn Connection>,
+    ) -> Result<()>;
 
     /// Runs a build with the session of that ID, if any. Dropping the stream cancels the build.
     fn build(

@@ -1,5 +1,6 @@
 //! Data that the daemon stores on behalf of the CLI, so that a user needs nothing but access to the socket.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
@@ -11,6 +12,9 @@ use serde_json::Value;
 /// Maximum size of one project's history as JSON.
 pub const MAX_HISTORY_BYTES: usize = 32 << 20;
 
+/// The versions of this many entries fit in one line of a response.
+pub const MAX_MIRROR_ENTRIES: usize = 190_000;
+
 /// A temporary directory on the daemon's disk.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StagingDirectory {
@@ -18,6 +22,18 @@ pub struct StagingDirectory {
     pub name: Name,
     /// The path on the daemon's host.
     pub path: PathBuf,
+    /// In a mirror, the versions of its entries. Only the client knows their meaning.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versions: Vec<u64>,
+}
+
+/// The changes to a mirror.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MirrorUpdate {
+    /// The versions of the entries that were changed or removed.
+    pub stale: HashSet<u64>,
+    /// The path and version of each entry in the archive.
+    pub added: Vec<(String, u64)>,
 }
 
 /// The `/orc/v1/compose` and `/orc/v1/staging` routes. Implemented by the daemon and by the client.
@@ -45,6 +61,18 @@ pub trait Storage: Send + Sync {
     /// Extracts a tar archive into a new staging directory. The stream yields that directory and
     /// stays open; dropping it removes the directory, so a killed client leaves nothing behind.
     async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>>;
+
+    /// Like [`Storage::upload`], but the directory stays in the build cache, and has what the last client with
+    /// this `key` left in it.
+    async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>>;
+
+    /// Changes a mirror that is open.
+    async fn update_mirror(
+        &self,
+        name: &Name,
+        update: MirrorUpdate,
+        tar: Stream<Bytes>,
+    ) -> Result<()>;
 
     /// The contents of a staging directory as a tar archive.
     async fn download(&self, name: &Name) -> Result<Stream<Bytes>>;

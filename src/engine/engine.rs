@@ -17,8 +17,10 @@ use orc_host::container::RemoveOptions;
 use orc_host::container::stats::ContainerStats;
 use orc_host::event::{Origin, Subject};
 use orc_host::network::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
+use orc_host::stream::{Bytes, Stream};
 use orc_host::system::proxy::Proxies;
 use orc_image::images::Images;
+use orc_image::store::layer_mounts::LayerFormat;
 use orc_net::Net;
 use orc_net::cluster::wireguard;
 use orc_registry::client::config::RegistryConfig;
@@ -68,6 +70,7 @@ pub struct Options {
     pub registries: RegistryConfig,
     /// Size limits for unpacking layers and archives.
     pub unpack_limits: Limits,
+    pub layer_format: LayerFormat,
     /// The size limit of the build cache in bytes; 0 means unlimited. Defaults to a tenth of the disk.
     pub build_cache_limit: Option<u64>,
     /// The default log driver and options of new containers.
@@ -96,6 +99,7 @@ impl Options {
             exe: None,
             registries: RegistryConfig::default(),
             unpack_limits: Limits::default(),
+            layer_format: LayerFormat::default(),
             build_cache_limit: None,
             log: LogConfig::default(),
             cdi_spec_dirs: vec!["/etc/cdi".into(), "/var/run/cdi".into()],
@@ -134,7 +138,7 @@ impl Engine {
     pub async fn shut_down(options: Options) -> Result<()> {
         let engine = Self::open_with(options, true).await?;
         let stopped = crate::container::shutdown::stop_all(&engine.core).await;
-        engine.release_networks().await;
+        engine.close().await;
         stopped
     }
 
@@ -181,7 +185,12 @@ impl Engine {
         let (directory, mut registries) = (dirs.images(), options.registries);
         registries.proxies = registries.proxies.or(&Proxies::from_env());
         let open = move || {
-            let images = Images::open(&directory, registries, options.unpack_limits)?;
+            let images = Images::open(
+                &directory,
+                registries,
+                options.unpack_limits,
+                options.layer_format,
+            )?;
             Ok((images, Builder::open(&directory)?))
         };
         let (images, builder) = blocking(open).await.context(|| "open the image store")?;
@@ -215,7 +224,7 @@ impl Engine {
             references: Default::default(),
             attached: Default::default(),
             execs: Execs::default(),
-            boot_id: info::boot_id(),
+            boot_id: orc_linux::kernel::boot_id(),
             starts_at_boot: options.starts_at_boot,
             creations: Default::default(),
             warned_projects: Mutex::default(),
@@ -376,15 +385,28 @@ impl Engine {
         self.core.net.set_delegation(delegation).await
     }
 
+    pub fn image_store(&self) -> &orc_image::store::Store {
+        self.core.images.store()
+    }
+
+    /// An archive of an image for a node that already has the blobs `present`.
+    pub async fn save_for_peer(&self, name: &str, present: &[String]) -> Result<Stream<Bytes>> {
+        let present = Vec::from_iter(present.iter().filter_map(|digest| digest.parse().ok()));
+        crate::image::images::save(&self.core, &[name.to_owned()], &present).await
+    }
+
     /// Saves the cluster's endpoints and cancels running builds. Containers keep running.
     pub async fn begin_shutdown(&self) {
         cluster::save_endpoints(&self.core).await;
         self.core.builds.shutdown().await;
     }
 
-    /// Removes the network resources that no container needs. This must be the last call on an engine.
-    pub async fn release_networks(&self) {
+    /// Removes the network resources and mounts that no container needs. This must be the last call on an engine.
+    pub async fn close(&self) {
         self.core.closing.store(true, Ordering::Relaxed);
+        if let Err(error) = self.core.images.store().layers().unmount_all() {
+            tracing::warn!("{error}");
+        }
         let released = async {
             self.core.net.release().await?;
             let settled =

@@ -400,7 +400,7 @@ impl orc_host::Images for Engine {
     }
 
     async fn save_images(&self, names: &[String]) -> Result<Stream<Bytes>> {
-        images::save(&self.core, names).await
+        images::save(&self.core, names, &[]).await
     }
 
     async fn load_images(&self, tar: Stream<Bytes>) -> Result<Stream<Progress>> {

@@ -158,6 +158,12 @@ pub trait Membership: Send + Sync {
         unsupported()
     }
 
+    /// Has the node with this name fetch an image from the other nodes. An empty name means this node.
+    async fn prefetch_image(&self, name: &str, node: &str) -> Result<()> {
+        let _ = (name, node);
+        unsupported()
+    }
+
     /// Copies the local images of services to a second node now, and removes unused copies.
     async fn sync_images(&self) -> Result<()> {
         unsupported()

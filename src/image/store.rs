@@ -26,10 +26,12 @@ pub(crate) mod catalog_file;
 pub mod check;
 pub(crate) mod compare;
 pub mod content;
+mod convert;
 pub mod disk_usage;
 pub mod index;
 pub mod init_files;
 mod inspect;
+pub mod layer_mounts;
 pub mod layers;
 pub mod partial;
 pub(crate) mod rebuild;
@@ -61,6 +63,7 @@ use crate::store::catalog::{Catalog, ImageMatch, NewImage};
 use crate::store::catalog_file::CatalogFile;
 use crate::store::content::Content;
 use crate::store::index::StoredIndex;
+use crate::store::layer_mounts::LayerFormat;
 use crate::store::layers::Layers;
 use crate::store::reserve::Reserve;
 use orc_archive::limits::Limits;
@@ -139,20 +142,26 @@ impl<'a> Commit<'a> {
 impl Store {
     /// Opens the store in `directory` exclusively, and cleans up after any earlier crash.
     pub fn open(directory: &Path, durability: Durability) -> Result<Self> {
-        Self::with_limits(directory, durability, Limits::default())
+        Self::with_options(
+            directory,
+            durability,
+            Limits::default(),
+            LayerFormat::Directory,
+        )
     }
 
-    /// [`Store::open`] with configured unpack limits.
-    pub(crate) fn with_limits(
+    /// [`Store::open`] with the daemon's configuration.
+    pub(crate) fn with_options(
         directory: &Path,
         durability: Durability,
         limits: Limits,
+        format: LayerFormat,
     ) -> Result<Self> {
         fs::create_dir_all(directory, 0o700)
             .context(|| format!("create image store {}", directory.display()))?;
         let content = Content::open(&directory.join("blobs"))?;
         let mut layers = Layers::open(&directory.join("layers"))?;
-        layers.limits = limits;
+        (layers.limits, layers.format) = (limits, format);
         let file = CatalogFile::new(directory, durability);
         let store = Self(Arc::new(Inner {
             catalog: Mutex::new(load_catalog(&file, &content, &layers)?),
@@ -168,6 +177,9 @@ impl Store {
             ingests: Mutex::default(),
         }));
         store.recover()?;
+        if let Err(error) = store.convert_layers() {
+            tracing::warn!(%error, "cannot unpack some EROFS layers into directories");
+        }
         Ok(store)
     }
 
@@ -267,6 +279,13 @@ impl Store {
     /// Whether an image references this blob as its config, manifest or layer.
     pub fn has_blob(&self, digest: &Digest) -> bool {
         lock(&self.0.catalog).has_blob(digest)
+    }
+
+    /// The stored blobs that images reference, and that garbage collection therefore keeps.
+    pub fn image_blobs(&self) -> HashSet<Digest> {
+        let (mut blobs, _) = lock(&self.0.catalog).referenced();
+        blobs.retain(|blob| self.0.content.contains(blob));
+        blobs
     }
 
     /// Returns an image's diff IDs, lowest first, without reading its config.

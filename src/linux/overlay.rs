@@ -36,6 +36,10 @@ const DISABLED_IN_USERNS: [&str; 1] = ["index"];
 /// Separators and the escape character in overlayfs options.
 const SPECIAL_CHARS: &[char] = &[',', ':', '\\'];
 
+const EROFS_MAGIC: u32 = 0xe0f5_e1e2;
+/// glibc's dynamic loaders for 32-bit x86 and ARM.
+const LOADERS_32_BIT: [&str; 3] = ["ld-linux.so.2", "ld-linux.so.3", "ld-linux-armhf.so.3"];
+
 /// The xattr that marks a directory as opaque. Only the host's root can set `trusted.*`.
 pub fn opaque_xattr() -> &'static str {
     if userns::in_user_namespace() {
@@ -112,6 +116,26 @@ fn open_layer(path: impl AsRef<Path>) -> Result<Layer> {
 }
 
 impl Layer {
+    fn is_erofs(&self) -> bool {
+        rustix::fs::fstatfs(&self.fd).is_ok_and(|stat| stat.f_type as u32 == EROFS_MAGIC)
+    }
+
+    fn has_32_bit_glibc(&self) -> bool {
+        let exists = |path: String| {
+            rustix::fs::openat2(
+                &self.fd,
+                path,
+                OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+                Mode::empty(),
+                rustix::fs::ResolveFlags::NO_SYMLINKS,
+            )
+            .is_ok()
+        };
+        LOADERS_32_BIT
+            .iter()
+            .any(|name| exists(format!("lib/{name}")) || exists(format!("usr/lib/{name}")))
+    }
+
     /// The real path if overlayfs accepts it, which keeps mountinfo readable; otherwise a `/proc` descriptor
     /// path.
     fn option_path(&self) -> PathBuf {
@@ -250,6 +274,19 @@ impl Layers {
         Ok(CString::new(options).map_err(std::io::Error::from)?)
     }
 
+    /// The option `xino`, if layers are file systems of their own. With it, all files have one `st_dev`, which
+    /// `du -x` relies on, but inode numbers need 64 bits, which fails stat(2) in older 32-bit programs. Unlike
+    /// `on`, `auto` does not mark new directories as opaque.
+    fn xino(&self) -> Option<&'static str> {
+        self.lowers.iter().any(Layer::is_erofs).then(|| {
+            if self.lowers.iter().any(Layer::has_32_bit_glibc) {
+                "off"
+            } else {
+                "auto"
+            }
+        })
+    }
+
     fn finish(&self, overlay: &OwnedFd, name: fn(&Layer) -> PathBuf) -> Result<OwnedFd> {
         if let Some([upper, work]) = &self.upper_and_work {
             for (key, layer) in [("upperdir", upper), ("workdir", work)] {
@@ -266,6 +303,9 @@ impl Layers {
         if let Some(label) = &self.label {
             fsconfig_set_string(overlay, "context", label)
                 .context(|| format!("set the SELinux context {label}"))?;
+        }
+        if let Some(xino) = self.xino() {
+            fsconfig_set_string(overlay, "xino", xino).context(|| "set xino")?;
         }
         for key in disabled_features() {
             fsconfig_set_string(overlay, *key, "off").context(|| format!("set {key}=off"))?;

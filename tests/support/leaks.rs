@@ -119,6 +119,14 @@ fn mounts(lab: &Lab) -> BTreeSet<String> {
     mounts
         .lines()
         .filter(|line| line.contains(&lab_path))
+        // A layer stays mounted for as long as its image exists.
+        .filter(|line| {
+            !(line.contains(" erofs ")
+                && line
+                    .split(' ')
+                    .next()
+                    .is_some_and(|image| std::path::Path::new(image).exists()))
+        })
         .map(str::to_owned)
         .collect()
 }

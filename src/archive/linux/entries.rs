@@ -225,7 +225,7 @@ impl<'o> ArchiveBuilder<'o> {
     }
 
     /// Adds a symlink or special file, or a hard link to it if it is already archived.
-    fn add_without_data(&mut self, stat: &Stat, name: Vec<u8>, kind: EntryKind) -> Result<()> {
+    pub fn add_without_data(&mut self, stat: &Stat, name: Vec<u8>, kind: EntryKind) -> Result<()> {
         let kind = match self.hard_link_target(stat, &name) {
             Some(first) => EntryKind::HardLink(first),
             None => kind,
@@ -238,8 +238,13 @@ impl<'o> ArchiveBuilder<'o> {
         let Some((file, stat)) = metadata::open_file(entry.parent, entry.name)? else {
             return Ok(());
         };
-        if let Some(first) = self.hard_link_target(&stat, &name) {
-            let header = self.header(name, EntryKind::HardLink(first), &stat);
+        self.add_open_file(&file, name, &stat)
+    }
+
+    /// Adds a regular file with the metadata in `stat`.
+    pub fn add_open_file(&mut self, file: &File, name: Vec<u8>, stat: &Stat) -> Result<()> {
+        if let Some(first) = self.hard_link_target(stat, &name) {
+            let header = self.header(name, EntryKind::HardLink(first), stat);
             return self.write_header(&header);
         }
         let xattrs = self.xattrs(file.as_fd())?;
@@ -249,7 +254,7 @@ impl<'o> ArchiveBuilder<'o> {
         // whether to look for holes.
         let has_holes = u64::try_from(stat.st_blocks).unwrap_or(0) * 512 < size;
         let mut map = match has_holes || self.exact {
-            true => metadata::sparse_map(&file, size)?,
+            true => metadata::sparse_map(file, size)?,
             false => dense_map(size),
         };
         let sparse = if self.exact {
@@ -262,9 +267,9 @@ impl<'o> ArchiveBuilder<'o> {
             true => EntryKind::Sparse(map.clone()),
             false => EntryKind::File(size),
         };
-        let header = self.header(name, kind, &stat);
+        let header = self.header(name, kind, stat);
         self.write_header(&Header { xattrs, ..header })?;
-        self.write_contents(&file, &map, sparse)
+        self.write_contents(file, &map, sparse)
     }
 
     /// Writes a file's extents. Holes are written as zeros unless the header has a sparse map.

@@ -101,6 +101,7 @@ pub struct Unpacker {
     has_aufs_links: bool,
     /// Set when restoring a backup; see [`Unpacker::exact`].
     exact: bool,
+    keeps_zeros: bool,
     entries: u64,
     /// Received so far.
     compressed_bytes: u64,
@@ -151,6 +152,7 @@ impl Unpacker {
             holes: Arc::default(),
             has_aufs_links: false,
             exact: false,
+            keeps_zeros: false,
             entries: 0,
             compressed_bytes: 0,
             file_bytes: 0,
@@ -162,6 +164,13 @@ impl Unpacker {
     #[must_use]
     pub fn exact(mut self) -> Self {
         self.exact = true;
+        self.keeping_zeros(true)
+    }
+
+    /// Whether runs of zeros are written instead of becoming holes.
+    #[must_use]
+    pub fn keeping_zeros(mut self, keeps_zeros: bool) -> Self {
+        self.keeps_zeros = keeps_zeros;
         self
     }
 
@@ -292,7 +301,7 @@ impl Unpacker {
             EntryKind::File(size) => {
                 self.count_file_bytes(*size)?;
                 let file = self.create_file(path, parent, name, mode)?;
-                if self.exact {
+                if self.keeps_zeros {
                     data(&mut |bytes| Ok((&file).write_all(bytes)?))?;
                 } else {
                     contents::write(&file, data, &self.holes)?;

@@ -89,7 +89,7 @@ fn pack(
         clamp: settings.clamp,
         root,
     };
-    let directory = store.layers().path(diff_id);
+    let directory = store.layers().tree(diff_id)?;
     let packed = blob::blob(store.content(), &directory, settings.compression, &options)
         .context(|| format!("export layer {}", diff_id.short()))?;
     match packed.diff_id == *diff_id {

@@ -13,7 +13,8 @@ use orc_archive::linux::attributes::set_owner_and_mode;
 use orc_archive::pipe::blocking;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Result, Time, fs};
-use orc_image::pack::layer::{PackOptions, RootAttrs, layer};
+use orc_image::pack::blob::{LayerBlob, blob_and_layer};
+use orc_image::pack::layer::{Fill, PackOptions, RootAttrs, layer};
 use orc_image::store::cache_records::CacheRecord;
 use orc_image::transfer::flight::Flight;
 use orc_registry::oci::manifest::Descriptor;
@@ -44,6 +45,8 @@ pub(crate) struct UpperDir {
     pub(crate) work: PathBuf,
     /// The initial owner and mode of `/`; `None` for an independent layer.
     root_attrs: Option<RootAttrs>,
+    /// The result of [`UpperDir::store_with`].
+    stored: Option<LayerBlob>,
 }
 
 impl UpperDir {
@@ -68,16 +71,39 @@ impl UpperDir {
             upper,
             work: task_shared,
             root_attrs: root,
+            stored: None,
         })
+    }
+
+    fn pack_options(&self, shared: &BuildState) -> PackOptions {
+        PackOptions {
+            clamp: shared.pack_settings.clamp,
+            root: self.root_attrs,
+        }
+    }
+
+    /// Stores the changes and the entries of `fill` as a layer and its blob, in one pass. Blocking.
+    pub(crate) fn store_with(&mut self, shared: &BuildState, fill: &mut Fill<'_>) -> Result<()> {
+        let stored = blob_and_layer(
+            shared.store().content(),
+            shared.layers(),
+            &self.upper,
+            shared.pack_settings.compression,
+            &self.pack_options(shared),
+            fill,
+        )?;
+        shared.blobs.insert(&stored.diff_id, stored.blob.clone());
+        self.stored = Some(stored);
+        Ok(())
     }
 
     /// Turns the changes into a layer. Returns `None` if there are none. Blocking.
     pub(crate) fn commit(&self, shared: &BuildState) -> Result<Option<Digest>> {
         shared.cancel.check()?;
-        let options = PackOptions {
-            clamp: shared.pack_settings.clamp,
-            root: self.root_attrs,
-        };
+        if let Some(stored) = &self.stored {
+            return Ok(Some(stored.diff_id.clone()));
+        }
+        let options = self.pack_options(shared);
         let mut hasher = Hasher::sha256();
         let packed = layer(&self.upper, &mut hasher, &options)?;
         if packed.entries == 0 {
@@ -199,6 +225,7 @@ impl StepContext {
                 let mut record = CacheRecord::new(key, text.clone(), now);
                 record.layer.clone_from(&layer);
                 record.parents.clone_from(&parents);
+                record.blob = upper.stored.as_ref().map(|stored| (&stored.blob).into());
                 task_shared.store().cache_put(&task_shared.ingest, record)?;
             }
             Ok((layer, now, upper.root_attrs()))

@@ -132,7 +132,11 @@ impl Fingerprints {
             };
             let digest = hash_file(view, &path, entry.meta.stamp.size)
                 .context(|| format!("read {}", path.display()))?;
-            self.put(entry.meta.stamp, &digest);
+            // EROFS has no ctime of its own, and two versions of an image can agree in the rest of a stamp.
+            let stamp = entry.meta.stamp;
+            if !view.is_image() || stamp.ctime != stamp.mtime {
+                self.put(stamp, &digest);
+            }
             Ok((index, digest))
         };
         for (index, digest) in in_parallel(&uncached, &read)? {

@@ -394,7 +394,7 @@ fn bind_source_in_image(
     writable: bool,
 ) -> Result<PathBuf> {
     let found = shared.view(chain)?.resolve(Path::new(source))?;
-    let lowers = chain.lowers(shared.layers());
+    let lowers = chain.lowers(shared.layers())?;
     if writable {
         let directory = shared.work_dir.create_subdir("written")?;
         let (upper, work) = (directory.join("upper"), directory.join("work"));
@@ -446,7 +446,7 @@ fn copy_out(
 ) -> Result<PathBuf> {
     let root = Root::open(directory)?;
     let mut copier = Copier::new(&root, None, None, &shared.cancel);
-    copier.copy(view, selected, Path::new("/it"))?;
+    copier.copy(view, selected, Path::new("/it"), false)?;
     Ok(directory.join("it"))
 }
 
@@ -479,6 +479,7 @@ async fn initialize_cache(
                 &view,
                 &selected,
                 Path::new("/"),
+                false,
             )?;
         }
         set_owner_and_mode(std::fs::File::open(&path)?, owner, mode)

@@ -77,7 +77,7 @@ impl BuildState {
         if let Some(view) = lock(&self.views).get(&identity) {
             return Ok(view.clone());
         }
-        let lowers = chain.lowers(self.layers());
+        let lowers = chain.lowers(self.layers())?;
         let root = Root::from_fd(overlay::mount_overlay(&lowers, None, &self.empty_dir)?);
         let view = Arc::new(View::for_image(root));
         lock(&self.views).insert(identity, view.clone());

@@ -19,8 +19,8 @@ use crate::cache::key::KeyHasher;
 use crate::cache::step_cache::{StepContext, StepResult, UpperDir};
 use crate::copy::copy_input::{CopyInput, Selection};
 use crate::copy::owner::{Ids, Owner};
-use crate::copy::target;
 use crate::copy::{Copier, CopySource};
+use crate::copy::{deferred, target};
 use crate::executor::shared::BuildState;
 use crate::rootfs::layer_chain::LayerChain;
 use crate::rootfs::overlay::{UpperLayer, mount_overlay};
@@ -159,7 +159,7 @@ fn mount_writable(shared: &BuildState, parent: &LayerChain, upper: &UpperDir) ->
         work: &upper.work,
         volatile: true,
     };
-    let lowers = parent.lowers(shared.layers());
+    let lowers = parent.lowers(shared.layers())?;
     Ok(Root::from_fd(mount_overlay(
         &lowers,
         Some(writable),
@@ -321,7 +321,7 @@ impl CopyJob {
         selections: &[Selection],
     ) -> Result<CopyOutcome> {
         let parent = (!self.copy.link).then_some(parent);
-        let upper = UpperDir::create(shared, parent)?;
+        let mut upper = UpperDir::create(shared, parent)?;
         let root = match parent {
             Some(parent) => mount_writable(shared, parent, &upper)?,
             None => Root::open(&upper.upper)?,
@@ -333,15 +333,32 @@ impl CopyJob {
         };
         let mut copier = Copier::new(&root, owner, self.chmod.as_ref(), &shared.cancel);
         let to = Path::new(&self.copy.target);
+        // A later source could write into a deferred directory, so only the last one may have any.
+        let (last, mut deferred) = (
+            selections
+                .iter()
+                .flat_map(|selection| &selection.sources)
+                .last(),
+            None,
+        );
         for selection in selections {
             for source in &selection.sources {
-                match selection.is_archive(source)? {
-                    true => unpack(shared, &root, selection, source, to, owner)?,
-                    false => copier.copy(&selection.view, source, to)?,
+                if selection.is_archive(source)? {
+                    unpack(shared, &root, selection, source, to, owner)?;
+                } else {
+                    let defer = last.is_some_and(|last| std::ptr::eq(last, source))
+                        && deferred::is_suitable(&source.descendants);
+                    deferred = copier.copy(&selection.view, source, to, defer)?;
                 }
             }
         }
-        let changed = copier.changed_file();
+        let mut changed = copier.changed_file();
+        if let Some(deferred) = deferred {
+            upper.store_with(shared, &mut |directory, archive| {
+                changed = changed.take().or(deferred.archive(directory, archive)?);
+                Ok(())
+            })?;
+        }
         Ok(CopyOutcome {
             upper,
             changed_file: changed,

@@ -53,7 +53,7 @@ pub(crate) async fn run(
     let (task_shared, parent) = (shared.clone(), context.parent.clone());
     let upper = blocking(move || UpperDir::create(&task_shared, Some(&parent))).await?;
     let mounts = mounts::prepare(shared, &run.mounts, &run.files, &context.text, tree_of).await?;
-    let command = run_step(shared, &context, run, &upper, &mounts);
+    let command = run_step(shared, &context, run, &upper, &mounts)?;
     let events = shared.events.clone();
     let output = move |stderr: bool, bytes: &[u8]| {
         events.report(BuildEvent::Output {
@@ -87,15 +87,15 @@ fn run_step(
     run: &Run,
     upper: &UpperDir,
     mounts: &Mounts,
-) -> RunStep {
-    let mut lowers = context.parent.lowers(shared.layers());
+) -> Result<RunStep> {
+    let mut lowers = context.parent.lowers(shared.layers())?;
     if lowers.is_empty() {
         lowers.push(shared.empty_dir.clone());
     }
     let mut env = run.env.clone();
     env.extend(run.proxy_env.iter().cloned());
     env.extend(mounts.env.iter().cloned());
-    RunStep {
+    Ok(RunStep {
         id: Id::random(),
         rootfs: Snapshot {
             lowers,
@@ -109,7 +109,7 @@ fn run_step(
         mounts: mounts.mounts.clone(),
         network: run.network,
         insecure: run.insecure,
-    }
+    })
 }
 
 async fn cache_key(

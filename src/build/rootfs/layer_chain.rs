@@ -30,7 +30,7 @@ impl LayerChain {
     }
 
     /// The overlayfs lower directories, topmost first.
-    pub(crate) fn lowers(&self, layers: &Layers) -> Vec<PathBuf> {
+    pub(crate) fn lowers(&self, layers: &Layers) -> orc_base::Result<Vec<PathBuf>> {
         layers.stack(&self.layers)
     }
 }

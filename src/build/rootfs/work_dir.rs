@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use orc_image::store::cache_mount::CacheMount;
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, UnmountFlags, move_mount, unmount};
 
@@ -34,6 +35,7 @@ pub(crate) struct WorkDir {
     path: PathBuf,
     next: AtomicUsize,
     mounts: Mutex<Vec<PathBuf>>,
+    mirrors: Mutex<Vec<Arc<CacheMount>>>,
 }
 
 impl WorkDirs {
@@ -58,6 +60,7 @@ impl WorkDirs {
             path: directory,
             next: AtomicUsize::new(0),
             mounts: Mutex::default(),
+            mirrors: Mutex::default(),
         })
     }
 }
@@ -80,6 +83,14 @@ impl WorkDir {
         let mut mounts = self.mounts.lock().unwrap_or_else(PoisonError::into_inner);
         mounts.push(path.clone());
         Ok(path)
+    }
+
+    /// Keeps the mirror of a context from other builds until this one ends.
+    pub(crate) fn hold(&self, mirror: Arc<CacheMount>) {
+        self.mirrors
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(mirror);
     }
 
     fn unmount(&self) -> Result<()> {

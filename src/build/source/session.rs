@@ -4,9 +4,11 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
+use orc_archive::linux::mirror::Mirror;
 use orc_base::{Context, Error, Result};
-use orc_host::image::build_session::{FileFilter, TransferProgress};
+use orc_host::image::build_session::{BuildSession, Directory, FileFilter, TransferProgress};
 use orc_linux::root::Root;
 
 use crate::executor::shared::BuildState;
@@ -16,30 +18,59 @@ use orc_dockerfile::syntax::paths;
 /// Above this number of paths the whole directory is requested: they travel in HTTP headers.
 const MAX_PATHS: usize = 1000;
 
-/// Copies files of the client's directory `name` into a new temporary directory.
+/// Copies files of the client's directory `name`. If the client identifies the directory, the copy stays in the
+/// build cache, and the next build transfers only the differences.
 pub(crate) async fn fetch(
     shared: &BuildState,
     name: &str,
     filter: &FileFilter,
     progress: &TransferProgress<'_>,
 ) -> Result<Root> {
-    let session = shared.request.session.as_ref();
-    let session = session.ok_or_else(|| Error::invalid("the build has no BuildKit session"))?;
-    let directory = shared.work_dir.create_subdir("transfer")?;
-    let copied = session.copy_directory(name, filter, &directory, progress);
+    let directory: Directory = match session(shared)?.directory_key(name).await {
+        Some(key) => {
+            // The client's key has only the last component of the directory's path.
+            let image = shared.request.tags.first().map(|tag| tag.familiar_name());
+            let key = format!("session {key} {image:?} {filter:?}");
+            let mirror = Arc::new(shared.store().context_mirror(&shared.ingest, &key).await?);
+            shared.work_dir.hold(mirror.clone());
+            mirror
+        }
+        None => Arc::new(shared.work_dir.create_subdir("transfer")?),
+    };
+    transfer(shared, name, filter, directory, progress).await
+}
+
+fn session(shared: &BuildState) -> Result<&dyn BuildSession> {
+    shared
+        .request
+        .session
+        .as_deref()
+        .ok_or_else(|| Error::invalid("the build has no BuildKit session"))
+}
+
+async fn transfer(
+    shared: &BuildState,
+    name: &str,
+    filter: &FileFilter,
+    directory: Directory,
+    progress: &TransferProgress<'_>,
+) -> Result<Root> {
+    let files = Mirror::files((*directory).as_ref());
+    let copied = session(shared)?.copy_directory(name, filter, directory, progress);
     copied
         .await
         .context(|| format!("transfer `{name}` from the client"))?;
-    Root::open(&directory)
+    Root::open(&files)
 }
 
-/// Like [`fetch`], for individual files, which need not exist.
+/// Copies individual files, which need not exist, into a temporary directory.
 pub(crate) async fn fetch_files(shared: &BuildState, name: &str, files: &[&str]) -> Result<Root> {
     let filter = FileFilter {
         paths: normalize_patterns(files.iter().map(|file| escape(file))),
         excludes: Vec::new(),
     };
-    fetch(shared, name, &filter, &|_| ()).await
+    let directory = Arc::new(shared.work_dir.create_subdir("transfer")?);
+    transfer(shared, name, &filter, directory, &|_| ()).await
 }
 
 /// The socket of the SSH agent `id`, from the request or from the session.

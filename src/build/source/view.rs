@@ -68,6 +68,10 @@ impl View {
         }
     }
 
+    pub(crate) fn is_image(&self) -> bool {
+        !self.root_owned
+    }
+
     pub(crate) fn root(&self) -> &Root {
         &self.root
     }

@@ -486,3 +486,48 @@ async fn sparse_files_stay_sparse() {
     copied.read_exact_at(&mut bytes, (32 << 20) - 1).unwrap();
     assert_eq!(&bytes, b"\0middle\0");
 }
+
+/// New directories of a large source are archived without being created, unless another source follows.
+#[tokio::test]
+async fn deferred_copy_gives_the_same_layer() {
+    let fixture = new_fixture();
+    fixture.import_base().await;
+    populate_context(&fixture);
+    for number in 0..1000 {
+        fixture.write(
+            &format!("dir/many/{}/{number}", number % 7),
+            &number.to_string(),
+        );
+    }
+    fixture
+        .write("usr/lib/new/file", "x")
+        .write("dir/many.txt", "x")
+        .write("dir/zeros", &"\0".repeat(1 << 20))
+        .chmod("dir/one", 0o4711);
+    std::fs::File::create(fixture.context_path("dir/sparse"))
+        .unwrap()
+        .set_len(20 << 20)
+        .unwrap();
+    for path in ["dir", "dir/sub", "dir/one"] {
+        rustix::fs::setxattr(
+            fixture.context_path(path),
+            "user.a",
+            b"1",
+            rustix::fs::XattrFlags::empty(),
+        )
+        .unwrap();
+    }
+    for (flags, target) in [
+        ("", "/"),
+        ("--chown=7:8 --chmod=u+x,o-r", "/new/"),
+        ("--link --exclude=**/*.md", "/usr/"),
+    ] {
+        let mut layers = Vec::new();
+        for second in ["", "dir/empty"] {
+            let mut spec = fixture.spec(&format!("FROM base\nCOPY {flags} . {second} {target}"));
+            spec.args.insert("SOURCE_DATE_EPOCH".into(), "1".into());
+            layers.push(fixture.build_spec(spec).await.unwrap().layers);
+        }
+        assert_eq!(layers[0], layers[1], "{flags} {target}");
+    }
+}

@@ -29,9 +29,11 @@ impl BuildSession for FakeSession {
         &self,
         name: &str,
         filter: &FileFilter,
-        destination: &Path,
+        destination: orc_host::image::build_session::Directory,
         _: &TransferProgress<'_>,
     ) -> Result<()> {
+        let destination = orc_archive::linux::mirror::Mirror::files((*destination).as_ref());
+        std::fs::create_dir(&destination)?;
         let FileFilter { paths, excludes } = filter;
         lock(&self.requests).push(format!("{name} {paths:?} {excludes:?}"));
         std::fs::write(destination.join("Dockerfile"), &self.dockerfile)?;

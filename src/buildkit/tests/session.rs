@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tonic::Status;
 
-use crate::client::Client;
+use crate::client::{Client, Session};
 use crate::proto::session::{
     BytesMessage, CredentialsResponse, IdRequest, PACKET_DATA, PACKET_ERR, Packet, Stat,
 };
@@ -26,13 +26,21 @@ use orc_grpc::{Call, Channel, Handler, Messages, encode, reply};
 /// `fs.ModeSymlink` in Go.
 const SYMLINK: u32 = 0x0800_0000;
 
-async fn connect(handler: Handler) -> (Client, Registration<Channel>) {
+async fn connect(handler: Handler) -> (Client, Registration<Session>) {
     let (client_io, server_io) = tokio::io::duplex(64 << 10);
     tokio::spawn(orc_grpc::serve(Box::new(server_io), handler));
     let (channel, driver) = Channel::connect(Box::new(client_io)).await.unwrap();
     tokio::spawn(driver);
     let sessions = Rendezvous::new("session");
-    let registration = sessions.insert("id", channel).unwrap();
+    let registration = sessions
+        .insert(
+            "id",
+            Session {
+                channel,
+                shared_key: None,
+            },
+        )
+        .unwrap();
     (
         Client::new(sessions, "id".into(), BTreeMap::new()),
         registration,
@@ -69,7 +77,7 @@ async fn serve_directory(call: Call, source: PathBuf) -> Result<Messages, Status
 #[tokio::test]
 async fn transfer_preserves_links_modes_and_times() {
     let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (source, copy) = (from.path().to_owned(), to.path());
+    let (source, copy) = (from.path().to_owned(), &*to.path().join("files"));
     fs::create_dir(source.join("many")).unwrap();
     for number in 0..200 {
         fs::write(source.join(format!("many/{number}")), "x".repeat(number)).unwrap();
@@ -86,7 +94,7 @@ async fn transfer_preserves_links_modes_and_times() {
         excludes: vec!["é+".into()],
     };
     client
-        .copy_directory("context", &filter, copy, &|_| ())
+        .copy_directory("context", &filter, Arc::new(to.path().to_owned()), &|_| ())
         .await
         .unwrap();
 
@@ -177,7 +185,7 @@ async fn malicious_sender_is_rejected_and_writes_nothing_outside() {
         let destination = directory.path().join(number.to_string());
         fs::create_dir(&destination).unwrap();
         let filter = FileFilter::default();
-        let copied = client.copy_directory("context", &filter, &destination, &|_| ());
+        let copied = client.copy_directory("context", &filter, Arc::new(destination), &|_| ());
         let error = copied.await.unwrap_err().to_string();
         assert!(error.contains(expected), "{number}: {error}");
     }

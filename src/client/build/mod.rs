@@ -2,6 +2,7 @@
 
 pub mod base_images;
 pub mod context;
+mod mirror;
 pub mod output;
 pub mod progress;
 pub mod secrets;

@@ -1,7 +1,8 @@
 //! Moves a build's local directories between the client and the daemon.
 //!
 //! The daemon reads a directory in place when it sees the same one as the client. Otherwise (another
-//! mount namespace, FUSE, NFS with root_squash) the client uploads it. A local cache export is always
+//! mount namespace, FUSE, NFS with root_squash) the client uploads it, or what has changed in it.
+//! A local cache export is always
 //! downloaded and written by the client, so that its files belong to the user.
 
 use std::path::{Path, PathBuf};
@@ -10,6 +11,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
 use orc_archive::local::{self, NamedPath};
+use orc_archive::pipe::blocking;
+use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Context, Error, Kind, Name, Result, fs, os, text};
 use orc_docker::Client;
 use orc_docker::storage::{StagingDirectory, Storage};
@@ -21,6 +24,7 @@ use orc_host::image::build::{
 use orc_host::stream::Stream;
 
 use crate::build::context::suggestions;
+use crate::build::mirror::{self, ContextEntry};
 use crate::build::output::unpack;
 
 /// Runs a build. Installed with [`Client::with_build_hook`], so it covers Compose and stacks too.
@@ -34,9 +38,14 @@ pub fn build(
             leases: Vec::new(),
             exports: Vec::new(),
         };
-        // A daemon of the previous release has no staging directories and uses all paths in place.
-        let probe = transfer.client.directory_identity(Path::new("/")).await;
-        if !probe.is_err_and(|error| error.kind() == Kind::Unsupported) {
+        // A daemon of release 0.1.0 has no staging directories and uses all paths in place.
+        if transfer.client.is_remote()
+            || !transfer
+                .client
+                .directory_identity(Path::new("/"))
+                .await
+                .is_err_and(|error| error.kind() == Kind::Unsupported)
+        {
             transfer.prepare(&mut request.spec).await?;
         }
         let events = transfer.client.send_build(request).await?;
@@ -84,7 +93,10 @@ impl Transfer {
         match context {
             ContextSource::Directory { path, identity } => {
                 if needs_upload(&self.client, path).await? {
-                    *path = self.upload(path, &read_ignore(path, dockerfile)?).await?;
+                    *path = self
+                        .mirror(path, read_ignore(path, dockerfile)?)
+                        .await
+                        .context(|| format!("send {} to the daemon", path.display()))?;
                     *identity = None;
                 }
                 Ok(())
@@ -96,21 +108,55 @@ impl Transfer {
 
     async fn prepare_layout(&mut self, path: &mut PathBuf) -> Result<()> {
         if needs_upload(&self.client, path).await? {
-            *path = self.upload(path, &Ignore::default()).await?;
+            *path = self.upload(path).await?;
         }
         Ok(())
     }
 
-    async fn upload(&mut self, path: &Path, ignore: &Ignore) -> Result<PathBuf> {
-        let staged = async { self.stage(included_entries(path, ignore)?).await }.await;
+    /// Updates the daemon's mirror of a context, and returns its path.
+    async fn mirror(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
+        let key = orc_spec::digest::Digest::of(
+            format!("{path:?} {:?}", Vec::from_iter(ignore.patterns())).as_bytes(),
+        );
+        let root = path.to_owned();
+        let (entries, opened) = tokio::join!(
+            blocking(move || included_entries(&root, &ignore)),
+            self.client.open_mirror(key.hex())
+        );
+        let entries = entries?;
+        match opened {
+            // A daemon of an earlier release.
+            Err(error) if error.kind() == Kind::Unsupported => {}
+            lease => {
+                let staged = self.hold(lease?).await?;
+                if let Some((update, files)) = mirror::difference(&entries, &staged.versions) {
+                    self.client
+                        .update_mirror(&staged.name, update, local::pack_files(files))
+                        .await?;
+                    return Ok(staged.path);
+                }
+            }
+        }
+        Ok(self.stage(entries).await?.path)
+    }
+
+    async fn upload(&mut self, path: &Path) -> Result<PathBuf> {
+        let staged = async {
+            self.stage(included_entries(path, &Ignore::default())?)
+                .await
+        }
+        .await;
         Ok(staged
             .context(|| format!("send {} to the daemon", path.display()))?
             .path)
     }
 
-    async fn stage(&mut self, entries: Vec<NamedPath>) -> Result<StagingDirectory> {
-        let tar = local::pack_files(entries);
-        let mut lease = self.client.upload(tar).await?;
+    async fn stage(&mut self, entries: Vec<ContextEntry>) -> Result<StagingDirectory> {
+        let tar = local::pack_files(entries.into_iter().map(|entry| entry.file).collect());
+        self.hold(self.client.upload(tar).await?).await
+    }
+
+    async fn hold(&mut self, mut lease: Stream<StagingDirectory>) -> Result<StagingDirectory> {
         let staged = lease.next().await;
         self.leases.push(lease);
         staged.unwrap_or_else(|| Err(Error::unavailable("the daemon closed the connection")))
@@ -144,6 +190,9 @@ async fn needs_upload(client: &Client, path: &Path) -> Result<bool> {
     let Some(local) = path.metadata().ok().filter(|local| local.is_dir()) else {
         return Ok(false);
     };
+    if client.is_remote() {
+        return Ok(true);
+    }
     let daemon_identity = client.directory_identity(path).await?;
     Ok(daemon_identity.is_none() || daemon_identity != os::file_id(&local))
 }
@@ -221,27 +270,30 @@ fn read_text(context: &Path, name: &str, limit: u64) -> Result<String> {
 
 /// The entries below `root` that are not ignored, parents first. Ignored directories are not opened:
 /// they often hold a database's files, which the user may not read.
-fn included_entries(root: &Path, ignore: &Ignore) -> Result<Vec<NamedPath>> {
-    let mut entries = Vec::new();
-    let mut pending = vec![root.to_owned()];
+fn included_entries(root: &Path, ignore: &Ignore) -> Result<Vec<ContextEntry>> {
+    let (mut entries, mut pending, now) = (Vec::new(), vec![PathBuf::new()], SystemClock.now());
     while let Some(directory) = pending.pop() {
-        for path in fs::list(&directory)? {
-            let archive_path = path.strip_prefix(root).unwrap_or(&path).to_owned();
-            let name = os::to_slash(&archive_path);
-            let is_directory = path.symlink_metadata().is_ok_and(|entry| entry.is_dir());
+        for path in fs::list(&root.join(&directory))? {
+            let archive_name = directory.join(path.file_name().unwrap_or_default());
+            let (name, metadata) = (os::to_slash(&archive_name), path.symlink_metadata());
+            let is_directory = metadata.as_ref().is_ok_and(|entry| entry.is_dir());
             if ignore.excludes(&name) && !(is_directory && ignore.may_contain_included(&name)) {
                 continue;
             }
+            let metadata = match metadata {
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                other => other.context(|| format!("stat {}", path.display()))?,
+            };
             if is_directory {
-                pending.push(path.clone());
+                pending.push(archive_name.clone());
             }
-            entries.push(NamedPath {
-                path,
-                archive_name: archive_path,
-            });
+            entries.push(ContextEntry::new(
+                NamedPath { path, archive_name },
+                &metadata,
+                now,
+            ));
         }
     }
-    entries.sort_by(|a, b| a.archive_name.cmp(&b.archive_name));
     Ok(entries)
 }
 

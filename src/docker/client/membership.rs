@@ -197,6 +197,14 @@ impl Membership for Client {
             .map_err(crate::client::storage::map_outdated_daemon)
     }
 
+    async fn prefetch_image(&self, name: &str, node: &str) -> Result<()> {
+        let uri = RequestUri::new("/orc/v1/cluster/images/prefetch").param("name", name);
+        ApiRequest::post(uri.param("node", node))
+            .execute(&self.connections)
+            .await
+            .map_err(crate::client::storage::map_unknown_route)
+    }
+
     async fn sync_images(&self) -> Result<()> {
         let request = ApiRequest::post(RequestUri::new("/orc/v1/cluster/images/sync"));
         request

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use async_trait::async_trait;
+use futures_util::{StreamExt, stream};
 use orc_base::{Error, Kind, Name, Result, os};
 use orc_host::stream::{Bytes, Stream};
 use serde_json::Value;
@@ -10,7 +11,7 @@ use serde_json::Value;
 use crate::client::Client;
 use crate::client::request::ApiRequest;
 use crate::client::uri::RequestUri;
-use crate::storage::{StagingDirectory, Storage};
+use crate::storage::{MirrorUpdate, StagingDirectory, Storage};
 
 const HANDOVER: &str = "/orc/v1/compose/{}/handover";
 const HISTORY: &str = "/orc/v1/compose/{}/history";
@@ -96,6 +97,28 @@ impl Storage for Client {
     async fn upload(&self, tar: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {
         let request = ApiRequest::post(RequestUri::new("/orc/v1/staging")).tar(tar);
         request.lines(&self.connections).await
+    }
+
+    async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>> {
+        let request = ApiRequest::post(RequestUri::new("/orc/v1/mirrors").param("key", key));
+        request
+            .lines(&self.connections)
+            .await
+            .map_err(map_outdated_daemon)
+    }
+
+    async fn update_mirror(
+        &self,
+        name: &Name,
+        update: MirrorUpdate,
+        tar: Stream<Bytes>,
+    ) -> Result<()> {
+        let line = Bytes::from(serde_json::to_string(&update)? + "\n");
+        let request = ApiRequest::put(RequestUri::with_name("/orc/v1/mirrors/{}", name.as_str()));
+        request
+            .tar(Box::pin(stream::iter([Ok(line)]).chain(tar)))
+            .execute(&self.connections)
+            .await
     }
 
     async fn download(&self, name: &Name) -> Result<Stream<Bytes>> {

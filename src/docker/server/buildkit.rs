@@ -52,6 +52,9 @@ async fn upgrade(mut call: Call, session: Option<String>) -> Result<Reply> {
             "too many BuildKit connections (limit {MAX_CONNECTIONS})"
         ))
     })?;
+    let shared_key = call
+        .header(crate::buildkit::SHARED_KEY_HEADER)
+        .map(String::from);
     // dockerode sends an empty chunked body, which must not be taken for HTTP/2.
     call.skip_body().await?;
     tokio::spawn(async move {
@@ -61,7 +64,7 @@ async fn upgrade(mut call: Call, session: Option<String>) -> Result<Reply> {
         };
         let connection = Box::new(TokioIo::new(connection));
         let result = match session {
-            Some(id) => buildkit.serve_session(id, connection).await,
+            Some(id) => buildkit.serve_session(id, shared_key, connection).await,
             None => buildkit.serve_control(connection).await,
         };
         if let Err(error) = result {

@@ -68,7 +68,7 @@ pub(crate) async fn native(call: Call) -> Result<Reply> {
         )));
     }
     let host = call.host.clone();
-    let (first, rest) = split_line(call.into_stream()).await?;
+    let (first, rest) = split_line(call.into_stream(), "build spec", MAX_SPEC_BYTES).await?;
     let spec: BuildSpec = path::decode(&first)?;
     let archive = match uses_archive(&spec) {
         true => Some(rest),
@@ -95,15 +95,19 @@ fn lines(events: Stream<BuildEvent>) -> Stream<Bytes> {
 }
 
 /// Returns the first line of `body`, and a stream of the rest.
-async fn split_line(mut body: Stream<Bytes>) -> Result<(Vec<u8>, Stream<Bytes>)> {
+pub(super) async fn split_line(
+    mut body: Stream<Bytes>,
+    what: &str,
+    limit: usize,
+) -> Result<(Vec<u8>, Stream<Bytes>)> {
     let mut line = Vec::new();
     while let Some(chunk) = body.next().await {
         let chunk = chunk?;
         let end = chunk.iter().position(|byte| *byte == b'\n');
         line.extend_from_slice(&chunk[..end.unwrap_or(chunk.len())]);
-        if line.len() > MAX_SPEC_BYTES {
+        if line.len() > limit {
             return Err(Error::exhausted(format!(
-                "the build spec line exceeds {MAX_SPEC_BYTES} bytes"
+                "the {what} line exceeds {limit} bytes"
             )));
         }
         if let Some(end) = end {
@@ -112,7 +116,7 @@ async fn split_line(mut body: Stream<Bytes>) -> Result<(Vec<u8>, Stream<Bytes>)>
             return Ok((line, Box::pin(rest.chain(body))));
         }
     }
-    Err(Error::invalid(
-        "truncated request body: expected a newline after the build spec",
-    ))
+    Err(Error::invalid(format!(
+        "truncated request body: expected a newline after the {what}"
+    )))
 }

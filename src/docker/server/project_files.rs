@@ -47,6 +47,15 @@ pub(crate) async fn release(mut call: Call) -> Result<Reply> {
     reply::ok(&files.release_volume(&call.name).await?)
 }
 
+/// `POST /orc/v1/cluster/images/prefetch`
+pub(crate) async fn prefetch_image(call: Call) -> Result<Reply> {
+    let (name, node) = (call.query.required("name")?, call.query.get("node"));
+    call.membership
+        .prefetch_image(name, node.unwrap_or_default())
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
 /// `POST /orc/v1/cluster/images/sync`
 pub(crate) async fn sync_images(call: Call) -> Result<Reply> {
     call.membership.sync_images().await?;

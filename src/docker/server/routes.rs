@@ -68,6 +68,8 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/v1/cluster/projects/{}/history" cluster_projects::history;
     PUT "/orc/v1/cluster/projects/{}/history" cluster_projects::set_history;
     POST "/orc/v1/cluster/projects/{}/lock" cluster_projects::lock;
+    POST "/orc/v1/mirrors" storage::open_mirror;
+    PUT "/orc/v1/mirrors/{}" storage::update_mirror;
     POST "/orc/v1/staging" storage::upload;
     POST "/orc/v1/staging/probe" storage::probe;
     GET "/orc/v1/staging/{}" storage::download;
@@ -147,6 +149,7 @@ pub(crate) static ROUTES: &[Route] = &table! {
     DELETE "/orc/v1/project-files/volumes/{}" project_files::release;
     POST "/orc/v1/cluster/images/adopt" project_files::adopt_image;
     GET "/orc/v1/cluster/images/platform" project_files::image_platform;
+    POST "/orc/v1/cluster/images/prefetch" project_files::prefetch_image;
     POST "/orc/v1/cluster/images/sync" project_files::sync_images;
     POST "/orc/v1/volumes/{}/retain" volume_data::retain;
     POST "/orc/v1/replicas" volume_data::create_replica;

@@ -7,9 +7,14 @@ use futures_util::StreamExt;
 use hyper::StatusCode;
 use orc_base::{Error, Result};
 
+use crate::convert::path;
+use crate::server::builds::split_line;
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply, line};
 use crate::storage::{MAX_HISTORY_BYTES, Storage};
+
+/// The limit on the first line of a mirror's update.
+const MAX_UPDATE_BYTES: usize = 128 << 20;
 
 fn storage(call: &Call) -> Result<Arc<dyn Storage>> {
     let missing = || Error::unsupported("this server does not support client file storage");
@@ -48,6 +53,25 @@ pub(crate) async fn upload(call: Call) -> Result<Reply> {
     let lease = storage(&call)?.upload(call.into_stream()).await?;
     let lines = lease.map(|directory| line(&directory?, b"\n"));
     Ok(reply::stream("application/json", Box::pin(lines)))
+}
+
+/// `POST /orc/v1/mirrors`
+pub(crate) async fn open_mirror(call: Call) -> Result<Reply> {
+    let lease = storage(&call)?
+        .open_mirror(call.query.required("key")?)
+        .await?;
+    let lines = lease.map(|directory| line(&directory?, b"\n"));
+    Ok(reply::stream("application/json", Box::pin(lines)))
+}
+
+/// `PUT /orc/v1/mirrors/{name}`
+pub(crate) async fn update_mirror(call: Call) -> Result<Reply> {
+    let (storage, name) = (storage(&call)?, call.name.parse()?);
+    let (update, tar) = split_line(call.into_stream(), "update", MAX_UPDATE_BYTES).await?;
+    storage
+        .update_mirror(&name, path::decode(&update)?, tar)
+        .await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
 /// `GET /orc/v1/staging/{name}`

@@ -135,9 +135,13 @@ pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<Progress> {
 }
 
 /// Streams the images as one archive.
-pub(crate) async fn save(core: &Arc<Core>, names: &[String]) -> Result<Stream<Bytes>> {
+pub(crate) async fn save(
+    core: &Arc<Core>,
+    names: &[String],
+    omitted: &[orc_spec::digest::Digest],
+) -> Result<Stream<Bytes>> {
     // Validate before the first byte is sent, while an error can still set the HTTP status.
-    let archive = core.images.prepare_save(names).await?;
+    let archive = core.images.prepare_save(names).await?.without(omitted);
     for image in names.iter().filter_map(|name| core.images.find(name).ok()) {
         emit(core, "save", image.id.as_str(), image.id.as_str());
     }

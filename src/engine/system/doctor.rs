@@ -86,10 +86,7 @@ fn check_kernel() -> Result<String> {
         .release()
         .to_string_lossy()
         .into_owned();
-    let mut numbers = release
-        .split(|c: char| !c.is_ascii_digit())
-        .map(|text| text.parse().unwrap_or(0));
-    if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= MIN_KERNEL_VERSION {
+    if orc_linux::kernel::version() >= MIN_KERNEL_VERSION {
         return Ok(release);
     }
     let (major, minor) = MIN_KERNEL_VERSION;

@@ -109,11 +109,6 @@ pub(crate) fn host_limits() -> HostLimits {
     HostLimits { hard_limits }
 }
 
-/// The kernel's random ID of the current boot.
-pub(crate) fn boot_id() -> String {
-    read("/proc/sys/kernel/random/boot_id").trim().to_owned()
-}
-
 fn warnings(core: &Core) -> Vec<String> {
     if orc_base::bridge_net::is_separate() {
         let failed = (core.host_checks)()
@@ -203,6 +198,6 @@ mod tests {
             "CapEff:\t0000000000ffffff\n",
             CAP_SYS_RESOURCE
         ));
-        assert_eq!(boot_id().len(), 36);
+        assert_eq!(orc_linux::kernel::boot_id().len(), 36);
     }
 }

@@ -497,7 +497,7 @@ async fn container_names_resolve_on_a_network(fixture: Arc<Fixture>) {
         .await
         .expect("remove the unused network");
     // Bridges are deleted asynchronously, so wait for that before the engine is dropped.
-    engine.release_networks().await;
+    engine.close().await;
     assert_eq!(fixture.interface_count(), 0, "leaked a bridge");
 }
 

@@ -239,7 +239,7 @@ pub(crate) async fn node_applies_cluster_services_and_names(fixture: Arc<Fixture
             .kind(),
         Kind::NotFound
     );
-    engine.release_networks().await;
+    engine.close().await;
     assert_eq!(fixture.interface_count(), 0, "leaked a bridge");
     remove_uplink();
     fixture.assert_clean().await;

@@ -342,7 +342,7 @@ pub(crate) async fn killed_engine_leaves_no_partial_sandboxes(fixture: Arc<Fixtu
         survivors += sandboxes.len();
         remove_all(&engine).await;
         fixture.assert_clean().await;
-        engine.release_networks().await;
+        engine.close().await;
         assert_eq!(fixture.mount_count(), 0, "round {round}");
         assert_eq!(
             fixture.interface_count(),

@@ -21,6 +21,9 @@ pub struct FileFilter {
     pub excludes: Vec<String>,
 }
 
+/// A directory that is reserved for as long as this value lives.
+pub type Directory = std::sync::Arc<dyn AsRef<Path> + Send + Sync>;
+
 /// Receives the number of bytes transferred so far.
 pub type TransferProgress<'a> = dyn Fn(u64) + Send + Sync + 'a;
 
@@ -38,12 +41,17 @@ pub struct BuildResult {
 /// The builder's view of its client.
 #[async_trait]
 pub trait BuildSession: Send + Sync {
-    /// Copies files of the client's directory `name` into the empty directory `destination`.
+    /// Identifies the client's directory `name` across builds, if the client can tell.
+    async fn directory_key(&self, _name: &str) -> Option<String> {
+        None
+    }
+
+    /// Copies files of the client's directory `name` into the mirror at `destination`.
     async fn copy_directory(
         &self,
         name: &str,
         filter: &FileFilter,
-        destination: &Path,
+        destination: Directory,
         progress: &TransferProgress<'_>,
     ) -> Result<()>;
 

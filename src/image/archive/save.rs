@@ -65,6 +65,15 @@ impl PreparedSave {
         })
     }
 
+    /// Leaves out blobs that the recipient has.
+    #[must_use]
+    pub fn without(mut self, blobs: &[Digest]) -> Self {
+        for blob in blobs {
+            self.plan.blobs.remove(blob);
+        }
+        self
+    }
+
     /// Writes the archive.
     pub async fn write(self, out: impl AsyncWrite + Send + Unpin) -> Result<()> {
         pipe::drain(out, move |out| self.write_to(out)).await

@@ -1,18 +1,20 @@
 //! Creates a layer blob from an upper directory in one pass. The calling thread archives, a second hashes,
 //! and a third compresses and stores. Memory use is a few chunks regardless of layer size.
 
+use std::io::{BufReader, Read, Write};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Kind, Result};
 use orc_spec::digest::{Digest, Hasher};
 
 use crate::pack::compress::compress;
-use crate::pack::layer::{self, PackOptions, PackStats};
+use crate::pack::layer::{self, Fill, PackOptions, PackStats};
 use crate::pack::mount_stubs::MountStubs;
 use crate::store::content::Content;
+use crate::store::layers::Layers;
 use orc_archive::compression::Compression;
 use orc_archive::pipe::ChunkWriter;
 use orc_registry::oci::manifest::Descriptor;
@@ -49,30 +51,74 @@ pub fn blob_without_stubs(
     options: &PackOptions,
     stubs: Option<&MountStubs>,
 ) -> Result<LayerBlob> {
+    let pack = |out: &mut dyn Write| layer::layer_without_stubs(upper, out, options, stubs);
+    tee(content, compression, pack, |chunks| Ok(hash(&chunks)))
+        .context(|| format!("create a layer from {}", upper.display()))
+}
+
+/// Like [`blob`], with the additional entries of `fill`. Also stores the result in `layers`.
+pub fn blob_and_layer(
+    content: &Content,
+    layers: &Layers,
+    upper: &Path,
+    compression: Compression,
+    options: &PackOptions,
+    fill: &mut Fill<'_>,
+) -> Result<LayerBlob> {
+    let pack = |out: &mut dyn Write| layer::pack(upper, out, options, None, fill);
+    tee(content, compression, pack, |chunks| {
+        layers.unpack_built(BufReader::new(ChunkReader {
+            chunks,
+            current: Bytes::new(),
+        }))
+    })
+}
+
+/// Stores what `pack` writes as a blob, and passes it to `consume`, which returns the diff ID.
+fn tee(
+    content: &Content,
+    compression: Compression,
+    pack: impl FnOnce(&mut dyn Write) -> Result<PackStats>,
+    consume: impl FnOnce(Receiver<Bytes>) -> Result<Digest> + Send,
+) -> Result<LayerBlob> {
     let incoming = content.incoming()?;
-    let (to_hash, hasher_input) = sync_channel(CHUNKS_IN_FLIGHT);
+    let (to_consumer, consumer_input) = sync_channel(CHUNKS_IN_FLIGHT);
     let (to_writer, writer_input) = sync_channel::<Bytes>(CHUNKS_IN_FLIGHT);
     let (packed, diff_id, incoming) = std::thread::scope(|scope| {
-        let hash = spawn(scope, "pack-hash", move || Ok(hash(&hasher_input)))?;
+        let consumer = spawn(scope, "pack-hash", move || consume(consumer_input))?;
         let writer = spawn(scope, "pack-keep", move || {
             compress(writer_input, incoming, compression)
         })?;
-        let mut tee = ChunkWriter::new(move |chunk| {
-            to_hash.send(chunk.clone()).is_ok() && to_writer.send(chunk).is_ok()
-        });
-        let packed = layer::layer_without_stubs(upper, &mut tee, options, stubs);
-        drop(tee);
-        // Check the writer first: if it fails, the packer sees only a closed channel.
+        let packed = pack(&mut ChunkWriter::new(move |chunk| {
+            to_consumer.send(chunk.clone()).is_ok() && to_writer.send(chunk).is_ok()
+        }));
+        // If a thread fails, the packer sees only a closed channel. If the packer fails, the archive is invalid.
         let incoming = join(writer)?;
-        Ok::<_, Error>((packed?, join(hash)?, incoming))
-    })
-    .context(|| format!("create a layer from {}", upper.display()))?;
+        match join(consumer) {
+            Err(error) if error.kind() != Kind::Invalid => Err(error),
+            diff_id => Ok((packed?, diff_id?, incoming)),
+        }
+    })?;
     let (digest, size) = content.keep(incoming)?;
     Ok(LayerBlob {
         diff_id,
         blob: Descriptor::new(compression.media_type(), digest, size),
         packed,
     })
+}
+
+struct ChunkReader {
+    chunks: Receiver<Bytes>,
+    current: Bytes,
+}
+
+impl Read for ChunkReader {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        if self.current.is_empty() {
+            self.current = self.chunks.recv().unwrap_or_default();
+        }
+        (&mut self.current).reader().read(buffer)
+    }
 }
 
 type Worker<'s, T> = std::thread::ScopedJoinHandle<'s, Result<T>>;

@@ -70,10 +70,24 @@ pub fn layer_without_stubs(
     options: &PackOptions,
     stubs: Option<&MountStubs>,
 ) -> Result<PackStats> {
+    pack(upper, out, options, stubs, &mut |_, _| Ok(()))
+}
+
+/// Adds contents to a directory that is empty in the upper directory. It is called for every directory.
+pub type Fill<'f> = dyn FnMut(&Path, &mut ArchiveBuilder<'_>) -> Result<()> + 'f;
+
+pub(super) fn pack(
+    upper: &Path,
+    out: &mut dyn Write,
+    options: &PackOptions,
+    stubs: Option<&MountStubs>,
+    fill: &mut Fill<'_>,
+) -> Result<PackStats> {
     let directory = open(upper)?;
     let mut visitor = LayerEntries {
         entries: ArchiveBuilder::new(out, options.clamp),
         stubs,
+        fill,
     };
     visitor.root(directory.as_fd(), options.root)?;
     walk::walk(directory.as_fd(), &mut visitor)?;
@@ -89,6 +103,7 @@ pub(super) fn open(path: &Path) -> Result<OwnedFd> {
 struct LayerEntries<'o> {
     entries: ArchiveBuilder<'o>,
     stubs: Option<&'o MountStubs>,
+    fill: &'o mut Fill<'o>,
 }
 
 impl LayerEntries<'_> {
@@ -136,6 +151,7 @@ impl Visitor for LayerEntries<'_> {
                 let inside = entry.path.join("x");
                 self.entries.add_empty_file(sibling_path(&inside, OPAQUE))?;
             }
+            (self.fill)(entry.path, &mut self.entries)?;
             return Ok(WalkAction::Enter);
         }
         self.entries.add(entry, entry.path)?;

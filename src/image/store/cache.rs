@@ -39,7 +39,7 @@ pub(super) struct Cache {
 
 impl Cache {
     pub(super) fn open(directory: &Path) -> Self {
-        let boot = boot_id();
+        let boot = orc_linux::kernel::boot_id();
         let path = directory.join(FILE);
         let read = || fs::read_json::<Records>(&path, MAX_FILE_BYTES)?.validate_for_boot(&boot);
         let records = read().unwrap_or_else(|error| {
@@ -113,7 +113,7 @@ impl Store {
     pub async fn cache_mount(
         &self,
         ingest: &Ingest,
-        id: &str,
+        id: impl AsRef<[u8]>,
         sharing: Sharing,
         description: &str,
     ) -> Result<CacheMount> {
@@ -125,6 +125,18 @@ impl Store {
             self.cache_put(ingest, record)?;
         }
         Ok(mount)
+    }
+
+    /// Acquires the directory for the mirror of the build context `key`. Concurrent builds each get their own.
+    pub async fn context_mirror(&self, ingest: &Ingest, key: &str) -> Result<CacheMount> {
+        // The ID is not valid UTF-8, so no Dockerfile can mount it.
+        self.cache_mount(
+            ingest,
+            [b"\xff", key.as_bytes()].concat(),
+            Sharing::Private,
+            "local source for context",
+        )
+        .await
     }
 
     /// Lists all records, sorted by key.
@@ -318,11 +330,4 @@ fn default_limit(directory: &Path) -> u64 {
     let tenth = rustix::fs::statvfs(directory)
         .map_or(0, |disk| disk.f_blocks.saturating_mul(disk.f_frsize) / 10);
     tenth.max(MIN_DEFAULT_LIMIT_BYTES)
-}
-
-/// The kernel's boot ID; see proc_sys_kernel(5).
-fn boot_id() -> String {
-    let path = Path::new("/proc/sys/kernel/random/boot_id");
-    let bytes = fs::read_limited(path, 64).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).trim().to_owned()
 }

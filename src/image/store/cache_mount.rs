@@ -1,4 +1,4 @@
-//! Directories for `RUN --mount=type=cache`, which persist across builds.
+//! Directories for `RUN --mount=type=cache` and for the mirrors of build contexts, which persist across builds.
 //!
 //! ```text
 //! <directory>/<hash of the id>-<n>   the n-th directory of an ID
@@ -45,12 +45,13 @@ struct Holders {
 pub struct CacheMount {
     mounts: CacheMounts,
     name: String,
+    path: PathBuf,
     fresh: bool,
 }
 
 impl CacheMount {
     pub fn path(&self) -> PathBuf {
-        self.mounts.0.directory.join(&self.name)
+        self.path.clone()
     }
 
     /// Whether the directory is empty, in which case the caller sets its owner, mode and initial content.
@@ -60,6 +61,12 @@ impl CacheMount {
 
     pub(crate) fn key(&self) -> Digest {
         key(&self.name)
+    }
+}
+
+impl AsRef<Path> for CacheMount {
+    fn as_ref(&self) -> &Path {
+        &self.path
     }
 }
 
@@ -89,20 +96,24 @@ impl CacheMounts {
     }
 
     /// Acquires a directory for `id`, creating one if needed. Waits while it is locked.
-    pub(crate) async fn acquire(&self, id: &str, sharing: Sharing) -> Result<CacheMount> {
+    pub(crate) async fn acquire(
+        &self,
+        id: impl AsRef<[u8]>,
+        sharing: Sharing,
+    ) -> Result<CacheMount> {
         loop {
             let released = self.0.released.notified();
             tokio::pin!(released);
             released.as_mut().enable();
-            if let Some(mount) = self.try_acquire(id, sharing)? {
+            if let Some(mount) = self.try_acquire(id.as_ref(), sharing)? {
                 return Ok(mount);
             }
             released.await;
         }
     }
 
-    fn try_acquire(&self, id: &str, sharing: Sharing) -> Result<Option<CacheMount>> {
-        let stem = Digest::of(id.as_bytes());
+    fn try_acquire(&self, id: &[u8], sharing: Sharing) -> Result<Option<CacheMount>> {
+        let stem = Digest::of(id);
         let mut in_use = self.in_use();
         for number in 0.. {
             let name = format!("{}-{number}", stem.hex());
@@ -133,6 +144,7 @@ impl CacheMounts {
     fn mount(&self, name: String, fresh: bool) -> CacheMount {
         CacheMount {
             mounts: self.clone(),
+            path: self.0.directory.join(&name),
             name,
             fresh,
         }

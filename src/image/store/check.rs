@@ -368,7 +368,7 @@ impl<'a> Checker<'a> {
                     Unresolved,
                     format!("in use by running container {name}: stop it, then repair again"),
                 ),
-                None => match layers.replace(staged) {
+                None => match self.store.sync().and_then(|()| layers.replace(staged)) {
                     Ok(()) => (Repaired, "unpacked again from its blob".into()),
                     Err(error) => (Unresolved, format!("cannot replace the layer: {error}")),
                 },
@@ -389,7 +389,12 @@ impl<'a> Checker<'a> {
             layers.unpack_staged(diff_id, source, &StreamMonitor::default(), &mut |_| ())?;
         let mut differences = Vec::new();
         if layers.contains(diff_id) {
-            differences = compare::diff_trees(&staged.tree(), &layers.path(diff_id))?;
+            let tree = staged.tree()?;
+            differences = match layers.inspect(diff_id, |actual| compare::diff_trees(&tree, actual))
+            {
+                Err(error) if layers.is_image(diff_id) => vec![error.to_string()],
+                other => other?,
+            };
             let (expected, found) = (staged.metadata()?, layers.metadata(diff_id));
             self.report.bytes += expected.size_bytes;
             if found.is_ok_and(|found| found != expected) {

@@ -1,10 +1,11 @@
 //! Unpacked layers on disk, one directory per diff ID.
 //!
 //! ```text
-//! <directory>/<hex>/fs         the layer's files, used as an overlayfs lower directory
-//! <directory>/<hex>/facts.json the layer's metadata, such as its size
-//! <directory>/.new-*           being unpacked; removed after a crash
-//! <directory>/.gone-*          pending deletion; removed after a crash
+//! <directory>/<hex>/fs          the layer's files, used as an overlayfs lower directory; or
+//! <directory>/<hex>/layer.erofs the same as one image, which is mounted on `mnt` beside it
+//! <directory>/<hex>/facts.json  the layer's metadata, such as its size
+//! <directory>/.new-*            being unpacked; removed after a crash
+//! <directory>/.gone-*           pending deletion; removed after a crash
 //! ```
 //!
 //! A layer appears atomically, by a rename, after its digest has been verified. Only root can access the
@@ -12,7 +13,7 @@
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
@@ -26,17 +27,24 @@ use orc_spec::digest::Digest;
 use crate::pack::adopt;
 use crate::pack::layer::{PackStats, RootAttrs};
 use crate::store::catalog::Layer;
+use crate::store::layer_mounts::{self, IMAGE, LayerFormat, LayerMounts, MOUNT_POINT};
 use crate::transfer::flight::{Flight, Flights};
-use crate::unpack::layer::{Options, Unpacked, unpack};
+use crate::unpack::layer::{Options, Origin, Unpacked, unpack};
 use orc_archive::limits::Limits;
 use orc_archive::linux::removal;
 use orc_archive::stream::StreamMonitor;
 
-/// The format of a layer's `facts.json`.
+/// The format of a layer's `facts.json`. Version 2 is that of an EROFS image.
 pub const FORMAT: Format = Format {
     name: "layer",
-    version: 1,
+    version: 2,
 };
+const DIRECTORY_FORMAT: Format = Format {
+    version: 1,
+    ..FORMAT
+};
+/// Creating fewer files than this takes too little time to be worth a mount.
+const MIN_IMAGE_ENTRIES: u64 = 1000;
 const STAGING_PREFIX: &str = ".new-";
 const TRASH_PREFIX: &str = ".gone-";
 const MAX_METADATA_BYTES: u64 = 4096;
@@ -49,6 +57,10 @@ pub struct Layers {
     locks: Arc<Flights<Digest>>,
     /// The limits applied to every archive that this store unpacks.
     pub limits: Limits,
+    pub(crate) format: LayerFormat,
+    pub(crate) min_image_entries: u64,
+    uses_images: Arc<OnceLock<bool>>,
+    mounts: Arc<LayerMounts>,
 }
 
 /// The contents of a layer's `facts.json`.
@@ -69,8 +81,12 @@ pub(crate) struct StagedLayer {
 
 impl StagedLayer {
     /// The directory with the layer's files.
-    pub(crate) fn tree(&self) -> PathBuf {
-        self.stage.0.join("fs")
+    pub(crate) fn tree(&self) -> Result<PathBuf> {
+        if layer_mounts::has_image(&self.stage.0) {
+            layer_mounts::mount(&self.stage.0)
+        } else {
+            Ok(self.stage.0.join("fs"))
+        }
     }
 
     pub(crate) fn metadata(&self) -> Result<LayerMetadata> {
@@ -85,7 +101,7 @@ struct StagingDir(PathBuf);
 impl Drop for StagingDir {
     fn drop(&mut self) {
         // After a successful rename, there is nothing to remove.
-        if let Err(error) = removal::remove_tree(&self.0) {
+        if let Err(error) = remove(&self.0) {
             tracing::warn!(%error, "cannot remove temporary layer files; they will be removed at the next start");
         }
     }
@@ -100,15 +116,69 @@ impl Layers {
             directory: directory.into(),
             locks: Arc::default(),
             limits: Limits::default(),
+            format: LayerFormat::Directory,
+            min_image_entries: MIN_IMAGE_ENTRIES,
+            uses_images: Arc::default(),
+            mounts: Arc::default(),
         })
     }
 
     pub fn contains(&self, diff_id: &Digest) -> bool {
-        self.path(diff_id).is_dir()
+        self.path(diff_id).is_dir() || self.is_image(diff_id)
     }
 
-    /// The directory to use as an overlayfs lower layer.
-    pub fn path(&self, diff_id: &Digest) -> PathBuf {
+    pub(crate) fn is_image(&self, diff_id: &Digest) -> bool {
+        layer_mounts::has_image(&self.directory.join(diff_id.hex()))
+    }
+
+    /// Whether new layers with many files become EROFS images.
+    pub(crate) fn uses_images(&self) -> bool {
+        *self.uses_images.get_or_init(|| {
+            self.format
+                .uses_images(&StagingDir(self.unique_path(STAGING_PREFIX)).0)
+        })
+    }
+
+    /// The directory to use as an overlayfs lower layer. Mounts the layer if it is an image.
+    pub fn tree(&self, diff_id: &Digest) -> Result<PathBuf> {
+        if !self.is_image(diff_id) {
+            return Ok(self.path(diff_id));
+        }
+        self.mounts
+            .get(&self.directory.join(diff_id.hex()))
+            .map_err(|error| Error::internal(format!("{error}: run `orc system check --repair`")))
+    }
+
+    /// Passes the layer's files to `read`. An image gets a mount of its own, because the shared one may have
+    /// cached what has since been damaged.
+    pub(crate) fn inspect<T>(
+        &self,
+        diff_id: &Digest,
+        read: impl FnOnce(&Path) -> Result<T>,
+    ) -> Result<T> {
+        if !self.is_image(diff_id) {
+            return read(&self.path(diff_id));
+        }
+        let stage = StagingDir(self.unique_path(STAGING_PREFIX));
+        fs::create_dir_all(&stage.0.join(MOUNT_POINT), 0o700)?;
+        std::fs::hard_link(
+            self.directory.join(diff_id.hex()).join(IMAGE),
+            stage.0.join(IMAGE),
+        )?;
+        read(&layer_mounts::mount(&stage.0)?)
+    }
+
+    /// Unmounts all images.
+    pub fn unmount_all(&self) -> Result<()> {
+        Error::all(
+            fs::list(&self.directory)?
+                .iter()
+                .filter_map(|layer| layer_mounts::unmount(layer).err()),
+        )
+    }
+
+    /// Where the files of a layer are, unless it is an image.
+    pub(crate) fn path(&self, diff_id: &Digest) -> PathBuf {
         self.directory.join(diff_id.hex()).join("fs")
     }
 
@@ -117,9 +187,10 @@ impl Layers {
     /// A repeated layer is used only at its topmost position, where it covers its other occurrences;
     /// overlayfs does not accept a directory twice. The list ends at a layer with an opaque root, because
     /// overlayfs checks opaqueness only on subdirectories, not on the root.
-    pub fn stack(&self, diff_ids: &[Digest]) -> Vec<PathBuf> {
+    pub fn stack(&self, diff_ids: &[Digest]) -> Result<Vec<PathBuf>> {
         let mut lowers: Vec<PathBuf> = Vec::new();
-        for path in diff_ids.iter().rev().map(|diff_id| self.path(diff_id)) {
+        for diff_id in diff_ids.iter().rev() {
+            let path = self.tree(diff_id)?;
             let hides_all = is_opaque(&path);
             if !lowers.contains(&path) {
                 lowers.push(path);
@@ -128,7 +199,7 @@ impl Layers {
                 break;
             }
         }
-        lowers
+        Ok(lowers)
     }
 
     /// Waits until no other task is unpacking this layer. Check [`Layers::contains`] again afterwards.
@@ -160,13 +231,7 @@ impl Layers {
         monitor: &StreamMonitor,
         progress: &mut dyn FnMut(u64),
     ) -> Result<StagedLayer> {
-        let mut options = Options {
-            limits: self.limits,
-            digest_known: true,
-            monitor,
-            progress,
-        };
-        let (stage, unpacked) = self.stage(source, &mut options)?;
+        let (stage, unpacked) = self.stage(source, Origin::Verified, monitor, progress)?;
         if unpacked.stream.digest != *diff_id {
             return Err(Error::invalid(format!(
                 "layer diff ID mismatch: got {}, but the image config lists {diff_id}",
@@ -183,7 +248,7 @@ impl Layers {
         self.rename_into_place(&stage, &diff_id)
     }
 
-    /// Atomically replaces a corrupt layer and removes it. The layer must not be mounted.
+    /// Atomically replaces a corrupt layer and removes it. No container may run on a directory that is replaced.
     pub(crate) fn replace(&self, staged: StagedLayer) -> Result<()> {
         let target = self.directory.join(staged.diff_id.hex());
         let exchange = RenameFlags::EXCHANGE;
@@ -202,16 +267,22 @@ impl Layers {
         monitor: &StreamMonitor,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Unpacked> {
-        let mut options = Options {
-            limits: self.limits,
-            digest_known: false,
-            monitor,
-            progress,
-        };
         let source = BufReader::with_capacity(BUFFER_BYTES, source);
-        let (stage, unpacked) = self.stage(source, &mut options)?;
+        let (stage, unpacked) = self.stage(source, Origin::Unverified, monitor, progress)?;
         self.rename_into_place(&stage, &unpacked.stream.digest)?;
         Ok(unpacked)
+    }
+
+    /// Stores the archive of a build step, and returns its diff ID. Blocking.
+    pub(crate) fn unpack_built(&self, source: impl BufRead + Send) -> Result<Digest> {
+        let (stage, unpacked) = self.stage(
+            source,
+            Origin::Build,
+            &StreamMonitor::default(),
+            &mut |_| (),
+        )?;
+        self.rename_into_place(&stage, &unpacked.stream.digest)?;
+        Ok(unpacked.stream.digest)
     }
 
     /// Turns the unused overlay upper directory `upper`, which was packed as `diff_id`, into a layer by
@@ -238,7 +309,7 @@ impl Layers {
             has_root: packed.has_root,
         };
         let path = stage.0.join("facts.json");
-        FORMAT.write(&path, &metadata, fs::Durability::Process)?;
+        DIRECTORY_FORMAT.write(&path, &metadata, fs::Durability::Process)?;
         self.rename_into_place(&stage, diff_id)
     }
 
@@ -247,7 +318,7 @@ impl Layers {
     pub fn root_attrs(&self, diff_ids: &[Digest]) -> Result<RootAttrs> {
         for diff_id in diff_ids.iter().rev() {
             if self.metadata(diff_id)?.has_root {
-                return RootAttrs::read(&self.path(diff_id));
+                return RootAttrs::read(&self.tree(diff_id)?);
             }
         }
         Ok(RootAttrs::default())
@@ -256,20 +327,42 @@ impl Layers {
     fn stage(
         &self,
         source: impl BufRead + Send,
-        options: &mut Options<'_>,
+        origin: Origin,
+        monitor: &StreamMonitor,
+        progress: &mut dyn FnMut(u64),
     ) -> Result<(StagingDir, Unpacked)> {
         let stage = StagingDir(self.unique_path(STAGING_PREFIX));
         let tree = stage.0.join("fs");
         fs::create_dir_all(&stage.0, 0o700)
             .and_then(|()| fs::create_dir_all(&tree, 0o755))
             .context(|| format!("create {}", tree.display()))?;
-        let unpacked = unpack(source, &tree, options)?;
+        let image = stage.0.join(IMAGE);
+        let mut options = Options {
+            limits: if origin == Origin::Build {
+                Limits::UNCOMPRESSED
+            } else {
+                self.limits
+            },
+            origin,
+            image: self
+                .uses_images()
+                .then_some((&image, self.min_image_entries)),
+            monitor,
+            progress,
+        };
+        let unpacked = unpack(source, &tree, &mut options)?;
+        let format = if layer_mounts::has_image(&stage.0) {
+            std::fs::rename(&tree, stage.0.join(MOUNT_POINT))?;
+            FORMAT
+        } else {
+            DIRECTORY_FORMAT
+        };
         let metadata = LayerMetadata {
             size_bytes: unpacked.written.file_bytes,
             has_root: unpacked.written.has_root,
         };
         let path = stage.0.join("facts.json");
-        FORMAT.write(&path, &metadata, fs::Durability::Process)?;
+        format.write(&path, &metadata, fs::Durability::Process)?;
         Ok((stage, unpacked))
     }
 
@@ -318,7 +411,7 @@ impl Layers {
     /// Deletes the layers that are pending deletion. Continues after errors and returns them all.
     pub(crate) fn empty_trash(&self) -> Result<()> {
         let results = self.paths_with_prefix(TRASH_PREFIX)?.into_iter();
-        let results = results.map(|path| removal::remove_tree(&path));
+        let results = results.map(|path| remove(&path));
         Error::all(results.filter_map(Result::err))
     }
 
@@ -349,6 +442,11 @@ impl Layers {
         let unique = id::hex(&id::random_bytes::<8>());
         self.directory.join(format!("{prefix}{unique}"))
     }
+}
+
+fn remove(layer: &Path) -> Result<()> {
+    layer_mounts::unmount(layer)?;
+    removal::remove_tree(layer)
 }
 
 fn is_opaque(root: &Path) -> bool {
@@ -428,9 +526,9 @@ mod tests {
         let path = |diff_id: &Digest| layers.path(diff_id);
         // Two build steps that change nothing produce the same layer.
         let twice = [low.clone(), high.clone(), low.clone(), low.clone()];
-        assert_eq!(layers.stack(&twice), [path(&low), path(&high)]);
+        assert_eq!(layers.stack(&twice).unwrap(), [path(&low), path(&high)]);
         let hidden = [low, opaque.clone(), high.clone()];
-        assert_eq!(layers.stack(&hidden), [path(&high), path(&opaque)]);
+        assert_eq!(layers.stack(&hidden).unwrap(), [path(&high), path(&opaque)]);
     }
 
     #[test]

@@ -162,7 +162,7 @@ fn copy_root_attrs(upper: &Path, layers: &Layers, diff_ids: &[Digest]) -> Result
 /// The directories of an image's layers, topmost first. `NotFound` if a layer is missing.
 pub(crate) fn lowers(layers: &Layers, diff_ids: &[Digest]) -> Result<Vec<PathBuf>> {
     match diff_ids.iter().find(|diff_id| !layers.contains(diff_id)) {
-        None => Ok(layers.stack(diff_ids)),
+        None => layers.stack(diff_ids),
         Some(diff_id) => Err(Error::not_found(format!(
             "layer {diff_id} is not unpacked: remove the image and pull it again"
         ))),

@@ -3,6 +3,7 @@
 mod configs;
 mod corpus;
 mod differential;
+mod erofs;
 mod listings;
 mod readers;
 mod tar;

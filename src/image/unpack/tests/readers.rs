@@ -20,6 +20,7 @@ use orc_spec::reference::Reference;
 use crate::archive::import::ImportOptions;
 use crate::image::Image;
 use crate::images::Images;
+use crate::store::layer_mounts::LayerFormat;
 use crate::store::layers::Layers;
 use crate::transfer::pull::PullOptions;
 use crate::unpack::build_input;
@@ -51,7 +52,16 @@ pub(super) struct Reader {
 /// Returns the unpacked directories, topmost first.
 type UnpackFn = fn(&Harness, &[Vec<u8>]) -> Result<Vec<PathBuf>>;
 
-pub(super) const READERS: [Reader; 8] = [
+pub(super) const READERS: [Reader; 9] = [
+    Reader {
+        name: "EROFS layer",
+        whiteout_mode: WhiteoutMode::Layer,
+        supports_multiple_layers: true,
+        verifies_digest: true,
+        is_concurrent: false,
+        rejects_all: false,
+        unpack: |harness, streams| unpack_layers(harness, streams, LayerFormat::Erofs),
+    },
     Reader {
         name: "layer",
         whiteout_mode: WhiteoutMode::Layer,
@@ -59,7 +69,7 @@ pub(super) const READERS: [Reader; 8] = [
         verifies_digest: true,
         is_concurrent: false,
         rejects_all: false,
-        unpack: unpack_layers,
+        unpack: |harness, streams| unpack_layers(harness, streams, LayerFormat::Directory),
     },
     Reader {
         name: "pull",
@@ -139,7 +149,15 @@ pub(super) struct Harness {
 
 impl Harness {
     pub(super) fn new() -> Self {
-        let trap = Sentinel::new();
+        Self::with_sentinel(Sentinel::new())
+    }
+
+    /// The kernel does not mount an image from tmpfs.
+    pub(super) fn on_disk() -> Self {
+        Self::with_sentinel(Sentinel::new_in("/var/tmp".as_ref()))
+    }
+
+    fn with_sentinel(trap: Sentinel) -> Self {
         std::fs::create_dir(trap.path().join("empty")).unwrap();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
@@ -178,6 +196,10 @@ impl Harness {
             self.images.remove(&name, true, &|_| None).unwrap();
         }
         self.registry.clear();
+        Layers::open(&self.sentinel.path().join("layers"))
+            .unwrap()
+            .unmount_all()
+            .unwrap();
         for name in ["layers", "tree"] {
             // Untrusted archives can create trees deeper than `PATH_MAX`.
             removal::remove_tree(&self.sentinel.path().join(name)).unwrap();
@@ -272,8 +294,13 @@ fn manifest_and_blobs(config: &[u8], streams: &[Vec<u8>]) -> (Vec<u8>, Vec<Vec<u
     (manifest.to_string().into_bytes(), blobs)
 }
 
-fn unpack_layers(harness: &Harness, streams: &[Vec<u8>]) -> Result<Vec<PathBuf>> {
-    let store = Layers::open(&harness.sentinel.path().join("layers"))?;
+fn unpack_layers(
+    harness: &Harness,
+    streams: &[Vec<u8>],
+    format: LayerFormat,
+) -> Result<Vec<PathBuf>> {
+    let mut store = Layers::open(&harness.sentinel.path().join("layers"))?;
+    (store.format, store.min_image_entries) = (format, 0);
     let mut diff_ids = Vec::new();
     for stream in streams {
         let diff_id = diff_id(stream);
@@ -285,7 +312,7 @@ fn unpack_layers(harness: &Harness, streams: &[Vec<u8>]) -> Result<Vec<PathBuf>>
         )?;
         diff_ids.push(diff_id);
     }
-    Ok(store.stack(&diff_ids))
+    store.stack(&diff_ids)
 }
 
 fn pull(harness: &Harness, streams: &[Vec<u8>]) -> Result<Vec<PathBuf>> {
