@@ -10,9 +10,9 @@ use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use orc_apiserver::node_rpc::{AddressResolver, Images, NodeClient};
 use orc_base::{Context as _, Error, Result};
-use orc_cluster::agent::Peers;
+use orc_cluster::agent::{Agent, Peers};
 use orc_docker::client::Dial;
-use orc_host::Host;
+use orc_engine::Engine;
 use orc_host::container::sandbox::Connection;
 use orc_host::stream::{Bytes, Stream};
 use orc_identity::Svid;
@@ -25,6 +25,9 @@ use orc_kube::streams::LogStream;
 use orc_kube::{Object, Objects, Target};
 
 use crate::record::Identity;
+
+/// How many of its blobs a node names when it requests an image. It is sent any others again.
+const MAX_LISTED_BLOBS: usize = 10_000;
 
 /// The address of a node's daemon. A Node that was only created through the API has none.
 pub(crate) fn address(node: &Object) -> Option<SocketAddr> {
@@ -46,14 +49,19 @@ impl AddressResolver for NodeResolver {
 }
 
 /// Serves this host's images to other nodes.
-pub(crate) struct LocalImages(pub(crate) Arc<dyn Host>);
+pub(crate) struct LocalImages {
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) agent: Arc<Agent>,
+}
 
 #[async_trait]
 impl Images for LocalImages {
-    async fn image(&self, name: &str) -> Result<LogStream> {
-        // Inspect first, because a truncated archive would give a less useful error.
-        self.0.inspect_image(name).await?;
-        self.0.save_images(&[name.to_owned()]).await
+    async fn image(&self, name: &str, present: &[String]) -> Result<LogStream> {
+        self.engine.save_for_peer(name, present).await
+    }
+
+    async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>> {
+        self.agent.image_referral(name, caller).await
     }
 }
 
@@ -80,12 +88,23 @@ impl fmt::Display for RemoteDaemon {
 pub(crate) struct AgentPeers {
     pub(crate) node_client: NodeClient,
     pub(crate) api: Arc<RemoteObjects>,
+    pub(crate) engine: Arc<Engine>,
 }
 
 #[async_trait]
 impl Peers for AgentPeers {
     async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>> {
-        Ok(self.node_client.image(node, name).await?.boxed())
+        let present = self.engine.image_store().image_blobs();
+        let present = present
+            .iter()
+            .take(MAX_LISTED_BLOBS)
+            .map(ToString::to_string)
+            .collect();
+        Ok(self.node_client.image(node, name, present).await?.boxed())
+    }
+
+    async fn image_referral(&self, node: &str, name: &str) -> Result<Option<String>> {
+        self.node_client.image_referral(node, name).await
     }
 
     async fn identity(&self, request: &SigningRequest) -> Result<Svid> {

@@ -577,6 +577,16 @@ impl Membership for Member {
         self.agent().await?.adopt_image(name).await
     }
 
+    async fn prefetch_image(&self, name: &str, node: &str) -> Result<()> {
+        if node.is_empty() {
+            return self.agent().await?.prefetch_image(name).await;
+        }
+        let (node_client, node) = (self.manager_context().await?.node_client, node.to_owned());
+        Client::with_dialer(RemoteDaemon { node_client, node })
+            .prefetch_image(name, "")
+            .await
+    }
+
     async fn sync_images(&self) -> Result<()> {
         let context = self.manager_context().await?;
         self.agent().await?.confirm_deployed_images().await?;

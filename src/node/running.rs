@@ -151,6 +151,7 @@ impl RunningNode {
             host: engine.clone(),
             clock: identity.clock(),
             peers: Arc::new(AgentPeers {
+                engine: engine.clone(),
                 node_client: node_client.clone(),
                 api: api.clone(),
             }),
@@ -379,8 +380,11 @@ fn node_handlers(
         protocols,
         tls: identity.server_tls(peer_check, ClientAuth::Required, protocols)?,
         handler: Arc::new(node_rpc::NodeServer {
-            streams: agent,
-            images: Arc::new(LocalImages(engine.clone())),
+            streams: agent.clone(),
+            images: Arc::new(LocalImages {
+                engine: engine.clone(),
+                agent,
+            }),
             kubelet: endpoints,
             usage,
             socket: socket.to_owned(),

@@ -54,10 +54,24 @@ impl NodeClient {
         }
     }
 
-    /// Streams an image from a node, as a tar archive.
-    pub async fn image(&self, node: &str, name: &str) -> Result<LogStream> {
+    /// Streams an image from a node, as a tar archive that may omit the blobs `present`.
+    pub async fn image(&self, node: &str, name: &str, present: Vec<String>) -> Result<LogStream> {
         let name = name.to_owned();
-        self.stream(node, &Request::Image { name }).await
+        self.stream(node, &Request::Image { name, present }).await
+    }
+
+    /// The node to ask for an image instead of `node`, if any.
+    pub async fn image_referral(&self, node: &str, name: &str) -> Result<Option<String>> {
+        let mut chunks = self
+            .stream(
+                node,
+                &Request::ImageReferral {
+                    name: name.to_owned(),
+                },
+            )
+            .await?;
+        let name = chunks.try_next().await?;
+        Ok(name.map(|name| String::from_utf8_lossy(&name).into_owned()))
     }
 
     /// The images and volumes that the cluster needs on this node, as JSON.

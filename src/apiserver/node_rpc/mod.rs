@@ -48,8 +48,11 @@ const RESIZE: u64 = 4;
 /// Exports a node's images to other nodes.
 #[async_trait]
 pub trait Images: Send + Sync {
-    /// Streams an image as a tar archive. Fails with `NotFound` if it does not exist.
-    async fn image(&self, name: &str) -> Result<LogStream>;
+    /// Streams an image as a tar archive, without the blobs `present`. Fails with `NotFound` if it does not exist.
+    async fn image(&self, name: &str, present: &[String]) -> Result<LogStream>;
+
+    /// Another node that `caller` should ask for an image, if this one has sent it often enough.
+    async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>>;
 }
 
 /// Returns the images and volumes that the cluster needs on a node, as JSON.
@@ -75,6 +78,11 @@ enum Request {
         port: u16,
     },
     Image {
+        name: String,
+        #[serde(default)]
+        present: Vec<String>,
+    },
+    ImageReferral {
         name: String,
     },
     References,

@@ -82,7 +82,7 @@ impl ConnectionHandler for NodeServer {
 
 fn authorize(caller: &NodeIdentity, request: &Request) -> Result<()> {
     match request {
-        Request::Image { .. } | Request::References => Ok(()),
+        Request::Image { .. } | Request::ImageReferral { .. } | Request::References => Ok(()),
         _ if caller.role == Role::Manager => Ok(()),
         _ => Err(Error::denied(format!(
             "node {} is not a manager and may not access pods",
@@ -123,7 +123,17 @@ impl NodeServer {
                 let log = node.logs(&target(container)?, &options).await;
                 send_stream(stream, log).await
             }
-            Request::Image { name } => send_stream(stream, self.images.image(&name).await).await,
+            Request::Image { name, present } => {
+                send_stream(stream, self.images.image(&name, &present).await).await
+            }
+            Request::ImageReferral { name } => {
+                let node = self
+                    .images
+                    .referral(&name, caller)
+                    .await
+                    .map(|node| Bytes::from(node.unwrap_or_default()));
+                send_stream(stream, Ok(futures_util::stream::iter([node]).boxed())).await
+            }
             Request::References => {
                 let json = match &self.references {
                     Some(lookup) => lookup(caller.to_owned()).await.map(Bytes::from),

@@ -97,7 +97,11 @@ impl NodeStreams for Echo {
 
 #[async_trait]
 impl Images for Echo {
-    async fn image(&self, name: &str) -> Result<LogStream> {
+    async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>> {
+        Ok((name == "popular").then(|| format!("near-{caller}")))
+    }
+
+    async fn image(&self, name: &str, _: &[String]) -> Result<LogStream> {
         match name {
             "large" => Ok(Box::pin(stream::iter(
                 (0..64).map(|_| Ok(vec![1; 1 << 20].into())),
@@ -284,9 +288,15 @@ async fn errors_keep_their_kind_and_cause() {
     assert_eq!(denied.kind(), Kind::Denied);
     let absent = manager.daemon("n1").await.err().unwrap().to_string();
     assert!(absent.contains("connect to the node's daemon"), "{absent}");
-    let missing = worker.image("n1", "nope").await.err().unwrap();
+    let missing = worker.image("n1", "nope", Vec::new()).await.err().unwrap();
     assert_eq!(missing.kind(), Kind::NotFound);
-    let mut image = worker.image("n1", "large").await.unwrap();
+    for (name, expected) in [("popular", Some("near-w1")), ("large", None)] {
+        assert_eq!(
+            worker.image_referral("n1", name).await.unwrap().as_deref(),
+            expected
+        );
+    }
+    let mut image = worker.image("n1", "large", Vec::new()).await.unwrap();
     let mut bytes = 0;
     while let Some(chunk) = image.next().await {
         bytes += chunk.unwrap().len();

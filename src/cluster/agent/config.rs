@@ -106,6 +106,11 @@ pub trait Peers: Send + Sync {
     /// Streams an image from another node, as an archive for [`orc_host::Images::load_images`].
     async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>>;
 
+    /// The node to ask for an image instead of `node`, if any. Waits while `node` is still fetching it.
+    async fn image_referral(&self, _node: &str, _name: &str) -> Result<Option<String>> {
+        Ok(None)
+    }
+
     /// Requests the certificate for a pod's identity volume.
     async fn identity(&self, _request: &SigningRequest) -> Result<Svid> {
         Err(Error::unsupported("this node cannot reach a manager"))

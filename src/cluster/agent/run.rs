@@ -113,6 +113,16 @@ impl Agent {
         Ok(())
     }
 
+    /// Another node that `caller` should ask for an image, if this one has sent it often enough.
+    pub async fn image_referral(&self, name: &str, caller: &str) -> Result<Option<String>> {
+        self.shared.images.referral(name, caller).await
+    }
+
+    /// Fetches an image that a pod is about to need.
+    pub async fn prefetch_image(&self, name: &str) -> Result<()> {
+        self.shared.images.prefetch(name).await
+    }
+
     /// Call this after a deployment. Until then, adopted images are kept even if nothing refers to them.
     pub async fn confirm_deployed_images(&self) -> Result<()> {
         crate::agent::images::gc::confirm_deployed(&self.shared).await

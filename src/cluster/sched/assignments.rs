@@ -15,6 +15,7 @@ use orc_swarm::id::hash;
 use crate::object::ResourceExt;
 use crate::sched::pod_counts::PodCounts;
 use crate::sched::pod_info::{HostPort, PodInfo};
+use crate::sched::predecessors::Predecessors;
 use crate::sched::resources::Resources;
 
 /// All nodes, and the pods assigned to them.
@@ -30,6 +31,7 @@ pub struct Assignments {
     /// The distinct taint sets. Most nodes share the same one.
     pub(crate) taint_sets: Vec<Vec<Taint>>,
     pub(crate) counts: PodCounts,
+    pub(crate) predecessors: Predecessors,
     pub(crate) namespaces: HashMap<String, Labels>,
     /// Keyed by topology label. Built on demand, and cleared when any node's labels change.
     topologies: HashMap<String, Topology>,
@@ -163,7 +165,11 @@ impl Assignments {
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         let ended = matches!(phase, Some("Succeeded" | "Failed"));
         if let Some(node) = node.filter(|node| !node.is_empty() && !ended) {
-            self.assign(Arc::new(PodInfo::new(pod)), node);
+            let pod_info = PodInfo::new(pod);
+            if let Some(replica) = pod_info.replica {
+                self.predecessors.observe(pod, replica, node);
+            }
+            self.assign(Arc::new(pod_info), node);
         }
     }
 

@@ -104,17 +104,22 @@ fn best_node(assignments: &Assignments, pod_info: &PodInfo, seed: u64) -> Option
     let query = Filter::new(assignments, pod_info);
     let scorer = Scorer::new(assignments, pod_info);
     let tie = seed ^ hash(&pod_info.uid);
+    let preferred = pod_info
+        .replica
+        .and_then(|replica| assignments.predecessors.node(replica));
     let mut feasible = 0;
     let mut best: Option<(i64, u64, usize)> = None;
     for slot in query.candidates().filter(|slot| query.fits(*slot)) {
         feasible += 1;
         let score = scorer.score(slot);
         if best.is_none_or(|(best_score, ..)| score >= best_score) {
-            let rank = (
-                score,
-                mix(tie ^ assignments.summaries[slot].name_hash),
-                slot,
-            );
+            let node = assignments.summaries[slot].name_hash;
+            let tie_breaker = if preferred == Some(node) {
+                u64::MAX
+            } else {
+                mix(tie ^ node)
+            };
+            let rank = (score, tie_breaker, slot);
             if best.is_none_or(|(score, tie_breaker, _)| (rank.0, rank.1) > (score, tie_breaker)) {
                 best = Some(rank);
             }

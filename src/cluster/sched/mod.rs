@@ -9,6 +9,7 @@ mod decide;
 mod filter;
 mod pod_counts;
 mod pod_info;
+mod predecessors;
 pub(crate) mod predicates;
 pub(crate) mod preempt;
 mod rejection;

@@ -14,6 +14,7 @@ use orc_base::Time;
 use orc_kube::selector::{self, Labels};
 
 use crate::object::ResourceExt;
+use crate::sched::predecessors::Replica;
 use crate::sched::resources::Resources;
 
 /// A pod as the scheduler sees it.
@@ -48,6 +49,7 @@ pub struct PodInfo {
     pub(crate) volumes: Vec<(String, Vec<String>)>,
     /// A terminating pod still holds its resources, but no longer counts for affinity or spread.
     pub(crate) terminating: bool,
+    pub(crate) replica: Option<Replica>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,6 +134,7 @@ impl PodInfo {
                 .collect(),
             volumes: Vec::new(),
             terminating: pod.is_terminating(),
+            replica: Replica::of(pod),
         }
     }
 

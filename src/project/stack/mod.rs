@@ -10,6 +10,7 @@ pub mod images;
 pub mod job;
 pub(crate) mod logs;
 pub mod platforms;
+mod prefetch;
 pub(crate) mod release;
 pub mod removal;
 mod routes;

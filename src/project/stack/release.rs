@@ -153,7 +153,16 @@ pub(crate) async fn plan(
     observed: &Observed,
 ) -> Result<Plan> {
     let (project, stack, deployed) = prepare(context, up, observed, Ok).await?;
-    release::plan(&project, &stack, &deployed, up)
+    let plan = release::plan(&project, &stack, &deployed, up)?;
+    if !context.options.dry_run && !context.connection.is_scoped() && !plan.is_empty() {
+        super::prefetch::images(
+            &*context.connection.membership().await?,
+            &stack.services,
+            &deployed,
+        )
+        .await?;
+    }
+    Ok(plan)
 }
 
 /// Returns the selected part of the project, its stack after `edit`, and the deployed state.

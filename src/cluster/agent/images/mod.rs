@@ -4,6 +4,7 @@
 //! transfer. `ledger` records the images that the cluster pulled, and `gc` removes them.
 
 pub(crate) mod credentials;
+mod fan_out;
 pub(crate) mod gc;
 pub(crate) mod ledger;
 pub(crate) mod mounted;

@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use crate::agent::config::AgentDeps;
+use crate::agent::images::fan_out::FanOut;
 use crate::agent::images::ledger::ImageLedger;
 use crate::agent::images::source::{
     PeerImages, Source, built_image_id, id_by_digest, is_pulled, sources,
@@ -24,6 +25,11 @@ use crate::agent::images::source::{
 const MAX_CONCURRENT_PULLS: usize = 4;
 /// How long a transfer may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The depth of the tree along which an image spreads. Outdated referrals could form a cycle.
+const MAX_REFERRALS: usize = 16;
+/// How often, and at what interval, a prefetch looks for the image. A node reports a new one with a delay.
+const PREFETCH_ATTEMPTS: (u32, Duration) = (10, Duration::from_millis(100));
 
 /// An image that is now present locally.
 #[derive(Debug, Clone)]
@@ -49,6 +55,7 @@ pub(crate) struct ImagePuller {
     deps: AgentDeps,
     transfers: Mutex<Vec<(PullRequest, Transfer)>>,
     permits: Arc<Semaphore>,
+    fan_out: Mutex<FanOut>,
 }
 
 impl ImagePuller {
@@ -57,6 +64,7 @@ impl ImagePuller {
             ledger: Arc::new(ImageLedger::open(deps.settings.image_ledger.clone())),
             deps,
             transfers: Mutex::default(),
+            fan_out: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_PULLS)),
         }
     }
@@ -102,6 +110,46 @@ impl ImagePuller {
         transfer.await
     }
 
+    /// Fetches an image that another node has, unless it is present.
+    pub(crate) async fn prefetch(&self, name: &str) -> Result<()> {
+        let (policy, (attempts, interval)) = ("IfNotPresent", PREFETCH_ATTEMPTS);
+        for _ in 0..attempts {
+            if self.find_local(name, policy).await?.is_some() {
+                return Ok(());
+            }
+            let sources = sources(
+                name,
+                policy,
+                None,
+                &compatible_peers(&self.deps, name).await,
+            );
+            if matches!(sources.as_deref(), Ok([Source::Node(_), ..])) {
+                return self.pull(name, policy, Vec::new()).await.map(drop);
+            }
+            tokio::time::sleep(interval).await;
+        }
+        Err(Error::not_found(format!("no other node has image {name}")))
+    }
+
+    /// The node that `caller` should ask for an image instead of this one. Waits for the image if it is being pulled.
+    pub(crate) async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>> {
+        let running = Vec::from_iter(
+            self.transfers
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .iter()
+                .filter(|(request, _)| request.name == name)
+                .map(|(_, transfer)| transfer.clone()),
+        );
+        if self.local_image(name).await?.is_none() {
+            futures_util::future::join_all(running).await;
+        }
+        // A recipient has the image only under the name that it asked for.
+        let key = format!("{name} {}", self.deps.host.inspect_image(name).await?.id);
+        let mut fan_out = self.fan_out.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(fan_out.refer(key, caller, self.deps.clock.now()))
+    }
+
     /// Spawns a transfer, which continues even if all callers stop waiting.
     fn spawn_transfer(&self, request: PullRequest) -> Transfer {
         let (deps, permits) = (self.deps.clone(), self.permits.clone());
@@ -145,7 +193,14 @@ async fn pull_from_sources(deps: &AgentDeps, request: &PullRequest) -> Result<Pu
     let found = local_image(deps, name).await?;
     let peers = compatible_peers(deps, name).await;
     let mut errors = Vec::new();
-    for source in sources(name, &request.policy, found.as_ref(), &peers)? {
+    let mut sources = sources(name, &request.policy, found.as_ref(), &peers)?;
+    if let Some(Source::Node(holder)) = sources.first()
+        && let Some(node) = follow_referrals(deps, holder, name).await
+    {
+        sources.retain(|source| *source != Source::Node(node.clone()));
+        sources.insert(0, Source::Node(node));
+    }
+    for source in sources {
         match fetch_from(deps, name, &source, credentials).await {
             Ok(image) => {
                 let elapsed = deps.clock.now().since(started);
@@ -189,6 +244,22 @@ async fn pull_from_sources(deps: &AgentDeps, request: &PullRequest) -> Result<Pu
     Err(Error::all(errors)
         .err()
         .unwrap_or_else(|| Error::not_found(format!("image {name} not found"))))
+}
+
+/// Follows the referrals of `holder`. Returns the last node that has the image, or `None` if `holder` does not
+/// answer, as a node of an earlier release.
+async fn follow_referrals(deps: &AgentDeps, holder: &str, name: &str) -> Option<String> {
+    let (mut last, mut next) = (None, Some(holder.to_owned()));
+    for _ in 0..MAX_REFERRALS {
+        let Some(node) = next else { break };
+        let Ok(Ok(referral)) =
+            tokio::time::timeout(STALL_TIMEOUT, deps.peers.image_referral(&node, name)).await
+        else {
+            break;
+        };
+        (last, next) = (Some(node), referral);
+    }
+    last
 }
 
 /// The images in the status of the other live nodes. Empty if the API is unreachable.
