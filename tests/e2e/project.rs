@@ -123,6 +123,30 @@ fn real_applications_patroni() {
     cluster("agents_patroni");
 }
 
+#[test]
+fn images_spread_between_nodes() {
+    run_transcript(Cluster::new("spread", 1, 5).host(), "cluster", "spread");
+}
+
+#[test]
+fn erofs_layers() {
+    let directory = tempfile::tempdir().expect("create a directory");
+    let image = directory.path().join("image");
+    std::fs::copy(
+        Path::new(crate::REPOSITORY).join("tests/fixtures/layer-2/layer.erofs"),
+        &image,
+    )
+    .expect("copy the fixture");
+    let context = rustix::mount::fsopen("erofs", rustix::mount::FsOpenFlags::FSOPEN_CLOEXEC);
+    match context.and_then(|context| {
+        rustix::mount::fsconfig_set_string(&context, "source", &image)?;
+        rustix::mount::fsconfig_create(&context)
+    }) {
+        Ok(()) => host("layers"),
+        Err(error) => orc_base::skip_test(&format!("the kernel cannot mount EROFS files: {error}")),
+    }
+}
+
 /// Defines one test per transcript and target. A transcript that runs on both targets is a parity case: its
 /// output must be identical on both.
 macro_rules! transcripts {
@@ -160,6 +184,7 @@ transcripts! {
     files: host, cluster;
     images: host, cluster;
     remote_files: cluster;
+    rebuild: host;
     copies: cluster;
     pulled: host, cluster;
     directories: cluster;
