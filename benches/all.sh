@@ -10,11 +10,11 @@ cd "$(dirname "$0")/.."
 # A capitalized word is the heading of the next table.
 benchmarks=(
     Containers host-{run,compose,memory} rootless start compose dns host-{scale,cycles}
-    Images pull build
+    Images pull build host-rebuild
     Backups backup
     Routes proxy cluster-{wake,overlay}
     Dashboard dashboard
-    Clusters cluster-{apiserver,admission,load,failover,vip,loss} sched store
+    Clusters host-{swarm,spread} cluster-{apiserver,admission,load,failover,vip,loss} sched store
     Scale cluster-agents nodes
 )
 

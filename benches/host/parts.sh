@@ -24,8 +24,9 @@ start_docker() {
     measure import docker import /run/images/busybox.tar busybox
 }
 
-stop_docker() {
-    pid=$(cat /run/docker.pid)
+# shellcheck disable=SC2120 # swarm.sh passes it.
+stop_docker() { # [PID_FILE]
+    pid=$(cat "${1:-/run/docker.pid}")
     kill "$pid" && wait "$pid"
 }
 
@@ -77,6 +78,18 @@ part_run() {
     ratio 'run --rm true: orc / bare crun' '<= 0.5' orc crun
     ratio 'run --rm true: Docker / orc' '>= 30' docker orc
     stop_docker
+    for round in {1..5}; do
+        sleep 15
+        measure crun-idle crun run --bundle $DISK/bundle idle
+        sleep 15
+        measure orc-idle orc run --rm busybox true
+    done
+    ratio 'the first run after 15 idle seconds: orc / bare crun' '' orc-idle crun-idle
+    for round in {1..3}; do
+        alone crun-many xargs -a <(seq 200) -I{} crun run --bundle $DISK/bundle many
+        alone orc-many xargs -a <(seq 200) -I{} orc run --rm busybox true
+    done
+    ratio '200 runs back to back: orc / bare crun' '' orc-many crun-many
 }
 
 part_compose() {

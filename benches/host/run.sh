@@ -1,7 +1,7 @@
 #!/bin/bash
-# One host: orc beside crun, Docker and Compose, and beside itself at ten times the usual size.
+# orc beside crun, Docker, Compose and Swarm, and beside itself at ten times the usual size.
 #
-#   benches/host/run.sh ORC [PART...]     (the parts are in parts.sh)
+#   benches/host/run.sh ORC [PART...]     (the parts are the functions part_* of the other scripts)
 #
 # It runs on the throwaway host of `make compat`, with its data on the disk of the temporary directory.
 set -euo pipefail
@@ -12,10 +12,11 @@ directory=$(mktemp -d)
 trap 'rm -rf --one-file-system "$directory"' EXIT
 ln -s "$orc" "$directory/orc"
 ln -s "$PWD/target/images" "$directory/images"
-cat benches/measure.sh benches/host/parts.sh >"$directory/lib.sh"
+cat benches/measure.sh benches/host/{parts,rebuild,swarm}.sh >"$directory/lib.sh"
+cp benches/host/delay.py "$directory"
 strip -o "$directory/stripped" "$orc"
 # shellcheck source=benches/measure.sh
 . benches/measure.sh
 figure 'size of the binary' "$(stat -c %s "$directory/stripped" | awk '{ printf "%.1f", $1 / 2^20 }')" MiB '<= 80' ''
 parts=${*:2}
-tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-memory run compose scale cycles}"
+tests/compat/host.sh "$PWD/target/compat/root" "$directory" "${parts:-memory run compose scale cycles rebuild swarm spread}"

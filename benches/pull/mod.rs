@@ -1,4 +1,4 @@
-//! Measures the time and memory to pull and unpack two images from a real `docker-registry`.
+//! Measures the time and memory to pull and run two images from a real `docker-registry`.
 //!
 //! The baseline is `igzip | tar x`, two layers at a time, which does not download, verify or sync. Every
 //! round gets its own daemon and data root. Nothing is deleted until the end, because ext4 creates files
@@ -80,9 +80,12 @@ fn compare(lab: &Lab, spec: &ImageSpec, layout: &Layout, name: &str) {
     let (layers, target) = if spec.layers == 1 {
         ("layer", "<= 0.85")
     } else {
-        ("layers", "<= 1")
+        ("layers", "<= 0.8")
     };
-    let title = format!("pull of {} {layers}: orc / igzip and tar", spec.name);
+    let title = format!(
+        "pull and first run of {} {layers}: orc / igzip and tar",
+        spec.name
+    );
     report_metric(
         &title,
         orc_seconds / baseline_seconds,
@@ -110,7 +113,7 @@ fn unpack_all(layout: &Layout, directory: &Path) {
     .ok();
 }
 
-/// Pulls with a fresh daemon. Returns the command's duration and the daemon's peak RSS in KiB.
+/// Pulls and runs with a fresh daemon. Returns the duration and the daemon's peak RSS in KiB.
 fn pull(lab: &Lab, name: &str, directory: &Path) -> (Duration, u64) {
     let orc = |args: &[&str]| {
         let mut command = lab.command(std::iter::once("orc").chain(args.iter().copied()));
@@ -128,6 +131,17 @@ fn pull(lab: &Lab, name: &str, directory: &Path) -> (Duration, u64) {
     run(&mut orc(&["images"])).ok();
     let time = timed(|| {
         run(&mut orc(&["pull", "-q", name])).ok();
+        // The image has no program of its own. This one is static.
+        run(&mut orc(&[
+            "run",
+            "--rm",
+            "-v",
+            "/bin/busybox:/busybox:ro",
+            name,
+            "/busybox",
+            "true",
+        ]))
+        .ok();
     });
     let peak = peak_kib(&directory.join("run/orc.lock"));
     run(&mut orc(&["daemon", "stop"])).ok();
