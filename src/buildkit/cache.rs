@@ -11,7 +11,7 @@ use orc_host::storage::{CachePrune, CacheUsage, UsageQuery};
 
 use crate::proto::control::{DiskUsageRequest, PruneRequest, UsageRecord};
 
-const CACHE_MOUNT: &str = "exec.cachemount";
+const REGULAR: &str = "regular";
 
 pub(crate) async fn usage(host: &dyn Host, request: &DiskUsageRequest) -> Result<Vec<UsageRecord>> {
     let filters = parse_filters(&request.filter)?;
@@ -95,8 +95,8 @@ fn matches(entry: &CacheUsage, key: &str, value: &str) -> Result<bool> {
         "inuse" => entry.in_use == set,
         "shared" => entry.shared == set,
         "private" => entry.shared != set,
-        "mutable" => (entry.kind == CACHE_MOUNT) == set,
-        "immutable" => (entry.kind == CACHE_MOUNT) != set,
+        "mutable" => (entry.kind != REGULAR) == set,
+        "immutable" => (entry.kind != REGULAR) != set,
         _ => return Err(Error::invalid(format!("invalid filter `{}`", excerpt(key)))),
     })
 }
@@ -104,7 +104,7 @@ fn matches(entry: &CacheUsage, key: &str, value: &str) -> Result<bool> {
 fn usage_record(entry: CacheUsage) -> UsageRecord {
     UsageRecord {
         id: entry.id,
-        mutable: entry.kind == CACHE_MOUNT,
+        mutable: entry.kind != REGULAR,
         in_use: entry.in_use,
         size: entry.bytes.try_into().unwrap_or(i64::MAX),
         created_at: Some(entry.created.into()),

@@ -113,15 +113,25 @@ impl Store {
     pub async fn cache_mount(
         &self,
         ingest: &Ingest,
-        id: impl AsRef<[u8]>,
+        id: &str,
         sharing: Sharing,
         description: &str,
     ) -> Result<CacheMount> {
         let mount = self.0.cache_mounts.acquire(id, sharing).await?;
+        self.record_directory(ingest, mount, CacheKind::Mount, description)
+    }
+
+    fn record_directory(
+        &self,
+        ingest: &Ingest,
+        mount: CacheMount,
+        kind: CacheKind,
+        description: &str,
+    ) -> Result<CacheMount> {
         let key = mount.key();
         if self.cache_get(ingest, &key).is_none() {
             let mut record = CacheRecord::new(key, description, SystemClock.now());
-            record.kind = CacheKind::Mount;
+            record.kind = kind;
             self.cache_put(ingest, record)?;
         }
         Ok(mount)
@@ -130,13 +140,12 @@ impl Store {
     /// Acquires the directory for the mirror of the build context `key`. Concurrent builds each get their own.
     pub async fn context_mirror(&self, ingest: &Ingest, key: &str) -> Result<CacheMount> {
         // The ID is not valid UTF-8, so no Dockerfile can mount it.
-        self.cache_mount(
-            ingest,
-            [b"\xff", key.as_bytes()].concat(),
-            Sharing::Private,
-            "local source for context",
-        )
-        .await
+        let mount = self
+            .0
+            .cache_mounts
+            .acquire([b"\xff", key.as_bytes()].concat(), Sharing::Private)
+            .await?;
+        self.record_directory(ingest, mount, CacheKind::Source, "local source for context")
     }
 
     /// Lists all records, sorted by key.
@@ -268,7 +277,7 @@ impl Store {
         let Some(record) = cache.records.get(key) else {
             return Ok(false);
         };
-        if record.kind == CacheKind::Mount && !self.0.cache_mounts.move_to_trash(key)? {
+        if record.kind.is_directory() && !self.0.cache_mounts.move_to_trash(key)? {
             return Ok(false);
         }
         cache.records.remove(key);
@@ -295,7 +304,7 @@ impl Store {
             let cache = lock(&self.0.cache);
             let mounts = cache.records.all();
             mounts
-                .filter(|record| record.kind == CacheKind::Mount && is_selected(&record.key))
+                .filter(|record| record.kind.is_directory() && is_selected(&record.key))
                 .map(|record| record.key.clone())
                 .collect()
         };

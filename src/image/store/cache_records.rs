@@ -56,7 +56,7 @@ pub enum CacheKind {
     /// The filesystem changes of a step.
     #[serde(rename = "regular")]
     Step,
-    /// External files: a build context or a remote `ADD`.
+    /// The mirror of a build context.
     #[serde(rename = "source.local")]
     Source,
     /// A `RUN --mount=type=cache` directory, whose content is mutable.
@@ -65,6 +65,11 @@ pub enum CacheKind {
 }
 
 impl CacheKind {
+    /// Whether the record stands for a mutable directory instead of a layer.
+    pub(crate) fn is_directory(self) -> bool {
+        self != Self::Step
+    }
+
     /// BuildKit's name for the type.
     pub fn name(self) -> &'static str {
         match self {
@@ -300,7 +305,7 @@ impl CacheFilter {
             Self::UnusedFor(age) => now.since(record.last_used) >= *age,
             Self::InUse(wanted) => entry.in_use == *wanted,
             Self::Shared(wanted) => entry.shared == *wanted,
-            Self::Mutable(wanted) => (record.kind == CacheKind::Mount) == *wanted,
+            Self::Mutable(wanted) => record.kind.is_directory() == *wanted,
         }
     }
 }

@@ -17,7 +17,6 @@ use orc_host::storage::CheckOutcome::{Removed, Repaired, Unresolved};
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
 use orc_spec::digest::Digest;
 
-use crate::store::cache_records::CacheKind;
 use crate::store::catalog::{BlobRef, ImageContents, Role};
 use crate::store::compare;
 use crate::store::{Ingest, Store};
@@ -468,7 +467,7 @@ impl<'a> Checker<'a> {
                     let size = content.size(&blob.digest);
                     size.is_ok_and(|size| size == blob.size)
                 });
-            if intact || record.kind == CacheKind::Mount {
+            if intact || record.kind.is_directory() {
                 continue;
             }
             let problem = format!(

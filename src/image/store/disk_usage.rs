@@ -9,7 +9,7 @@ use orc_base::Result;
 use orc_host::storage::{CacheUsage, DiskUsage, ImageUsage};
 use orc_spec::digest::Digest;
 
-use crate::store::cache_records::{CacheEntry, CacheKind};
+use crate::store::cache_records::CacheEntry;
 use crate::store::usage::Usage;
 use crate::store::{Store, lock};
 
@@ -76,7 +76,7 @@ impl Store {
                 .blob
                 .as_ref()
                 .map(|blob| Object::Blob(blob.digest.clone()));
-            if record.kind != CacheKind::Mount {
+            if !record.kind.is_directory() {
                 record.size_bytes = 0;
             } else {
                 usage.build_cache_bytes += record.size_bytes;
