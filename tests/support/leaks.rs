@@ -163,11 +163,11 @@ fn walk(directory: &Path, found: &mut BTreeSet<String>) {
         if path.ends_with("data/compose") || path.ends_with("data/usage") {
             continue;
         }
-        // Skip the contents of unpacked layers.
-        let inside_layer = path.ends_with("fs")
-            && path
+        // An EROFS layer is read-only, and its files appear when it is first mounted.
+        let inside_layer = path.ends_with("mnt")
+            && directory
                 .parent()
-                .is_some_and(|parent| parent.ends_with("layers"));
+                .is_some_and(|parent| parent.ends_with("images/layers"));
         if entry.file_type().is_ok_and(|kind| kind.is_dir())
             && !inside_layer
             && found.len() < 50_000
