@@ -2,8 +2,7 @@
 //!
 //! The daemon reads a directory in place when it sees the same one as the client. Otherwise (another
 //! mount namespace, FUSE, NFS with root_squash) the client uploads it, or what has changed in it.
-//! A local cache export is always
-//! downloaded and written by the client, so that its files belong to the user.
+//! A local cache export is always downloaded and written by the client, so that its files belong to the user.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
