@@ -326,6 +326,7 @@ deps-bench: deps-test
 
 PEERS = $(CURDIR)/target/bench/peers
 PREVIOUS_RELEASE = target/previous/$(PREVIOUS)/target/release/orc
+RELEASE_0_2 = target/previous/d4f267e2/target/release/orc
 
 $(PEERS):
 	micromamba create --yes --quiet --prefix $@ --channel conda-forge etcd kubernetes-server restic traefik
@@ -336,8 +337,8 @@ target/bench/bench:
 	$(CARGO) build --release --locked --package orc --package orc-bench --bin bench
 	install -D $(or $(CARGO_TARGET_DIR),target)/release/bench $@
 
-bench: deps-bench images $(PEERS) $(ORC) $(PREVIOUS_RELEASE) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
-	PATH="$(PEERS)/bin:$$PATH" ORC_PREVIOUS=$(abspath $(PREVIOUS_RELEASE)) benches/all.sh $(ORC)
+bench: deps-bench images $(PEERS) $(ORC) $(PREVIOUS_RELEASE) $(RELEASE_0_2) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
+	PATH="$(PEERS)/bin:$$PATH" ORC_PREVIOUS=$(abspath $(PREVIOUS_RELEASE)) ORC_0_2=$(RELEASE_0_2) benches/all.sh $(ORC)
 
 deny: ## Licences, sources, bans and security advisories of all dependencies (needs `cargo install cargo-deny`)
 	$(CARGO) deny check bans licenses sources
