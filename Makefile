@@ -26,7 +26,7 @@ TEST_PACKAGES += knot-dnsutils pebble procps
 # Both ends of a GRPCRoute.
 TEST_PACKAGES += python3-grpcio
 # Rootless daemons, and other OCI runtimes.
-TEST_PACKAGES += crun passt runc uidmap
+TEST_PACKAGES += crun passt runc runsc uidmap
 # tests/install.sh builds and installs packages. shasum is part of perl.
 TEST_PACKAGES += $(DIST_PACKAGES) perl unzip
 # The seccomp tables are compared with these kernel headers.

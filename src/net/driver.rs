@@ -14,7 +14,7 @@ use std::os::fd::BorrowedFd;
 use orc_base::{Id, Result};
 use tokio::sync::oneshot;
 
-use crate::model::{Endpoint, Network};
+use crate::model::{Endpoint, Network, Sandbox};
 
 /// The container side of an endpoint.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +27,20 @@ pub(crate) struct EndpointTarget<'a> {
     pub(crate) primary_ipv6: bool,
 }
 
-impl EndpointTarget<'_> {
+impl<'a> EndpointTarget<'a> {
+    pub(crate) fn new(
+        sandbox: &'a Sandbox,
+        endpoint: &Endpoint,
+        namespace: BorrowedFd<'a>,
+    ) -> Self {
+        Self {
+            container: &sandbox.container,
+            namespace,
+            primary: sandbox.primary() == Some(endpoint),
+            primary_ipv6: sandbox.primary_ipv6() == Some(endpoint),
+        }
+    }
+
     /// The gateways of `endpoint` that get a default route.
     pub(crate) fn gateways(&self, endpoint: &Endpoint) -> Vec<IpAddr> {
         let ipv4 = endpoint.gateway.map(IpAddr::V4);

@@ -30,7 +30,8 @@ use crate::dns::cluster::ClusterNames;
 use crate::dns::forward::Forwarder;
 use crate::dns::listeners::Listeners;
 use crate::dns::resolv::ResolvConf;
-use crate::driver::bridge::BridgeDriver;
+use crate::driver::EndpointTarget;
+use crate::driver::bridge::{BridgeDriver, restore_container_end};
 use crate::firewall::host::HostAccess;
 use crate::firewall::reconcile::{ChangeNotifier, HostFirewall};
 use crate::firewall::{self, forwarding};
@@ -258,6 +259,29 @@ impl Net {
         self.worker
             .run(move |_| crate::bandwidth::limit(&sandbox, rates))
             .await
+    }
+
+    /// Restores the addresses and routes that an earlier container has taken out of a sandbox.
+    pub async fn restore_addresses(&self, container: &Id) -> Result<()> {
+        let (Some(sandbox), networks) = (self.sandbox(container), self.networks()) else {
+            return Ok(());
+        };
+        blocking(move || {
+            let namespace = netns::open(&sandbox.namespace)?;
+            for endpoint in &sandbox.endpoints {
+                let target = EndpointTarget::new(&sandbox, endpoint, namespace.as_fd());
+                if let Some(network) = networks
+                    .iter()
+                    .find(|network| network.id == endpoint.network)
+                {
+                    netns::run_in(target.namespace, || {
+                        restore_container_end(&target, network, endpoint)
+                    })?;
+                }
+            }
+            Ok(())
+        })
+        .await
     }
 
     /// Unpins a container's network namespace. Idempotent.

@@ -424,12 +424,7 @@ impl Runner {
             self.registry().last_pod_address = Some(endpoint.address);
         }
         let namespace = netns::open(&sandbox.namespace)?;
-        let target = EndpointTarget {
-            container: &sandbox.container,
-            namespace: namespace.as_fd(),
-            primary: sandbox.primary() == Some(endpoint),
-            primary_ipv6: sandbox.primary_ipv6() == Some(endpoint),
-        };
+        let target = EndpointTarget::new(sandbox, endpoint, namespace.as_fd());
         match endpoint.underlay {
             Some(mode) => self.underlays.attach(&target, &network, endpoint, mode),
             None => self.driver.attach(&target, &network, endpoint),

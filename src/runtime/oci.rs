@@ -31,15 +31,18 @@ use crate::rootfs::build::build_sources;
 use crate::rootfs::{self, mount::attach, target};
 use crate::shim::state::StateDir;
 use crate::shim::wire;
-use crate::spec::{ContainerSpec, ExecSpec, OciRuntime, Stdio};
+use crate::spec::{ContainerSpec, ExecSpec, Namespace, OciRuntime, Stdio};
 use crate::sys::linux::{self, SingleThreaded};
 
 mod bundle;
+mod gvisor;
 
 /// Relative to the working directory of one runtime invocation.
 const CONSOLE_SOCKET: &str = "console.sock";
 const LOG_FILE: &str = "log.json";
 const PID_FILE: &str = "pid";
+/// In the state directory: a link to the shim's descriptor of the root, because gVisor's process has an empty one.
+const ROOT_LINK: &str = "root";
 const MAX_LOG_BYTES: u64 = 1 << 20;
 
 /// The context for one invocation of an external runtime.
@@ -71,6 +74,11 @@ impl ExternalRuntime<'_> {
                 attach(&source, &mount_point)?;
             }
             channel.send_root(root.as_fd())?;
+            if let Namespace::Path(network) = &spec.namespaces.net
+                && self.runtime.has_own_network_stack()
+            {
+                gvisor::hide_core_sysctls(network).context(|| "prepare the network for gVisor")?;
+            }
             let identity = user::resolve(
                 &root,
                 &spec.process.user,
@@ -81,13 +89,18 @@ impl ExternalRuntime<'_> {
             write_json(&directory.join("config.json"), &config)?;
             Ok(identity.uid)
         };
-        self.invoke(
+        let spawned = self.invoke(
             &directory,
             &["run"],
             spec.stdio,
             UnshareFlags::NEWNS,
             prepare,
-        )
+        )?;
+        if let Some(root) = spawned.root.as_ref().filter(|_| self.runtime.is_gvisor()) {
+            let target = format!("/proc/{}/fd/{}", std::process::id(), root.as_raw_fd());
+            std::os::unix::fs::symlink(target, self.state.path().join(ROOT_LINK))?;
+        }
+        Ok(spawned)
     }
 
     /// Starts an exec process in the container.
@@ -97,8 +110,12 @@ impl ExternalRuntime<'_> {
             .path()
             .join(format!("exec-{}", std::process::id()));
         let prepare = |_: &Channel| {
-            let root =
-                Root::open(format!("/proc/{}/root/.", namespaces::pid_of(container)?).as_ref())?;
+            let link = if self.runtime.is_gvisor() {
+                self.state.path().join(ROOT_LINK)
+            } else {
+                format!("/proc/{}/root", namespaces::pid_of(container)?).into()
+            };
+            let root = Root::open(&link.join("."))?;
             let identity = user::resolve(
                 &root,
                 &spec.process.user,
@@ -189,6 +206,9 @@ impl ExternalRuntime<'_> {
         if let ChildStdio::Pipes(_) = self.stdio {
             stdio::connect(self.stdio, None, uid)?;
         }
+        if self.runtime.is_gvisor() {
+            gvisor::use_private_null().context(|| "create a null device for the runtime")?;
+        }
         let c_string = |arg: &str| CString::new(arg).map_err(std::io::Error::from);
         let args = argv
             .iter()
@@ -247,6 +267,9 @@ fn runtime_error(log: &Path, stdio: &ChildStdio, code: i32) -> Error {
     match last.as_ref().and_then(|entry| entry["msg"].as_str()) {
         Some(text) if text.contains("executable file") && text.contains("not found") => {
             Error::not_found(text.replace("No such", "no such"))
+        }
+        Some(text) if text.contains("error finding executable") => {
+            Error::not_found(format!("executable file not found: {text}"))
         }
         Some(text) => Error::internal(text),
         None => Error::internal(read_stderr(stdio).unwrap_or(format!("exited with status {code}"))),

@@ -360,6 +360,20 @@ pub struct OciRuntime {
     pub args: Vec<String>,
 }
 
+impl OciRuntime {
+    pub(crate) fn is_gvisor(&self) -> bool {
+        self.path
+            .file_name()
+            .is_some_and(|name| name.to_string_lossy().contains("runsc"))
+    }
+
+    /// Whether its containers bypass the kernel's network stack. With `--network=host`, gVisor uses that of the
+    /// container's namespace.
+    pub fn has_own_network_stack(&self) -> bool {
+        self.is_gvisor() && !self.args.join("=").contains("-network=host")
+    }
+}
+
 impl ProcessSpec {
     /// Runs `args` as root with the default confinement and an empty environment.
     pub fn new(args: impl IntoIterator<Item = impl Into<String>>) -> Self {

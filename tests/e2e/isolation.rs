@@ -66,6 +66,15 @@ fn limits_in_proc_bandwidth_and_other_runtimes() {
 }
 
 #[test]
+fn gvisor() {
+    replay(
+        "gvisor",
+        ROOT_SHELL,
+        &[include_str!("isolation/gvisor.txt")],
+    );
+}
+
+#[test]
 fn pods() {
     replay(
         "pod-userns",

@@ -30,7 +30,7 @@ use crate::container::lifecycle::Event;
 use crate::container::supervise::supervise;
 use crate::container::{identity, inspect, restart_marker, schedule};
 use crate::core::{Core, DeferredAction, blocking};
-use crate::isolation::users;
+use crate::isolation::{netstack, users};
 use crate::network::{endpoints, links, overlays, sysctls};
 use crate::sandbox::namespaces;
 use crate::state::records::{Attachment, ContainerRecord};
@@ -325,6 +325,7 @@ async fn create_namespaces(
     core: &Arc<Core>,
     record: &ContainerRecord,
 ) -> Result<(Namespaces, Option<PathBuf>)> {
+    netstack::prepare(core, record).await?;
     let resolve = |mode: &NamespaceMode, name| match mode {
         NamespaceMode::Private => Ok(Namespace::New),
         NamespaceMode::Host => Ok(Namespace::Host),
@@ -542,13 +543,16 @@ pub(crate) fn write_etc_files(
     sandbox: Option<&Sandbox>,
     hostname: &str,
 ) -> Result<()> {
-    let params = Params::container(
+    let mut params = Params::container(
         &record.spec,
         &record.attachments,
         hostname,
         sandbox,
         core.net.config(),
     );
+    if netstack::is_used(core, record) {
+        params.server = netstack::resolver(sandbox);
+    }
     let link_hosts = links::hosts(core, record);
     etc_files::write(
         &core.store.dirs().container(&record.id),

@@ -5,6 +5,7 @@
 //! existing container.
 
 mod apparmor;
+pub(crate) mod netstack;
 mod selinux;
 mod systemd;
 pub(crate) mod users;

@@ -12,6 +12,7 @@ use crate::container::handle::ContainerHandle;
 use crate::container::resource_events;
 use crate::container::start::{attach_request, endpoint_spec, write_etc_files};
 use crate::core::{Core, blocking};
+use crate::isolation::netstack;
 use crate::network::{endpoints, overlays, sysctls};
 use crate::state::records::{Attachment, ContainerRecord};
 
@@ -53,6 +54,9 @@ pub(crate) async fn connect(
     }
     let needs_interface = !shares_interface(&record, &attachment);
     if is_running && needs_interface {
+        if netstack::is_used(core, &record) {
+            return Err(netstack::unsupported("add a network while it runs"));
+        }
         let mut spec = endpoint_spec(core, &record, &attachment)?;
         let mut others = record
             .attachments

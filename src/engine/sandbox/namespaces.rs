@@ -268,16 +268,20 @@ pub(crate) async fn connect(
     port: u16,
 ) -> Result<Box<dyn Connection>> {
     let record = core.sandboxes.find(reference)?;
+    // Such a stack is reachable only from outside its namespace. Other destinations must not get the host's access.
+    let is_outside = !matches!(to, Destination::Address(_))
+        && record.network.is_some()
+        && crate::isolation::netstack::is_running_in(core, &record.id);
     let address = match to {
-        Destination::LoopbackOrSandbox => None,
-        Destination::SandboxAddress => record
+        Destination::LoopbackOrSandbox if !is_outside => None,
+        Destination::LoopbackOrSandbox | Destination::SandboxAddress => record
             .network
             .as_ref()
             .and_then(|network| Some(network.endpoints.first()?.address)),
         Destination::Address(address) => Some(address),
     };
     let connected = match address {
-        _ if record.spec.host_network => {
+        _ if record.spec.host_network || is_outside => {
             TcpStream::connect((address.unwrap_or(Ipv4Addr::LOCALHOST), port))
                 .await
                 .context(|| format!("connect to port {port}"))

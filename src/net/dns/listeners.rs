@@ -1,9 +1,9 @@
 //! Manages the listeners of the embedded DNS server.
 //!
 //! Each container has a listener on 127.0.0.11 in its own network namespace, so its queries never pass
-//! through the host's firewall. Each network also has one on its gateway, for containers whose `resolv.conf`
-//! was written by an earlier release. Both bind a high port, and nftables rules map port 53 to it, so a
-//! container or the host can still run a DNS server on 0.0.0.0:53.
+//! through the host's firewall. Each network also has one on its gateway, for gVisor and for containers
+//! whose `resolv.conf` was written by an earlier release. Both bind a high port, and nftables rules map port 53
+//! to it, so a container or the host can still run a DNS server on 0.0.0.0:53.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;

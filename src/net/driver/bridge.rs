@@ -181,18 +181,18 @@ impl BridgeDriver {
         network: &Network,
         endpoint: &Endpoint,
     ) -> Result<bool> {
-        if !netns::run_in(target.namespace, || is_container_end_configured(endpoint))
-            .unwrap_or(false)
-        {
+        let Ok(Some(has_addresses)) =
+            netns::run_in(target.namespace, || container_end_has_addresses(endpoint))
+        else {
             return Ok(false);
-        }
+        };
         let name = &endpoint.veth;
         if veth.master != Some(bridge.index) || !veth.up {
             let mut requests = vec![route::set_master(name, bridge.index)];
             requests.extend(port_requests(network, name));
             self.routes.apply(requests)?;
         }
-        if network.has_pods() {
+        if network.has_pods() && has_addresses {
             // A pod that an earlier release started lacks these routes.
             netns::run_in(target.namespace, || {
                 route_subnet_via_gateway(network, endpoint)
@@ -394,14 +394,26 @@ fn route_subnet_via_gateway(network: &Network, endpoint: &Endpoint) -> Result<()
     routes.apply(requests)
 }
 
-fn is_container_end_configured(endpoint: &Endpoint) -> Result<bool> {
+/// Adds the addresses and routes of a sandbox's interface again. Must run in the sandbox's namespace.
+pub(crate) fn restore_container_end(
+    target: &EndpointTarget<'_>,
+    network: &Network,
+    endpoint: &Endpoint,
+) -> Result<()> {
+    configure_container_end(endpoint, &target.gateways(endpoint))?;
+    route_subnet_via_gateway(network, endpoint)
+}
+
+/// `None` unless the interface is up. It gets its addresses before that, so if they are missing, the container
+/// has taken them, as gVisor does.
+fn container_end_has_addresses(endpoint: &Endpoint) -> Result<Option<bool>> {
     let mut routes = Rtnetlink::open()?;
     let Some(link) = routes.link(&endpoint.interface)? else {
-        return Ok(false);
+        return Ok(None);
     };
     let present = routes.addresses()?;
     let has = |(address, prefix)| present.contains(&(link.index, address, prefix));
-    Ok(link.up && endpoint.addresses().into_iter().all(has))
+    Ok(link.up.then(|| endpoint.addresses().into_iter().all(has)))
 }
 
 #[cfg(test)]

@@ -59,7 +59,12 @@ pub(super) fn config(
         .mounts(mounts(spec, bundle)?)
         .linux(linux(spec, layout)?)
         .build()?;
-    let has_own_uts = spec.namespaces.uts == Namespace::New;
+    // gVisor's kernel does not see a pod's UTS namespace.
+    let has_own_uts = spec.namespaces.uts == Namespace::New
+        || spec
+            .runtime
+            .as_ref()
+            .is_some_and(|runtime| runtime.is_gvisor());
     config.set_hostname(has_own_uts.then(|| spec.hostname.clone()));
     config.set_domainname(spec.domainname.clone().filter(|_| has_own_uts));
     config.set_hooks(spec.hooks.as_ref().map(hooks).transpose()?);

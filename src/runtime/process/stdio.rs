@@ -109,7 +109,7 @@ pub(crate) fn connect(side: &ChildStdio, terminal: Option<&OwnedFd>, uid: u32) -
     Ok(())
 }
 
-fn is_device(fd: &OwnedFd) -> Result<bool> {
+pub(crate) fn is_device(fd: impl AsFd) -> Result<bool> {
     let stat = rustix::fs::fstat(fd)?;
     Ok(rustix::fs::FileType::from_raw_mode(stat.st_mode) == rustix::fs::FileType::CharacterDevice)
 }

@@ -236,6 +236,7 @@ impl Supervisor {
             cpu_ns,
         };
         if let Some(hooks) = &self.hooks {
+            reap_orphans();
             // The OCI runtime specification continues after a failed poststop hook.
             let _ = hooks.run_on_host(single_threaded, HookStage::Poststop, None);
         }
@@ -295,5 +296,17 @@ impl Container {
         let _ = self.cgroup.remove();
         self.output.drain();
         oom_killed
+    }
+}
+
+/// Reaps the helpers of an external runtime, which died with the cgroup: `runsc delete` would wait 5 s for their
+/// zombies. The wait is brief, because a hook may have left a daemon behind.
+fn reap_orphans() {
+    for _ in 0..20 {
+        match rustix::process::wait(WaitOptions::NOHANG) {
+            Ok(Some(_)) => {}
+            Ok(None) => std::thread::sleep(std::time::Duration::from_millis(5)),
+            Err(_) => return,
+        }
     }
 }
