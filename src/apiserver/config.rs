@@ -25,6 +25,12 @@ pub(crate) enum AdmissionPlugin {
     DenyEscalatingExec,
 }
 
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum CloudProvider {
+    External,
+}
+
 #[derive(Deserialize, Default)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 struct RawConfig {
@@ -33,6 +39,7 @@ struct RawConfig {
     authorization_policy_file: Option<PathBuf>,
     authorization_webhook_ca_file: Option<PathBuf>,
     authorization_webhook_url: Option<String>,
+    cloud_provider: Option<CloudProvider>,
     enable_admission_plugins: Vec<AdmissionPlugin>,
     oidc_ca_file: Option<PathBuf>,
     oidc_client_id: Option<String>,
@@ -51,6 +58,7 @@ pub struct Config {
     /// The log at `audit-log-path`.
     pub audit_log: Option<Arc<AuditLog>>,
     pub(crate) admission_plugins: Vec<AdmissionPlugin>,
+    pub(crate) has_cloud_provider: bool,
     pub(crate) unsafe_sysctls: Vec<String>,
     pub(crate) runtime_handlers: Vec<String>,
     pub(crate) tokens: StaticTokens,
@@ -90,6 +98,7 @@ impl Config {
         Ok(Self {
             audit_log: keys.audit_log_path.map(AuditLog::new).map(Arc::new),
             admission_plugins: keys.enable_admission_plugins,
+            has_cloud_provider: keys.cloud_provider.is_some(),
             unsafe_sysctls: keys.allowed_unsafe_sysctls,
             runtime_handlers: keys.runtime_handlers,
             tokens: parse_file(keys.token_auth_file.as_deref())?,

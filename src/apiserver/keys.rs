@@ -84,6 +84,8 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         "orc.dev/client-address orc.dev/loopback-ports orc.dev/made-from orc.dev/policy-peers orc.dev/resolves-to-vip
          orc.dev/route orc.dev/share-auth orc.dev/share-hosts orc.dev/task-names orc.dev/virtual-ip",
     ),
+    // Marathon apps and Mesos tasks. A task counts only for a framework of its own namespace.
+    (Setter::Writer, Impact::Namespace, "orc.dev/marathon-* orc.dev/mesos-task"),
     // Secrets, configs, networks and volumes.
     (
         Setter::Writer,
@@ -114,7 +116,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
     (
         Setter::Administrator,
         Impact::Cluster,
-        "orc.dev/address orc.dev/certificates orc.dev/display-name orc.dev/drained orc.dev/encrypted
+        "orc.dev/address orc.dev/certificates orc.dev/cloud-provider orc.dev/display-name orc.dev/drained orc.dev/encrypted
          orc.dev/heartbeat orc.dev/label-text orc.dev/roots orc.dev/share orc.dev/vip orc.dev/volume-conflicts",
     ),
     // Namespaces.

@@ -18,6 +18,8 @@ pub const WIREGUARD_KEY: &str = "orc.dev/wireguard-key";
 pub const ENCRYPTED: &str = "orc.dev/encrypted";
 /// The cluster's virtual IP, which a manager's certificate must include.
 pub const VIP: &str = "orc.dev/vip";
+/// `external` in a cluster with a cloud-controller-manager, which owns node addresses and load balancers.
+pub const CLOUD_PROVIDER: &str = "orc.dev/cloud-provider";
 /// Managers have this label.
 pub const MANAGER: &str = "node-role.kubernetes.io/control-plane";
 /// The standalone containers that the node has on overlay networks, as JSON. Written by the node.

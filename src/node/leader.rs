@@ -9,7 +9,7 @@ use std::time::Duration;
 use orc_apiserver::bootstrap;
 use orc_apiserver::certificates::sign_requests;
 use orc_apiserver::event_ttl::delete_expired_events;
-use orc_apiserver::membership::reconcile;
+use orc_apiserver::membership::{DeletedNodes, reconcile};
 use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result};
 use orc_cluster::autoscale::{MetricSources, RequestRates, autoscale};
@@ -165,6 +165,7 @@ async fn reconcile_membership(
     roots: &str,
 ) -> Result<()> {
     let mut revision = manager.member_cache.revision();
+    let mut deleted_nodes = DeletedNodes::default();
     loop {
         revision.mark_unchanged();
         let record = identity.record();
@@ -172,10 +173,11 @@ async fn reconcile_membership(
             record.join_response.address.ip().is_loopback() || record.has_lost_address().await;
         let local_port = is_local_only.then_some(record.listen.port());
         if let Err(error) = reconcile(
-            &*manager.objects,
+            &manager.objects,
             &manager.store,
             &manager.members,
             local_port,
+            &mut deleted_nodes,
         )
         .await
         {

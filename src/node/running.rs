@@ -240,7 +240,7 @@ impl RunningNode {
         }
         if let (Some(manager), StartMode::Init(_)) = (&manager, &mode) {
             for (name, record) in manager.members.nodes().await? {
-                ensure_node(&*objects, &manager.members, &name, &record).await?;
+                ensure_node(&manager.objects, &manager.members, &name, &record).await?;
             }
         }
         let collector = manager.as_ref().map(|_| {

@@ -13,10 +13,10 @@ use tokio::io::AsyncWriteExt as _;
 
 use crate::frame;
 use crate::join::{JoinResponse, ListenAddress, Manager, Request, encode_response};
+use crate::local::LocalObjects;
 use crate::membership::{Membership, Networks, NodeRecord, ensure_node};
 use crate::port::{Client, ConnectionHandler, Stop};
 use crate::raft_transport::MemberAddress;
-use orc_kube::Objects;
 use orc_kube::pki::identity::Role;
 use orc_kube::pki::join::JoinCredentials;
 use orc_kube::pki::peer::Peer;
@@ -31,7 +31,7 @@ pub struct JoinServer {
     /// The raft store, to which joining managers are added.
     pub store: RaftStore,
     /// Used to create Node objects.
-    pub objects: Arc<dyn Objects>,
+    pub objects: Arc<LocalObjects>,
 }
 
 #[async_trait]
@@ -159,7 +159,7 @@ impl JoinServer {
         let (_, own_record) = own_record
             .ok_or_else(|| Error::denied(format!("node {node} was removed from the cluster")))?;
         // The leader also does this, but slightly later.
-        ensure_node(&*self.objects, &self.members, node, own_record).await?;
+        ensure_node(&self.objects, &self.members, node, own_record).await?;
         let managers = nodes.iter().filter(|(_, node)| node.role == Role::Manager);
         let managers = managers.map(|(node, record)| Manager {
             node: node.clone(),

@@ -17,6 +17,7 @@
 
 mod cache;
 mod certificate_state;
+mod cloud;
 mod networks;
 mod reconcile;
 mod records;
@@ -49,6 +50,7 @@ use orc_kube::pki::serial::Serial;
 use orc_kube::pki::token::{self, DEFAULT_MANAGER_TTL, DEFAULT_WORKER_TTL, JoinToken, TokenRecord};
 
 pub use cache::MembershipCache;
+pub use cloud::DeletedNodes;
 pub use networks::Networks;
 pub use reconcile::{ensure_node, reconcile};
 pub use records::{ClusterRecord, NodeRecord};

@@ -10,7 +10,9 @@ use orc_base::{Error, Result};
 use orc_store::RaftStore;
 use serde_json::{Value, json};
 
+use crate::local::LocalObjects;
 use crate::membership::Membership;
+use crate::membership::cloud::{DeletedNodes, PROVIDED_NODE_IP, UNINITIALIZED};
 use crate::membership::records::{ClusterRecord, NodeRecord};
 use crate::membership::rotation_status::RotationStatus;
 use crate::server::kubeconfig;
@@ -27,10 +29,11 @@ const FIELD_MANAGER: &str = "orc-members";
 /// Runs one reconciliation. `local_port` is this manager's listen port, if its own pods cannot reach it at
 /// its advertised address.
 pub async fn reconcile(
-    objects: &dyn Objects,
+    objects: &LocalObjects,
     store: &RaftStore,
     members: &Membership,
     local_port: Option<u16>,
+    deleted: &mut DeletedNodes,
 ) -> Result<()> {
     let cluster = members.cluster().await?;
     let roots = members.roots().await?;
@@ -41,10 +44,22 @@ pub async fn reconcile(
         .await?;
     let mut failures = Vec::new();
     let mut orphans = BTreeMap::from_iter(found.items.iter().map(|node| (node.name(), node)));
+    let mut missing = BTreeSet::new();
     for (name, record) in &nodes {
         let node = orphans.remove(name.as_str());
+        if node.is_none()
+            && objects.context.settings.config.has_cloud_provider
+            && record.member != Some(store.status().node)
+        {
+            missing.insert(name.as_str());
+            continue;
+        }
         let result = sync_node(objects, &cluster, name, record, &desired, node).await;
         failures.extend(result.err());
+    }
+    for name in deleted.expired(missing, tokio::time::Instant::now()) {
+        tracing::info!(node = name, "removing a member whose Node was deleted");
+        failures.extend(members.remove(name).await.err());
     }
     for node in orphans.into_values() {
         if node.annotations().contains_key(node_keys::POD_SUBNET_INDEX) {
@@ -88,7 +103,7 @@ pub async fn reconcile(
 
 /// Creates or updates the Node object for a record.
 pub async fn ensure_node(
-    objects: &dyn Objects,
+    objects: &LocalObjects,
     members: &Membership,
     name: &str,
     record: &NodeRecord,
@@ -104,7 +119,7 @@ pub async fn ensure_node(
 }
 
 async fn sync_node(
-    objects: &dyn Objects,
+    objects: &LocalObjects,
     cluster: &ClusterRecord,
     name: &str,
     record: &NodeRecord,
@@ -121,7 +136,15 @@ async fn sync_node(
         node_keys::DESIRED_CA_STATE: roots,
     });
     let networks = &cluster.networks;
+    let has_cloud_provider = objects.context.settings.config.has_cloud_provider;
+    if has_cloud_provider {
+        annotations[PROVIDED_NODE_IP] = json!(record.address.ip());
+    }
     let optional = [
+        (
+            node_keys::CLOUD_PROVIDER,
+            has_cloud_provider.then(|| "external".to_owned()),
+        ),
         (
             node_keys::ENCRYPTED,
             networks.encrypted.then(|| "true".to_owned()),
@@ -146,6 +169,10 @@ async fn sync_node(
             },
             "spec": { "podCIDR": pods, "podCIDRs": networks.pod_cidrs(record.subnet_index) },
         });
+        if has_cloud_provider {
+            node["spec"]["taints"] =
+                json!([{ "key": UNINITIALIZED, "value": "true", "effect": "NoSchedule" }]);
+        }
         if is_manager {
             node["metadata"]["labels"][node_keys::MANAGER] = "".into();
         }

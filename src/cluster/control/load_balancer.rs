@@ -1,13 +1,13 @@
 //! Gives a Service of the type LoadBalancer the addresses of the ready nodes, each of which then opens its ports.
 //!
 //! The addresses have `ipMode: Proxy`. A Service with a class, or with an address of another mode, is left to
-//! another load balancer.
+//! another load balancer. With a cloud provider, so is every Service.
 
 use k8s_openapi::api::core::v1::{
     LoadBalancerIngress, Namespace, Node, Service, ServicePort, ServiceSpec,
 };
 use orc_base::Time;
-use orc_kube::node_keys::ADDRESS;
+use orc_kube::node_keys::{ADDRESS, CLOUD_PROVIDER};
 use orc_swarm::keys::PROXY_PORTS;
 use serde_json::{Value, json};
 
@@ -44,6 +44,10 @@ fn managed_spec(service: &Service) -> Option<&ServiceSpec> {
         .then_some(spec)
 }
 
+fn node_ip(node: &Node) -> Option<&str> {
+    Some(node.annotations().get(ADDRESS)?.rsplit_once(':')?.0)
+}
+
 fn is_pending(service: &Service) -> bool {
     let mut conditions = service
         .status
@@ -60,10 +64,10 @@ fn tcp_ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
 
 /// Whether a Service holds this port on the nodes, or is about to.
 #[cfg(feature = "ingress")]
-pub(crate) fn holds_tcp_port(service: &Service, number: u16) -> bool {
+pub(crate) fn holds_tcp_port(service: &Service, number: u16, has_cloud_provider: bool) -> bool {
     let (number, is_balanced) = (
         i32::from(number),
-        managed_spec(service).is_some() && !is_pending(service),
+        !has_cloud_provider && managed_spec(service).is_some() && !is_pending(service),
     );
     tcp_ports(service)
         .any(|port| port.node_port == Some(number) || is_balanced && port.port == number)
@@ -121,7 +125,24 @@ impl Controller for LoadBalancerController {
         let old = service.status.clone().unwrap_or_default();
         let mut conditions = Conditions::new(old.conditions.as_ref());
         let mut ingress = Vec::new();
-        if let Some(message) = &unavailable_reason(cache, service, spec) {
+        if cache
+            .nodes
+            .all()
+            .any(|node| node.annotations().contains_key(CLOUD_PROVIDER))
+        {
+            // Only a status from before the provider is withdrawn.
+            let is_node = |entry: &LoadBalancerIngress| {
+                cache
+                    .nodes
+                    .all()
+                    .filter_map(|node| node_ip(node))
+                    .any(|ip| entry.ip.as_deref() == Some(ip))
+            };
+            if !is_pending(service) && !addresses(service).any(is_node) {
+                return decision;
+            }
+            conditions.remove(CONDITION);
+        } else if let Some(message) = &unavailable_reason(cache, service, spec) {
             conditions.set(
                 ConditionUpdate {
                     kind: CONDITION,
@@ -137,8 +158,7 @@ impl Controller for LoadBalancerController {
                 .nodes
                 .all()
                 .filter(|node| is_node_ready(node) && !node.labels().contains_key(EXCLUDE_LABEL));
-            let addresses =
-                nodes.filter_map(|node| Some(node.annotations().get(ADDRESS)?.rsplit_once(':')?.0));
+            let addresses = nodes.filter_map(|node| node_ip(node));
             ingress.extend(addresses.map(|ip| json!({ "ip": ip, "ipMode": "Proxy" })));
         }
         let (ingress, conditions) = (

@@ -62,6 +62,7 @@ impl ProxyPorts {
                 .chain(gateways(view))
                 .any(|route| route.creation_time() < service.creation_time()),
         };
+        let has_cloud_provider = view.all("Node").any(|node| node.flag(&["cloud"]));
         let mut taken = BTreeMap::new();
         for service in view
             .all("Service")
@@ -69,7 +70,9 @@ impl ProxyPorts {
         {
             let typed: Service = service.to().unwrap_or_default();
             for (&standard, &port) in &self.configured {
-                if holds_tcp_port(&typed, port) && !proxy_was_first(port, service) {
+                if holds_tcp_port(&typed, port, has_cloud_provider)
+                    && !proxy_was_first(port, service)
+                {
                     let (namespace, name) = (service.namespace(), service.name());
                     taken.insert(
                         standard,

@@ -134,6 +134,7 @@ fn relevant_fields(kind: &str, object: Object) -> Option<Object> {
                     .any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
             );
             stripped.set(&["address"], object.annotation(ADDRESS));
+            stripped.set(&["cloud"], has(&[orc_kube::node_keys::CLOUD_PROVIDER]));
         }
         "ConfigMap" => stripped.set(&["values", CA_KEY], object.at(&["data", CA_KEY])?.clone()),
         "Secret" => return parse_secret(&object),

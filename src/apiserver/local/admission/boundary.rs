@@ -180,6 +180,11 @@ impl OwnershipChecker<'_> {
                 self.check_network(name, false).await?
             }
             Reference::Internal(name) => self.check_network(name, true).await?,
+            Reference::Port(PortKind::LoadBalancer, _)
+                if self.request.cluster.settings.config.has_cloud_provider =>
+            {
+                None
+            }
             Reference::Port(kind, number) => self.check_port(*kind, *number),
             Reference::Reserved(key, _) => {
                 let impact = match keys::lookup(key) {

@@ -3,6 +3,8 @@
 //! Conflicts between two node ports are handled by the allocator. A load balancer without addresses waits for
 //! its ports.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 use orc_kube::kinds::{NAMESPACE, NODE, SERVICE};
 use orc_kube::node_keys::ADDRESS;
@@ -22,7 +24,11 @@ impl Plugin for NodePorts {
     }
 
     async fn validate(&self, request: &Request<'_>, service: &Object) -> Result<()> {
-        let added = &node_ports(service) - &request.old.map(node_ports).unwrap_or_default();
+        let added = &ports_on_nodes(request, service)
+            - &request
+                .old
+                .map(|old| ports_on_nodes(request, old))
+                .unwrap_or_default();
         if added.is_empty() {
             return Ok(());
         }
@@ -55,11 +61,13 @@ impl Plugin for NodePorts {
                 );
             }
             let conflicts = |other: &&Object| {
-                node_ports(other).into_iter().any(|other_port| {
-                    (other_port.1, other_port.2) == (number, protocol)
-                        && [kind, other_port.0].contains(&PortKind::LoadBalancer)
-                        && is_open(other, other_port.0)
-                })
+                ports_on_nodes(request, other)
+                    .into_iter()
+                    .any(|other_port| {
+                        (other_port.1, other_port.2) == (number, protocol)
+                            && [kind, other_port.0].contains(&PortKind::LoadBalancer)
+                            && is_open(other, other_port.0)
+                    })
             };
             if is_open(service, kind)
                 && let Some(other) = others.iter().find(conflicts)
@@ -82,6 +90,18 @@ impl Plugin for NodePorts {
         }
         Ok(())
     }
+}
+
+/// A cloud provider's load balancer has addresses of its own.
+fn ports_on_nodes<'s>(
+    request: &Request<'_>,
+    service: &'s Object,
+) -> BTreeSet<(PortKind, u16, &'s str)> {
+    let mut ports = node_ports(service);
+    ports.retain(|port| {
+        port.0 != PortKind::LoadBalancer || !request.cluster.settings.config.has_cloud_provider
+    });
+    ports
 }
 
 /// Whether the nodes currently listen on a Service's ports of this kind.

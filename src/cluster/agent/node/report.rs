@@ -121,6 +121,13 @@ async fn sync_node(
     }
     let mut wanted = status::status(observed, deps, &node["status"], shared.now());
     wanted["volumesInUse"] = status::volumes_in_use(&known);
+    // As with the kubelet, the node's own addresses serve only until the cloud provider sets others.
+    if node["metadata"]["annotations"][orc_kube::node_keys::CLOUD_PROVIDER].is_string()
+        && orc_kube::json::is_non_empty(&node["status"], "addresses")
+        && let Some(status) = wanted.as_object_mut()
+    {
+        status.remove("addresses");
+    }
     if let Some(changed) = status::patch(&node["status"], &wanted) {
         let target = target.with_subresource(Subresource::Status);
         *node = patch_node(
