@@ -1,9 +1,11 @@
 //! Reads manifests from files, directories, URLs and standard input.
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result, fs, text};
+use orc_compose::load::files::member_override;
 use orc_compose::yaml::documents::{self, Document};
 
 /// Size limit per file.
@@ -35,6 +37,47 @@ pub async fn read(sources: &[String], recursive: bool) -> Result<Vec<Document>, 
         true => Ok(all),
         false => Err(errors),
     }
+}
+
+/// Splits the sources into those for all `members` of a context group, and the override files of `member`.
+pub fn for_member(
+    sources: &[String],
+    recursive: bool,
+    member: &str,
+    members: &[String],
+) -> Result<[Vec<String>; 2]> {
+    let mut files = Vec::new();
+    for source in sources {
+        match Path::new(source) {
+            _ if source == "-" => {
+                return Err(Error::invalid(
+                    "a context group cannot read standard input: use a file",
+                ));
+            }
+            path if path.is_dir() => {
+                collect_files(path, if recursive { MAX_DEPTH } else { 0 }, &mut files)?;
+            }
+            path => files.push(path.to_owned()),
+        }
+    }
+    let all_overrides = BTreeSet::from_iter(
+        files
+            .iter()
+            .flat_map(|file| members.iter().map(|name| member_override(file, name))),
+    );
+    files.retain(|file| !all_overrides.contains(file));
+    let own = Vec::from_iter(
+        files
+            .iter()
+            .map(|file| member_override(file, member))
+            .filter(|file| file.is_file()),
+    );
+    Ok([files, own].map(|files| {
+        files
+            .iter()
+            .map(|file| file.display().to_string())
+            .collect()
+    }))
 }
 
 /// Returns the name and content of each file in one source.

@@ -28,7 +28,7 @@ use crate::stacks::command::Stack;
 use crate::swarm::secrets_configs::SecretOrConfigCommand;
 use crate::swarm::{self, nodes, why};
 use crate::system::{self, doctor, metering, ui};
-use crate::{groups, help, inspect, networks, routes, usage, volumes};
+use crate::{context_group, groups, help, inspect, networks, routes, usage, volumes};
 
 /// A container engine with built-in Compose, Swarm and Kubernetes
 #[derive(Debug, Parser)]
@@ -305,12 +305,19 @@ fn dispatch(
     if let Some(outcome) = local.run(&matches, &endpoint) {
         return outcome;
     }
+    if let Some(order) = context_group::Order::of(&matches)
+        && let Some(members) = endpoint.group_members()
+    {
+        let command =
+            async |session: &Session| from_matches::<Command>(&matches)?.run(session).await;
+        return block_on(context_group::run(&endpoint, members, order, command));
+    }
     let command = Command::from_arg_matches_mut(&mut matches)
         .map_err(|error| Error::invalid(error.to_string()))?;
     if let Command::Up(_) | Command::Down(_) | Command::Plan(_) | Command::Compose(_) = command {
         local.use_fast_allocator();
     }
-    block_on(command.run(endpoint))
+    block_on(command.run(&Session::new(endpoint)))
 }
 
 /// Converts clap matches to a typed struct.
@@ -350,8 +357,8 @@ pub fn block_on(command: impl Future<Output = Outcome>) -> Outcome {
 }
 
 impl Command {
-    async fn run(self, endpoint: DaemonEndpoint) -> Outcome {
-        let session = &Session::new(endpoint.clone());
+    async fn run(self, session: &Session) -> Outcome {
+        let endpoint = &session.endpoint;
         match self {
             Self::Up(command) => command.run(session).await,
             Self::Down(command) => command.run(session).await,
@@ -421,7 +428,7 @@ impl Command {
             Self::Doctor(command) => command.run(session).await,
             Self::Version(command) => command.run(session).await,
             Self::System(command) => command.run(session).await,
-            Self::Context(command) => command.run(&endpoint).await,
+            Self::Context(command) => command.run(endpoint).await,
             Self::Completion(command) => command.run(tree(endpoint.local)),
             Self::Man(command) => command.run(tree(endpoint.local)),
         }

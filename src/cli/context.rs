@@ -29,10 +29,11 @@ pub(crate) enum Contexts {
     /// Create a context
     #[command(after_help = "Examples:\n  \
         orc context create prod --docker host=ssh://deploy@prod.example\n  \
-        orc --context prod up -d --cluster")]
+        orc --context prod up -d --cluster\n  \
+        orc context create world --members eu,us")]
     Create {
         /// Copy this context [default: the current one, unless --docker is given]
-        #[arg(long, value_name = "CONTEXT", conflicts_with = "docker")]
+        #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["docker", "members"])]
         from: Option<String>,
         #[command(flatten)]
         settings: Settings,
@@ -67,7 +68,7 @@ pub(crate) enum Contexts {
     },
     /// Print the name of the current context
     Show,
-    /// Change the address or the description of a context
+    /// Change the address, members or description of a context
     Update(Settings),
     /// Select the context for later commands
     Use {
@@ -86,6 +87,14 @@ pub(crate) struct Settings {
     /// Daemon endpoint: host=ADDRESS[,ca=FILE,cert=FILE,key=FILE], or from=CONTEXT
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     docker: Vec<String>,
+    /// Make a group of these contexts, in the order in which they get a release
+    #[arg(
+        long,
+        value_name = "CONTEXT",
+        value_delimiter = ',',
+        conflicts_with = "docker"
+    )]
+    members: Vec<String>,
     /// Context name
     #[arg(value_name = "CONTEXT")]
     name: String,
@@ -102,7 +111,8 @@ impl Contexts {
                     let text = format!("context `{}` already exists", settings.name);
                     return Err(Error::conflict(text).into());
                 }
-                let source = settings.docker.is_empty().then(|| from.unwrap_or(current));
+                let source = (settings.docker.is_empty() && settings.members.is_empty())
+                    .then(|| from.unwrap_or(current));
                 settings.save(selected, source.as_deref())?;
             }
             Self::Update(settings) => settings.save(selected, Some(settings.name.as_str()))?,
@@ -150,17 +160,51 @@ impl Settings {
             Some(source) => load(selected, source)?,
             None => Context::new(&self.name),
         };
-        let endpoint = match source {
-            Some(source) if self.docker.is_empty() => selected.context_endpoint(source)?,
-            _ => self.endpoint(selected)?,
-        };
+        let was_group = !context.members().is_empty();
+        if source.is_some()
+            && !(if was_group {
+                &self.docker
+            } else {
+                &self.members
+            })
+            .is_empty()
+        {
+            return Err(Error::invalid(
+                "a context cannot change between a group and a daemon: create another one",
+            ));
+        }
+        let mut tls = None;
+        if !self.members.is_empty() {
+            self.check_members(selected)?;
+            context.set_members(&self.members);
+        } else if !was_group {
+            let endpoint = match source {
+                Some(source) if self.docker.is_empty() => selected.context_endpoint(source)?,
+                _ => self.endpoint(selected)?,
+            };
+            context.set_endpoint(&endpoint);
+            tls = endpoint.tls;
+        }
         context.name.clone_from(&self.name);
-        context.set_endpoint(&endpoint);
         if let Some(text) = self.description.as_deref().filter(|text| !text.is_empty()) {
             context.set_description(text);
         }
-        selected.contexts()?.save(&context, endpoint.tls.as_ref())?;
+        selected.contexts()?.save(&context, tls.as_ref())?;
         out::line(&self.name);
+        Ok(())
+    }
+
+    fn check_members(&self, selected: &DaemonEndpoint) -> Result<()> {
+        for (index, name) in self.members.iter().enumerate() {
+            if !load(selected, name)?.members().is_empty() {
+                return Err(Error::invalid(format!(
+                    "member `{name}` is a group itself: list its members instead"
+                )));
+            }
+            if self.members[..index].contains(name) {
+                return Err(Error::invalid(format!("member `{name}` is listed twice")));
+            }
+        }
         Ok(())
     }
 
@@ -222,18 +266,15 @@ fn list(selected: &DaemonEndpoint, current: &str, format: &Format) -> Result<()>
         } else {
             ""
         };
+        let address = match &context.members()[..] {
+            [] => context.host().to_owned(),
+            members => format!("group:{}", members.join(",")),
+        };
         Row::default()
             .with("Current", is_current)
             .with("Description", context.description())
-            .with("DockerEndpoint", context.host())
-            .with(
-                "Error",
-                if context.host().is_empty() {
-                    "not found"
-                } else {
-                    ""
-                },
-            )
+            .with("DockerEndpoint", address.as_str())
+            .with("Error", if address.is_empty() { "not found" } else { "" })
             .with("Name", format!("{}{mark}", context.name))
     };
     format.print(COLUMNS, &Vec::from_iter(contexts.iter().map(row)))

@@ -19,6 +19,7 @@ mod compose;
 pub mod connect;
 mod container;
 mod context;
+mod context_group;
 pub mod endpoint;
 pub mod external;
 pub mod format_flags;

@@ -113,6 +113,9 @@ pub(crate) struct ProjectFlags {
     /// The daemon that runs the project, to which the user's confirmations apply.
     #[arg(skip)]
     pub(crate) daemon: DaemonEndpoint,
+    /// The member of a context group, whose override file applies.
+    #[arg(skip)]
+    pub(crate) member: Option<String>,
     /// Fetches remote Compose files.
     #[arg(skip)]
     pub(crate) remotes: Option<Arc<dyn RemoteFetcher>>,
@@ -153,6 +156,7 @@ impl ProjectFlags {
     fn base_load_options(&self, services: &[String]) -> Result<LoadOptions> {
         Ok(LoadOptions {
             files: self.file.clone(),
+            member: self.member.clone(),
             project_directory: self.project_directory.clone(),
             project_name: self.project_name.clone().filter(|name| !name.is_empty()),
             active_profiles: self.profile.clone(),
@@ -187,6 +191,7 @@ impl ProjectFlags {
             ));
         }
         self.daemon = session.endpoint.clone();
+        self.member = session.member.as_ref().map(|member| member.name.clone());
         let fetcher = Fetcher::new(session.endpoint.clone(), |name| self.settings.get(name));
         self.remotes = Some(Arc::new(fetcher));
         if self.progress == Mode::Json {
@@ -337,6 +342,11 @@ impl ProjectFlags {
     fn stdin(&self) -> Result<Option<String>> {
         if !self.file.iter().any(|file| file.as_os_str() == "-") {
             return Ok(None);
+        }
+        if self.member.is_some() {
+            return Err(Error::invalid(
+                "a context group cannot read standard input: use a file",
+            ));
         }
         let bytes = input::read("-", MAX_FILE_BYTES)?;
         orc_base::text::decode("standard input", &bytes).map(Some)

@@ -16,6 +16,7 @@ use orc_host::image::Credentials;
 use orc_host::swarm::{LocalState, Membership};
 use orc_host::volume::VolumeData;
 use orc_project::connection::Connection;
+use orc_project::group::Member;
 use tokio::sync::OnceCell;
 
 use crate::connect;
@@ -24,6 +25,8 @@ use crate::endpoint::DaemonEndpoint;
 /// One invocation of the CLI. Accessors that return a daemon API start the local daemon if it is not running.
 pub struct Session {
     pub endpoint: DaemonEndpoint,
+    /// Set if the command runs on a context group.
+    pub(crate) member: Option<Member>,
     client: OnceCell<Arc<Client>>,
 }
 
@@ -32,7 +35,17 @@ impl Session {
     pub fn new(endpoint: DaemonEndpoint) -> Self {
         Self {
             endpoint,
+            member: None,
             client: OnceCell::new(),
+        }
+    }
+
+    pub(crate) fn for_member(group: &DaemonEndpoint, member: Member) -> Self {
+        let mut endpoint = group.clone();
+        endpoint.client.context = Some(member.name.clone());
+        Self {
+            member: Some(member),
+            ..Self::new(endpoint)
         }
     }
 
@@ -107,6 +120,10 @@ impl Connection for Session {
 
     async fn credentials(&self, image: &str) -> Option<Credentials> {
         settings::credentials(image).await
+    }
+
+    fn member(&self) -> Option<&Member> {
+        self.member.as_ref()
     }
 
     fn namespace(&self) -> Result<Option<String>> {

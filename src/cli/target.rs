@@ -39,6 +39,13 @@ impl DaemonEndpoint {
             .unwrap_or_else(|| DEFAULT.into())
     }
 
+    /// The members of the context in use, if it is a group.
+    pub(crate) fn group_members(&self) -> Option<Vec<String>> {
+        let name = Some(self.context_name())
+            .filter(|name| name != DEFAULT && self.client.kubeconfig().is_none())?;
+        Some(self.contexts().ok()?.get(&name).ok()?.members()).filter(|members| !members.is_empty())
+    }
+
     /// The context that a flag or a variable selects.
     fn explicit_context(&self) -> Option<String> {
         let flag = self.client.context.clone().filter(|name| !name.is_empty());
@@ -59,7 +66,13 @@ impl DaemonEndpoint {
     pub(crate) fn context_endpoint(&self, context: &str) -> Result<Endpoint> {
         if context != DEFAULT {
             let store = self.contexts()?;
-            return Ok(store.endpoint(&store.get(context)?));
+            let stored = store.get(context)?;
+            if let Some(member) = stored.members().first() {
+                return Err(Error::invalid(format!(
+                    "context `{context}` is a group, which supports only up, plan, ps, logs, apply, delete and down: select a member, as in `--context {member}`"
+                )));
+            }
+            return Ok(store.endpoint(&stored));
         }
         let host = match self.explicit_host() {
             Some(host) => host,

@@ -55,6 +55,8 @@ pub struct LoadOptions {
     /// `-f`, in order; `-` is standard input. If empty, `COMPOSE_FILE` is used, or else the working directory
     /// and its parents are searched.
     pub files: Vec<PathBuf>,
+    /// The member of a context group. Its [override](files::member_override) of the first file is loaded last.
+    pub member: Option<String>,
     /// `--project-directory`; the directory of the first file when absent.
     pub project_directory: Option<PathBuf>,
     /// `-p`.
@@ -336,6 +338,7 @@ fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> 
 fn discovery_options(options: &LoadOptions) -> DiscoveryOptions<'_> {
     DiscoveryOptions {
         files: &options.files,
+        member: options.member.as_deref(),
         project_directory: options.project_directory.as_deref(),
         env_files: &options.env_files,
         environment: &options.environment,

@@ -37,6 +37,11 @@ pub trait Connection {
         !matches!(self.namespace(), Ok(None))
     }
 
+    /// Set if the daemon is addressed as a member of a context group.
+    fn member(&self) -> Option<&crate::group::Member> {
+        None
+    }
+
     /// The wall clock.
     fn now(&self) -> Time;
 }

@@ -17,6 +17,7 @@ pub mod connection;
 pub mod containers;
 pub mod deploy;
 pub mod files;
+pub mod group;
 mod handover;
 pub mod images;
 pub mod kubernetes;

@@ -5,6 +5,8 @@
 //! here. Failures to write a message to stderr are ignored.
 
 use orc_host::stream::Output;
+use std::borrow::Cow;
+use std::cell::RefCell;
 use std::io::{ErrorKind, Write};
 
 use crate::{footer, terminal};
@@ -12,13 +14,48 @@ use crate::{footer, terminal};
 /// The status that a shell reports for a process killed by SIGPIPE.
 const SIGPIPE_STATUS: i32 = 128 + 13;
 
+thread_local! {
+    static PREFIX: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// Starts each line of the data that `future` writes with `prefix`. Every write then ends its last line.
+pub async fn with_prefix<T>(prefix: String, future: impl Future<Output = T>) -> T {
+    let (prefix, mut future) = (RefCell::new(prefix), std::pin::pin!(future));
+    std::future::poll_fn(|context| {
+        PREFIX.with(|current| {
+            current.swap(&prefix);
+            let result = future.as_mut().poll(context);
+            current.swap(&prefix);
+            result
+        })
+    })
+    .await
+}
+
+fn prefixed(bytes: &[u8]) -> Cow<'_, [u8]> {
+    PREFIX.with_borrow(|prefix| {
+        if prefix.is_empty() {
+            return bytes.into();
+        }
+        let lines = bytes.split_inclusive(|byte| *byte == b'\n');
+        lines
+            .flat_map(|line| {
+                [
+                    prefix.as_bytes(),
+                    line.strip_suffix(b"\n").unwrap_or(line),
+                    b"\n",
+                ]
+                .concat()
+            })
+            .collect()
+    })
+}
+
 /// Writes a line to stdout.
 pub fn line(text: &str) {
     let footer_guard = footer::suspend();
     let mut out = std::io::stdout().lock();
-    let written = out
-        .write_all(text.as_bytes())
-        .and_then(|()| out.write_all(b"\n"));
+    let written = out.write_all(&prefixed(format!("{text}\n").as_bytes()));
     drop((out, footer_guard));
     exit_on_error(written);
 }
@@ -27,7 +64,7 @@ pub fn line(text: &str) {
 pub fn bytes(bytes: &[u8]) {
     let footer_guard = footer::suspend();
     let mut out = std::io::stdout().lock();
-    let written = out.write_all(bytes).and_then(|()| out.flush());
+    let written = out.write_all(&prefixed(bytes)).and_then(|()| out.flush());
     drop((out, footer_guard));
     exit_on_error(written);
 }
@@ -36,7 +73,7 @@ pub fn bytes(bytes: &[u8]) {
 pub fn error_bytes(bytes: &[u8]) {
     let footer_guard = footer::suspend();
     let mut err = std::io::stderr().lock();
-    let written = err.write_all(bytes);
+    let written = err.write_all(&prefixed(bytes));
     drop((err, footer_guard));
     exit_on_error(written);
 }

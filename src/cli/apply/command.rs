@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use orc_apply::connect::{Cluster, no_cluster_error};
 use orc_apply::custom;
-use orc_apply::manifest::{DefaultNamespace, Manifest, manifests};
+use orc_apply::manifest::{DefaultNamespace, Manifest, manifests, with_overrides};
 use orc_apply::send::{self, Applied, ApplyOutcome};
 use orc_apply::sets::ApplySet;
 use orc_apply::wait::{WaitTarget, wait_until_ready};
@@ -47,7 +47,7 @@ pub(crate) enum Output {
 /// Manifest files and their namespace.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct FileFlags {
-    /// File, directory or URL of Kubernetes manifests, or - for standard input; may be repeated
+    /// File, directory or URL of Kubernetes manifests or Marathon apps, or - for standard input; may be repeated
     #[arg(short, long = "filename", value_name = "FILE", required = true)]
     files: Vec<String>,
     /// Read directories recursively
@@ -103,8 +103,29 @@ impl FileFlags {
         cluster: &ClusterFlags,
         default_namespace: &str,
     ) -> std::result::Result<Vec<Manifest>, Failure> {
-        let documents = files::read(&self.files, self.recursive).await;
-        let documents = documents.map_err(|errors| fail_with(&errors))?;
+        let [sources, overrides] = match &session.member {
+            Some(_) if cluster.kubeconfig.is_some() => {
+                return Err(Error::invalid(
+                    "`--kubeconfig` conflicts with a context group: select one member",
+                )
+                .into());
+            }
+            Some(member) => files::for_member(
+                &self.files,
+                self.recursive,
+                &member.name,
+                &member.group.members,
+            )?,
+            None => [self.files.clone(), Vec::new()],
+        };
+        let read = async |sources: &[String]| {
+            files::read(sources, self.recursive)
+                .await
+                .map_err(|errors| fail_with(&errors))
+        };
+        let mut documents = read(&sources).await?;
+        let shared = documents.len();
+        documents.extend(read(&overrides).await?);
         let namespace = DefaultNamespace {
             name: self.namespace.as_deref().unwrap_or(default_namespace),
             is_explicit: self.namespace.is_some(),
@@ -119,8 +140,12 @@ impl FileFlags {
                     .map_err(Error::from)?,
             );
         }
-        let objects = manifests(documents, namespace, session.now(), &kinds)
-            .map_err(|errors| fail_with(&errors))?;
+        let parse = |documents| {
+            manifests(documents, namespace, session.now(), &kinds)
+                .map_err(|errors| fail_with(&errors))
+        };
+        let overrides = documents.split_off(shared);
+        let objects = with_overrides(parse(documents)?, parse(overrides)?);
         match objects.is_empty() {
             true => Err(
                 Error::invalid(format!("{}: no objects to apply", self.files.join(", "))).into(),
@@ -181,7 +206,7 @@ impl Apply {
             }
         }
         self.print(&applied)?;
-        if self.wait && !dry_run {
+        if (self.wait || session.member.is_some()) && !dry_run {
             self.wait_until_ready(&cluster, &manifests).await?;
         }
         Ok(OK)

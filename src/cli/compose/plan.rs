@@ -73,21 +73,33 @@ impl Plan {
         };
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
-        let plan = context
+        let copies_images = context.copy_group_images(&options).await?;
+        let mut plan = context
             .target
             .preview(&context, &options, &context.observe().await?)
             .await?;
+        if let Some(member) = &session.member {
+            plan = member.without_copied_images(plan);
+            let volumes = project.volumes.keys();
+            plan.warnings.extend(volumes.map(|name| {
+                format!("volume {name} is separate on each member: its data is not replicated")
+            }));
+        }
+        let is_current = plan.is_empty() && !copies_images;
         out::warnings(&plan.warnings);
         match (self.quiet, self.json || self.format == Format::Json) {
             (true, _) => {}
-            (false, true) => out::line(&plan_json(&project, &plan).to_string()),
-            (false, false) if plan.is_empty() => out::note("Nothing to do"),
+            (false, true) => {
+                let mut json = plan_json(&project, &plan);
+                if let Some(member) = &session.member {
+                    json["member"] = member.name.as_str().into();
+                }
+                out::line(&json.to_string());
+            }
+            (false, false) if is_current => out::note("Nothing to do"),
             (false, false) => out::bytes(escape::text(&plan.to_string()).as_bytes()),
         }
-        Ok(match plan.is_empty() {
-            true => OK,
-            false => EXIT_CHANGES_PENDING,
-        })
+        Ok(if is_current { OK } else { EXIT_CHANGES_PENDING })
     }
 }
 

@@ -293,7 +293,12 @@ impl Up {
     }
 
     /// In the foreground, exits with 130 after Ctrl-C.
-    pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
+    pub(crate) async fn run(mut self, session: &Session, mut flags: ProjectFlags) -> Outcome {
+        if session.member.is_some() {
+            // The next member needs the verdict. A member that missed a release must not pass on its old image.
+            self.wait |= !self.no_start;
+            self.converge.build = true;
+        }
         self.validate()?;
         let yes = self.converge.yes;
         let mut project = flags
@@ -341,6 +346,7 @@ impl Up {
         };
         let detached = self.detach || self.wait || self.no_start || flags.dry_run;
         let context = flags.open_target(session, &project).await?;
+        context.copy_group_images(&request).await?;
         commands::up(
             &context,
             flags.location(),

@@ -71,20 +71,21 @@ impl Ps {
         let format = self.format.parse_for(Listing::Containers)?;
         let server_filters =
             Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
-        let containers =
-            if session.endpoint.client.kubeconfig().is_some() && server_filters.is_empty() {
-                let mut tasks = orc_project::target::select::all_containers(session, None).await?;
-                tasks.retain(|task| selection.matches(task));
-                tasks.sort_by_key(|task| std::cmp::Reverse(task.created));
-                tasks.truncate(selection.limit.unwrap_or(usize::MAX));
-                tasks
-            } else {
-                session
-                    .client()
-                    .await?
-                    .find_containers(&selection, &server_filters)
-                    .await?
-            };
+        let lists_projects =
+            session.endpoint.client.kubeconfig().is_some() || session.member.is_some();
+        let containers = if lists_projects && server_filters.is_empty() {
+            let mut tasks = orc_project::target::select::all_containers(session, None).await?;
+            tasks.retain(|task| selection.matches(task));
+            tasks.sort_by_key(|task| std::cmp::Reverse(task.created));
+            tasks.truncate(selection.limit.unwrap_or(usize::MAX));
+            tasks
+        } else {
+            session
+                .client()
+                .await?
+                .find_containers(&selection, &server_filters)
+                .await?
+        };
         if self.quiet {
             for container in &containers {
                 out::line(if self.no_trunc {

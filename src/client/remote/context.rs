@@ -70,6 +70,22 @@ impl Context {
             .insert("Description".into(), text.into());
     }
 
+    /// The contexts of a group, in release order. Empty for an ordinary context.
+    pub fn members(&self) -> Vec<String> {
+        let names = self.metadata.as_ref().and_then(|all| all.get("Members"));
+        names
+            .and_then(|names| Vec::deserialize(names).ok())
+            .unwrap_or_default()
+    }
+
+    /// Makes this a group. It has no address, so clients that know no groups cannot use it.
+    pub fn set_members(&mut self, names: &[String]) {
+        self.endpoints.clear();
+        self.metadata
+            .get_or_insert_default()
+            .insert("Members".into(), names.into());
+    }
+
     fn endpoint_field(&self, key: &str) -> Option<&Value> {
         self.endpoints.get("docker")?.get(key)
     }
@@ -228,4 +244,11 @@ fn check_name(name: &str) -> Result<()> {
     Err(Error::invalid(format!(
         "invalid context name `{name}`: use two or more letters, digits and `_.+-`, starting with a letter or digit"
     )))
+}
+
+#[test]
+fn reads_a_stored_group() {
+    let stored = include_str!("../../../tests/fixtures/optional-members/context-group.json");
+    let group: Context = serde_json::from_str(stored).unwrap();
+    assert_eq!(group.members(), ["eu", "us"]);
 }

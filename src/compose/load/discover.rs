@@ -21,6 +21,7 @@ const OVERRIDE_FILES: [&str; 4] = [
 /// The subset of the load options that discovery uses.
 pub(crate) struct DiscoveryOptions<'a> {
     pub(crate) files: &'a [PathBuf],
+    pub(crate) member: Option<&'a str>,
     pub(crate) project_directory: Option<&'a Path>,
     pub(crate) env_files: &'a [PathBuf],
     pub(crate) environment: &'a BTreeMap<String, String>,
@@ -102,6 +103,11 @@ pub(crate) fn find_optional(
             _ => search_upwards(reader.files, &first_directory),
         };
     }
+    let member_file = files
+        .first()
+        .zip(options.member)
+        .map(|(first, member)| files::member_override(first, member));
+    files.extend(member_file.filter(|file| reader.files.stat(file) == PathKind::File));
     let local_directory = given_directory
         .clone()
         .or_else(|| local_directory_of(&files, reader));

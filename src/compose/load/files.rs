@@ -184,6 +184,12 @@ pub fn join(base: &Path, path: &str) -> PathBuf {
     cleaned
 }
 
+/// The override of a file for a member of a context group: `compose.eu.yaml` for `compose.yaml`.
+pub fn member_override(file: &Path, member: &str) -> PathBuf {
+    file.with_extension(member)
+        .with_added_extension(file.extension().unwrap_or_default())
+}
+
 /// Removes `.` and `..` from an absolute path in a container or on the daemon's host.
 pub(crate) fn clean(path: &str) -> String {
     // Windows would take two slashes for a network share.

@@ -206,6 +206,9 @@ impl ProjectContext<'_> {
     /// Plans for `goal` from an existing observation, and prints the plan's warnings.
     pub async fn plan_from(&self, goal: &Goal, observed: &Observed) -> Result<Plan> {
         let mut plan = self.target.plan(self, goal, observed).await?;
+        if let (Goal::Refresh(_), Some(member)) = (goal, self.connection.member()) {
+            plan = member.without_copied_images(plan);
+        }
         plan.max_parallel = Some(self.options.parallel);
         plan.warnings
             .iter()
@@ -252,6 +255,22 @@ impl ProjectContext<'_> {
             }
         }
         Ok(())
+    }
+
+    /// See [`crate::group::Member::copy_images`]. Does nothing outside a context group.
+    pub async fn copy_group_images(&self, up: &Up) -> Result<bool> {
+        let Some(member) = self.connection.member() else {
+            return Ok(false);
+        };
+        member
+            .copy_images(
+                &self.host,
+                &*self.connection.membership().await?,
+                self.project,
+                up,
+                self.options.dry_run,
+            )
+            .await
     }
 
     /// Runs the pulls and builds that are requested on every `up`. This must happen before containers are

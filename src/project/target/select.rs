@@ -58,7 +58,7 @@ pub async fn for_build(mut context: ProjectContext<'_>) -> ProjectContext<'_> {
 }
 
 /// Opens the project on the `requested` location, or else where it currently runs. A new project runs on the
-/// host.
+/// host, except on a member of a context group that has a cluster.
 pub async fn open<'a>(
     connection: &'a dyn Connection,
     options: RunOptions,
@@ -75,7 +75,13 @@ pub async fn open<'a>(
     let location = match location::find(connection, name).await? {
         Deployment::None => {
             location::check_worker(connection, project).await?;
-            requested.unwrap_or(Location::Host)
+            let is_member_cluster =
+                connection.member().is_some() && location::is_manager(connection).await?;
+            requested.unwrap_or(if is_member_cluster {
+                Location::Cluster
+            } else {
+                Location::Host
+            })
         }
         Deployment::Only(found) => {
             let is_implied = requested.unwrap_or(Location::Host) == found;
