@@ -114,10 +114,13 @@ impl Settings {
             http_port,
             https_port,
         };
-        Ok(Self {
-            listen,
-            config: orc_ingress::Config::parse(&keys.into())?,
-        })
+        let config = orc_ingress::Config::parse(&keys.into())?;
+        if config.has_federation() {
+            return Err(Error::invalid(
+                "federation belongs in the annotation orc.dev/ingress of a cluster's IngressClass",
+            ));
+        }
+        Ok(Self { listen, config })
     }
 
     pub(super) fn open(

@@ -2,6 +2,7 @@
 
 pub mod access;
 mod api;
+pub mod federation;
 pub mod htpasswd;
 pub mod policies;
 pub mod replacement;

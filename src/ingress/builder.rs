@@ -540,7 +540,7 @@ fn add_upstreams(table: &mut RouteTable, name: &str, replicas: &Replicas) {
         |route| matches!(&route.matcher.listener, ListenerKind::Internal(called) if called == name),
     );
     let has_fallback = routes().any(|route| {
-        route.policy.fallback.is_some()
+        (route.policy.fallback.is_some() || route.policy.failover)
             && route
                 .backends
                 .iter()

@@ -2,14 +2,14 @@
 
 mod account;
 mod acme;
-mod dns;
+pub(crate) mod dns;
 mod identity;
 mod issuer;
 mod local_ca;
 mod renewal;
 mod rfc2136;
-mod transport;
-mod vault;
+pub(crate) mod transport;
+pub(crate) mod vault;
 
 pub use crate::certificates::issuer::Issuer;
 pub use crate::certificates::renewal::dns_names;

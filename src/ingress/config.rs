@@ -1,6 +1,7 @@
 //! The settings that all routes of a host or of a cluster share.
 
 pub(crate) mod acme;
+pub(crate) mod federation;
 
 use std::collections::BTreeMap;
 
@@ -40,6 +41,7 @@ pub struct Config {
     /// The challenge type for hosts outside the `acme-dns` zones.
     pub(crate) acme_challenge: ProxyChallenge,
     local_domains: Option<Vec<Domain>>,
+    pub(crate) federation: Option<federation::FederationSettings>,
     /// The OTLP URL to which trace spans are posted.
     pub otlp_endpoint: Option<String>,
     /// See [`RouteTable::trusted_proxies`].
@@ -62,6 +64,7 @@ impl Default for Config {
             acme_dns: Vec::new(),
             acme_challenge: ProxyChallenge::Http,
             local_domains: None,
+            federation: None,
             otlp_endpoint: None,
             trusted_proxies: None,
             proxy_protocol: None,
@@ -82,6 +85,11 @@ impl Config {
             table.proxy_protocol.clone_from(ranges);
         }
         table.access_log = self.access_log.unwrap_or(table.access_log);
+    }
+
+    /// Only a cluster can be a member.
+    pub fn has_federation(&self) -> bool {
+        self.federation.is_some()
     }
 
     /// The most specific `acme-dns` zone that contains `host`.
@@ -114,6 +122,15 @@ impl Config {
         let config = serde_path_to_error::deserialize::<_, Self>(value)
             .map_err(|error| Error::invalid(error.to_string()))?;
         config.acme_dns.iter().try_for_each(DnsZone::check)?;
+        let mut dns_hosts = config
+            .federation
+            .iter()
+            .flat_map(|federation| &federation.dns_hosts);
+        if let Some(Domain(host)) = dns_hosts.find(|host| config.dns_zone(&host.0).is_none()) {
+            return Err(Error::invalid(format!(
+                "federation.dns-hosts: {host} is in no zone of `acme-dns`"
+            )));
+        }
         let has_scheme =
             |url: &str, scheme| Url::parse(url).is_ok_and(|url| url.scheme() == scheme);
         if !has_scheme(&config.acme_directory, "https") {

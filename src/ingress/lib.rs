@@ -9,6 +9,7 @@ mod builder;
 mod canary;
 mod certificates;
 mod config;
+mod federation;
 #[cfg(test)]
 mod fixture;
 mod local;
@@ -22,4 +23,5 @@ pub use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services};
 pub use crate::canary::CanaryAnalysis;
 pub use crate::certificates::{Issuer, Vault, digest, dns_names};
 pub use crate::config::Config;
+pub use crate::federation::FederationController;
 pub use crate::local::{HostIngress, HostSystem, Redirect, host_vault};

@@ -142,6 +142,7 @@ impl Builder<'_> {
             rate_limit,
             breaker,
             fallback,
+            failover,
             allow,
             cors,
             compress,
@@ -220,6 +221,7 @@ impl Builder<'_> {
                 body: fallback.body.clone().unwrap_or_default(),
             },
         });
+        policy.failover = failover.0;
         let qualified = |name: &String| {
             if name.contains('/') {
                 name.clone()

@@ -153,6 +153,8 @@ impl OriginalRequest {
             is_grpc: false,
             upgrade: None,
             hints: None,
+            original: None,
+            was_sent: false.into(),
         })
     }
 }

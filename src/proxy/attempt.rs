@@ -1,6 +1,7 @@
 //! One attempt: sends a request to one endpoint, and waits for the response's headers.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -31,6 +32,10 @@ pub(crate) struct OutboundRequest {
     pub(crate) upgrade: Option<HeaderValue>,
     /// The client connection to relay early hints to.
     pub(crate) hints: Option<Arc<Http1State>>,
+    /// The target and headers before the route's filters, if the request may fail over.
+    pub(crate) original: Option<Box<(PathAndQuery, HeaderMap)>>,
+    /// Whether an endpoint may have processed it.
+    pub(crate) was_sent: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -109,6 +114,9 @@ impl OutboundRequest {
             result = connection.send(request) => result,
             failure = self.wait_for_timeout(timeout) => return Err(failure),
         };
+        if !matches!(result, Err(SendError::NotSent)) {
+            self.was_sent.store(true, Ordering::Relaxed);
+        }
         match result {
             Ok(response) if response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                 match self.upgrade {

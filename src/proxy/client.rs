@@ -34,6 +34,13 @@ pub(crate) struct Client {
     pub(crate) _open: TaskTrackerToken,
 }
 
+impl Client {
+    /// Whether it claims to be a member of the federation. Each of its requests must then have the token.
+    pub(crate) fn is_member(&self) -> bool {
+        self.server_name.as_deref() == Some(orc_host::ingress::federation::SERVER_NAME)
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Activity {
     /// The number of requests in progress.

@@ -11,7 +11,9 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Request, Response, StatusCode, Uri, Version};
 use orc_base::Clock;
 use orc_base::clock::SystemClock;
+use orc_host::ingress::federation::{SERVER_NAME, TOKEN_HEADER};
 use orc_host::ingress::table::{ListenerKind, PathMatch, Redirect};
+use subtle::ConstantTimeEq as _;
 
 use crate::access_log::Record;
 use crate::admission::{self, OriginalRequest};
@@ -27,7 +29,7 @@ use crate::response::{self, Exchange, ResponseBody};
 use crate::route::{RequestAttributes, Route};
 use crate::table::Table;
 use crate::trace::{self, SpanIds};
-use crate::{cors, headers};
+use crate::{cors, failover, headers};
 
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 
@@ -82,6 +84,11 @@ pub(crate) fn decide(
     }
 
     let client = exchange.client.clone();
+    if client.is_member()
+        && let Some(response) = check_member(table, &mut head, &name)
+    {
+        return Ok(Decision::Respond(response));
+    }
     let is_internal = matches!(client.listener, ListenerKind::Internal(_));
     if let Some(token) = path.normalized.strip_prefix(CHALLENGE_PREFIX)
         && let Some(authorization) = table.challenges.get(token).filter(|_| !is_internal)
@@ -110,7 +117,18 @@ pub(crate) fn decide(
         query: uri.query().unwrap_or_default(),
         headers: &head.headers,
     };
-    let route = find_route(table, &client.listener, origin, &name, &attributes);
+    let listener = if client.is_member() && !origin.is_https {
+        &ListenerKind::Http
+    } else {
+        &client.listener
+    };
+    let route = find_route(table, listener, origin, &name, &attributes);
+    let may_fail_over = table.federation.is_some()
+        && !is_internal
+        && route.is_some_and(|route| route.spec.policy.failover);
+    if client.is_member() && !may_fail_over {
+        return Ok(Decision::Respond(failover::unavailable()));
+    }
     if route
         .and_then(|route| route.spec.filters.access_log)
         .unwrap_or(table.access_log)
@@ -171,14 +189,52 @@ pub(crate) fn decide(
             redirect(spec, &client, origin, (host, port), &target)
                 .ok_or(StatusCode::BAD_REQUEST)?,
         ),
-        None => Decision::Forward(
-            route.clone(),
-            outbound(route, &client, head, body, target, upgrade)?,
-        ),
+        None => {
+            let unfiltered = uri
+                .path_and_query()
+                .filter(|_| may_fail_over && !client.is_member());
+            let unfiltered =
+                unfiltered.map(|target| Box::new((target.clone(), head.headers.clone())));
+            let mut request = outbound(route, &client, head, body, target, upgrade)?;
+            request.original = unfiltered;
+            // Policies apply to the real client, but a pod of another cluster may have the address of one here.
+            if client.is_member()
+                && table
+                    .policies
+                    .as_ref()
+                    .is_some_and(|policies| policies.pod_address(origin.ip).is_none())
+            {
+                request.source_ip = Some(origin.ip);
+            }
+            Decision::Forward(route.clone(), request)
+        }
     };
     Ok(match original {
         Some(original) => Decision::Authenticate(route.clone(), Box::new((original, decision))),
         None => decision,
+    })
+}
+
+/// Removes and verifies the federation's token. Returns a rejection, or the response to a health probe.
+fn check_member(table: &Table, head: &mut Parts, host: &str) -> Option<Response<ResponseBody>> {
+    let tokens = table
+        .federation
+        .as_ref()
+        .zip(head.headers.remove(TOKEN_HEADER));
+    if !tokens
+        .is_some_and(|(federation, sent)| federation.token.as_bytes().ct_eq(sent.as_bytes()).into())
+    {
+        // A connection may outlive the key with which it was verified.
+        return Some(failover::try_next_member(response::rejection(
+            StatusCode::FORBIDDEN,
+            "only members of the federation may use this server name",
+        )));
+    }
+    (host == SERVER_NAME).then(|| {
+        response::text(
+            StatusCode::OK,
+            serde_json::json!(table.health()).to_string(),
+        )
     })
 }
 
@@ -306,6 +362,8 @@ fn outbound(
         body: ReplayBody::new(body, head.version == Version::HTTP_2, max_bytes),
         upgrade,
         hints: wants_hints.then(|| client.http1_state.clone()),
+        original: None,
+        was_sent: false.into(),
     })
 }
 

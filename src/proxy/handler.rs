@@ -14,10 +14,10 @@ use crate::admission::{self, OriginalRequest};
 use crate::attempt::OutboundRequest;
 use crate::decision::{Decision, decide};
 use crate::forward::Forwarder;
-use crate::mirror;
 use crate::response::{self, Exchange, ResponseBody, relay};
 use crate::route::Route;
 use crate::state::State;
+use crate::{failover, mirror};
 
 pub(crate) async fn handle(
     mut exchange: Exchange,
@@ -34,7 +34,7 @@ pub(crate) async fn handle(
         table = exchange.client.state.table();
     }
     let mut response = match decision {
-        Ok(Decision::Forward(route, request)) => {
+        Ok(Decision::Forward(route, mut request)) => {
             let state = &exchange.client.state;
             for upstream in route.filters.next_mirrors() {
                 mirror::start(state, upstream, &request);
@@ -49,10 +49,10 @@ pub(crate) async fn handle(
                 Some(forwarder) => match forwarder.run().await {
                     Ok(forwarded) => relay(forwarded),
                     Err(status) => {
-                        Box::pin(fallback_response(
-                            state,
+                        Box::pin(recover(
+                            &mut exchange,
                             &route.spec.policy,
-                            &request,
+                            &mut request,
                             status,
                         ))
                         .await
@@ -107,6 +107,24 @@ async fn authenticate(
     };
     let rejection = admission::authenticate(auth, exchange, &original, headers).await;
     rejection.map_or(decision, Decision::Respond)
+}
+
+/// Responds to a request that the route's backends could not serve.
+async fn recover(
+    exchange: &mut Exchange,
+    policy: &Policy,
+    request: &mut OutboundRequest,
+    status: StatusCode,
+) -> Response<ResponseBody> {
+    let state = &exchange.client.state;
+    if exchange.client.is_member() && failover::is_allowed(request, status) {
+        return failover::unavailable();
+    }
+    if let Some(response) = failover::forward(state, policy, request, status).await {
+        exchange.has_failed_over = true;
+        return response;
+    }
+    fallback_response(state, policy, request, status).await
 }
 
 /// The policy's fallback response, in place of the proxy's own `status`.

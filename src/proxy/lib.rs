@@ -28,6 +28,7 @@ mod control;
 mod cors;
 mod decision;
 mod endpoint;
+mod failover;
 mod filters;
 mod forward;
 mod handler;

@@ -29,6 +29,8 @@ pub(crate) fn start(state: &Arc<State>, upstream: &str, original: &OutboundReque
         is_grpc: original.is_grpc,
         upgrade: None,
         hints: None,
+        original: None,
+        was_sent: false.into(),
     };
     tokio::spawn(tokio::time::timeout(MIRROR_TIMEOUT, async move {
         let (_permit, policy) = (permit, Policy::default());

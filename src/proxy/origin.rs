@@ -38,7 +38,7 @@ impl Origin {
             is_https: client.listener == ListenerKind::Https,
             is_forwarded: false,
         };
-        if !AddressRange::any_contains(trusted, origin.ip)
+        if !(client.is_member() || AddressRange::any_contains(trusted, origin.ip))
             || matches!(client.listener, ListenerKind::Internal(_))
         {
             return Some(origin);

@@ -36,6 +36,8 @@ pub(crate) struct Exchange {
     /// Headers to add to the response.
     pub(crate) added_headers: Vec<(HeaderName, HeaderValue)>,
     pub(crate) coding: Option<Coding>,
+    /// Whether the response is from another member, which has applied the header filters.
+    pub(crate) has_failed_over: bool,
     status: Option<u16>,
 }
 
@@ -50,6 +52,7 @@ impl Exchange {
             record: None,
             added_headers: Vec::new(),
             coding: None,
+            has_failed_over: false,
             status: None,
         }
     }
@@ -74,7 +77,9 @@ impl Exchange {
         for (name, value) in self.added_headers.drain(..) {
             response.headers_mut().append(name, value);
         }
-        route.filters.response.apply(response.headers_mut());
+        if !self.has_failed_over {
+            route.filters.response.apply(response.headers_mut());
+        }
         if route.spec.filters.compress {
             let coding = self.coding.filter(|_| !response.is_end_stream());
             let length = response.size_hint().exact();

@@ -11,6 +11,7 @@ use hyper::header::HeaderValue;
 use orc_base::Result;
 use orc_base::error::excerpt;
 use orc_host::ingress::access::{AddressRange, BackendTls, MissingCertificate};
+use orc_host::ingress::federation::{Federation, Health, SERVER_NAME};
 use orc_host::ingress::policies::RoutePolicies;
 use orc_host::ingress::table::{ListenerKind, RouteTable};
 use orc_host::ingress::traffic::Traffic;
@@ -47,6 +48,7 @@ pub(crate) struct Table {
     pub(crate) trusted_proxies: Vec<AddressRange>,
     pub(crate) proxy_protocol: Vec<AddressRange>,
     pub(crate) access_log: bool,
+    pub(crate) federation: Option<Federation>,
     errors: Vec<String>,
 }
 
@@ -66,6 +68,7 @@ impl Table {
             trusted_proxies: spec.trusted_proxies.clone(),
             proxy_protocol: spec.proxy_protocol.clone(),
             access_log: spec.access_log,
+            federation: spec.federation.clone(),
             ..Self::default()
         };
         next.add_routes(spec, self);
@@ -241,6 +244,9 @@ impl Table {
         name: &str,
         local: IpAddr,
     ) -> Option<Result<Arc<dyn ClientCertVerifier>>> {
+        if name == SERVER_NAME {
+            return None;
+        }
         let (mut requirements, mut is_mandatory, mut closest) = (Vec::new(), true, None);
         self.search(&ListenerKind::Https, name, |route| {
             if !route.listens_on(local) {
@@ -260,6 +266,33 @@ impl Table {
             route.matches_everything()
         });
         (!requirements.is_empty()).then(|| handshake_verifier(&requirements, is_mandatory))
+    }
+
+    /// The response to a federation's health probe. An idle service counts as healthy.
+    pub(crate) fn health(&self) -> Option<Health> {
+        let mut hosts = BTreeMap::new();
+        for route in self
+            .listeners
+            .values()
+            .flat_map(Hosts::values)
+            .flatten()
+            .map(|route| &route.spec)
+        {
+            let mut upstreams = route
+                .backends
+                .iter()
+                .filter_map(|backend| self.upstreams.get(&backend.upstream));
+            let is_available = route.filters.redirect.is_some()
+                || upstreams
+                    .any(|upstream| !upstream.endpoints.is_empty() || !upstream.wait.is_zero());
+            *hosts.entry(&route.matcher.host).or_insert(true) &=
+                is_available && !route.access.blocked;
+        }
+        hosts.retain(|_, is_healthy| *is_healthy);
+        Some(Health {
+            id: self.federation.as_ref()?.id.clone(),
+            hosts: hosts.into_keys().cloned().collect(),
+        })
     }
 
     /// The route in this table that has the same matcher as `old`.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result, Time};
 use orc_host::ingress::{ClusterRoutes, RouteReport};
-use orc_ingress::{Builder, Issuer};
+use orc_ingress::{Builder, FederationController, Issuer};
 use orc_kube::kinds::{
     self, CONFIG_MAP, CRD, DEPLOYMENT, ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NAMESPACE, NODE,
     REPLICA_SET, SECRET, SERVICE,
@@ -56,12 +56,13 @@ pub async fn run(
     rates: &RequestRates,
     clock: &dyn Clock,
 ) -> Result<()> {
+    let (vault, hooks) = (
+        Arc::new(SecretStore(objects.clone())),
+        dirs.data().join("acme-hooks"),
+    );
+    let mut federation = FederationController::new(vault.clone(), hooks.clone());
     let (mut issuer, mut nodes) = (
-        Issuer::for_cluster(
-            Arc::new(SecretStore(objects.clone())),
-            orc_ingress::host_vault(dirs),
-            dirs.data().join("acme-hooks"),
-        ),
+        Issuer::for_cluster(vault, orc_ingress::host_vault(dirs), hooks),
         Nodes::default(),
     );
     loop {
@@ -77,6 +78,7 @@ pub async fn run(
                 connect,
                 rates,
                 issuer: &mut issuer,
+                federation: &mut federation,
                 nodes: &mut nodes,
                 view: View::default(),
                 ownership: Ownership::load(SecretStore(objects.clone()), is_new).await?,
@@ -99,6 +101,7 @@ struct Controller<'a> {
     connect: Connect<'a>,
     rates: &'a RequestRates,
     issuer: &'a mut Issuer,
+    federation: &'a mut FederationController,
     nodes: &'a mut Nodes,
     ports: ProxyPorts,
     informers: Informers,
@@ -227,7 +230,12 @@ impl Controller<'_> {
                 .push(format!("store the owners of host names: {error}"));
         }
         match config {
-            Ok(config) => config.configure(&mut table),
+            Ok(config) => {
+                config.configure(&mut table);
+                self.federation
+                    .apply(&config, &mut table, &mut report)
+                    .await;
+            }
             Err(error) => report.warnings.push(error.to_string()),
         }
         report

@@ -69,6 +69,8 @@ pub struct RouteSettings {
     pub breaker: Option<Breaker>,
     /// Serves requests when the service is unavailable.
     pub fallback: Option<Fallback>,
+    /// Whether other members of the federation serve requests while the service is unavailable.
+    pub failover: Scalar<bool>,
     /// The services that may call it: `NAME`, or `PROJECT/NAME`.
     pub allow: Option<Vec<String>>,
     /// Canary settings for new versions.
@@ -637,6 +639,14 @@ impl RouteSettings {
         require(
             self.breaker.is_none_or(|breaker| breaker.failures.0 > 0),
             "breaker.failures: must be more than 0",
+        )?;
+        require(
+            !self.failover.0 || self.internal.is_none(),
+            "failover: an internal route stays in its cluster",
+        )?;
+        require(
+            !self.failover.0 || self.client_certificate.is_none(),
+            "failover: another cluster cannot verify the `client_certificate`",
         )?;
         if let Some(fallback) = &self.fallback {
             let is_fixed = fallback.status.is_some() || fallback.body.is_some();

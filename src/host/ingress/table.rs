@@ -52,6 +52,8 @@ pub struct RouteTable {
     /// Whether requests are logged. A route can override this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub access_log: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub federation: Option<super::federation::Federation>,
 }
 
 /// Maps matching requests to backends.
@@ -302,6 +304,9 @@ pub struct Policy {
     pub breaker: Option<Breaker>,
     /// Responds in place of the proxy's own 502, 503 and 504.
     pub fallback: Option<Fallback>,
+    /// Whether to try the [`RouteTable::federation`] before the fallback, and to serve its requests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failover: bool,
     /// For an internal route: the [`RouteTable::callers`] that may use it. Others get 403.
     pub allow: Option<Vec<String>>,
     /// Pins a client to one endpoint of a backend.

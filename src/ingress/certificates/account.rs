@@ -4,7 +4,7 @@ use instant_acme::{Account, ExternalAccountKey, NewAccount};
 use orc_base::{Context as _, Result};
 use serde_json::{Value, json};
 
-use crate::certificates::transport::{RetryAfter, account_builder, acme_error};
+use crate::certificates::transport::{RetryAfter, account_builder, request_error};
 use crate::certificates::vault::{Vault, digest, mac_key};
 use crate::config::Config;
 
@@ -46,7 +46,7 @@ pub(super) async fn open(
     let account = account_builder(config, retry_after)?
         .from_credentials(serde_json::from_str(&text)?)
         .await
-        .map_err(acme_error)?;
+        .map_err(request_error)?;
     let stored: Value = serde_json::from_str(&text)?;
     if stored.get(EMAIL_FIELD) != Some(&json!(config.acme_email)) {
         let contact = contact(config);
@@ -91,7 +91,7 @@ pub(super) async fn register(
         ));
     }
     let (account, credentials) = created
-        .map_err(acme_error)
+        .map_err(request_error)
         .context(|| "register an account")?;
     save(config, vault, serde_json::to_value(credentials)?).await?;
     Ok(account)

@@ -14,7 +14,7 @@ use x509_parser::extensions::ParsedExtension;
 use crate::certificates::account;
 use crate::certificates::dns;
 use crate::certificates::renewal::{Period, with_leaf};
-use crate::certificates::transport::{RetryAfter, acme_error, client, get};
+use crate::certificates::transport::{RetryAfter, client, get, request_error};
 use crate::certificates::vault::Vault;
 use crate::config::Config;
 use crate::config::acme::ProxyChallenge;
@@ -61,7 +61,7 @@ pub(super) async fn order<F: Future<Output = ()>>(
         .next()
         .await
         .transpose()
-        .map_err(acme_error)?
+        .map_err(request_error)?
         && authorization.status != AuthorizationStatus::Valid
     {
         let missing = Error::unsupported(format!("the server offers no {kind:?} challenge"));
@@ -73,7 +73,7 @@ pub(super) async fn order<F: Future<Output = ()>>(
                 .await?;
             tokio::time::sleep(delay).await;
         } else if config.acme_challenge == ProxyChallenge::TlsAlpn {
-            let certificate = alpn_certificate(host, &key_authorization).map_err(acme_error)?;
+            let certificate = alpn_certificate(host, &key_authorization).map_err(request_error)?;
             publish(orc_proxy::alpn_challenge_name(host), certificate).await;
         } else {
             publish(
@@ -82,19 +82,22 @@ pub(super) async fn order<F: Future<Output = ()>>(
             )
             .await;
         }
-        challenge.set_ready().await.map_err(acme_error)?;
+        challenge.set_ready().await.map_err(request_error)?;
     }
     let status = order.poll_ready(&POLLING).await;
     record.clean_up().await;
     if !matches!(status, Ok(OrderStatus::Ready)) {
         let reason = match validation_error(&mut order).await {
             Some(reason) => reason,
-            None => format!("the order is {:?}", status.map_err(acme_error)?),
+            None => format!("the order is {:?}", status.map_err(request_error)?),
         };
         return Err(Error::denied(format!("{reason}; {hint}")));
     }
-    let key = order.finalize().await.map_err(acme_error)?;
-    let chain = order.poll_certificate(&POLLING).await.map_err(acme_error)?;
+    let key = order.finalize().await.map_err(request_error)?;
+    let chain = order
+        .poll_certificate(&POLLING)
+        .await
+        .map_err(request_error)?;
     Ok(KeyPair { chain, key })
 }
 
@@ -139,16 +142,16 @@ async fn new_order(
                 .new_order(&NewOrder::new(&identifiers).replaces(id))
                 .await;
             if order.is_ok() || retry_after.get().is_some() {
-                return order.map_err(acme_error);
+                return order.map_err(request_error);
             }
         }
         match account.new_order(&request).await {
             Err(error) if account::is_problem(&error, "accountDoesNotExist") => {}
-            order => return order.map_err(acme_error),
+            order => return order.map_err(request_error),
         }
     }
     let account = account::register(config, vault, retry_after).await?;
-    account.new_order(&request).await.map_err(acme_error)
+    account.new_order(&request).await.map_err(request_error)
 }
 
 /// The suggested renewal window and the delay before the next check. `None` if the server offers no renewal

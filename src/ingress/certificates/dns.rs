@@ -1,6 +1,9 @@
-//! The TXT record of a DNS-01 challenge (RFC 8555, section 8.4). The record is always removed, even if the
-//! order fails or is cancelled.
+//! Updates a zone: the TXT record of a DNS-01 challenge (RFC 8555, section 8.4), and the address records of a
+//! federation. The TXT record is always removed, even if the order fails or is cancelled.
 
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::config::acme::DnsZone;
 pub(super) const UPDATE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The mechanism that updates a zone.
-pub(super) enum Provider {
+pub(crate) enum Provider {
     Rfc2136(Box<Primary>),
     Hook(PathBuf),
 }
@@ -23,7 +26,7 @@ pub(super) enum Provider {
 impl Provider {
     /// In a cluster the hook must be inside `hooks`; otherwise permission to edit the IngressClass would
     /// grant root on the leader.
-    pub(super) async fn new(
+    pub(crate) async fn new(
         zone: &DnsZone,
         vault: &dyn Vault,
         hooks: Option<&Path>,
@@ -47,45 +50,44 @@ impl Provider {
             ))),
         }
     }
-}
 
-struct Record {
-    provider: Provider,
-    name: String,
-    value: String,
-}
-
-impl Record {
-    async fn set(&self, is_present: bool) -> Result<()> {
-        let update = async {
-            match &self.provider {
-                Provider::Rfc2136(primary) => {
-                    primary.update(&self.name, &self.value, is_present).await
-                }
-                Provider::Hook(path) => self
-                    .run_hook(path, is_present)
-                    .await
-                    .context(|| format!("hook {}", path.display())),
+    /// Replaces the A and AAAA records of `name`.
+    pub(crate) async fn set_addresses(
+        &self,
+        name: &str,
+        ttl: u32,
+        addresses: &BTreeSet<IpAddr>,
+    ) -> Result<()> {
+        match self {
+            Self::Rfc2136(primary) => {
+                with_timeout(primary.set_addresses(name, ttl, addresses)).await
             }
-        };
-        let timed_out = |_| {
-            Err(Error::timeout(format!(
-                "no result within {}s",
-                UPDATE_TIMEOUT.as_secs()
-            )))
-        };
-        let result = tokio::time::timeout(UPDATE_TIMEOUT, update)
-            .await
-            .unwrap_or_else(timed_out);
-        result.context(|| format!("update {}", self.name))
+            Self::Hook(path) => {
+                let mut arguments = vec!["addresses".into(), name.into(), ttl.to_string()];
+                arguments.extend(addresses.iter().map(IpAddr::to_string));
+                run_hook(path, &arguments).await
+            }
+        }
     }
+}
 
-    /// Runs the hook with the arguments of lego's `exec` provider. Its output is discarded because it may
-    /// contain credentials.
-    async fn run_hook(&self, hook: &Path, is_present: bool) -> Result<()> {
+async fn with_timeout(update: impl Future<Output = Result<()>>) -> Result<()> {
+    let timed_out = |_| {
+        Err(Error::timeout(format!(
+            "no result within {}s",
+            UPDATE_TIMEOUT.as_secs()
+        )))
+    };
+    tokio::time::timeout(UPDATE_TIMEOUT, update)
+        .await
+        .unwrap_or_else(timed_out)
+}
+
+/// Its output is discarded because it may contain credentials.
+async fn run_hook(hook: &Path, arguments: &[impl AsRef<OsStr>]) -> Result<()> {
+    let run = async {
         let status = tokio::process::Command::new(hook)
-            .arg(if is_present { "present" } else { "cleanup" })
-            .args([&self.name, &self.value])
+            .args(arguments)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -97,6 +99,38 @@ impl Record {
         } else {
             Err(Error::unavailable(status.to_string()))
         }
+    };
+    with_timeout(run)
+        .await
+        .context(|| format!("hook {}", hook.display()))
+}
+
+struct Record {
+    provider: Provider,
+    name: String,
+    value: String,
+}
+
+impl Record {
+    async fn set(&self, is_present: bool) -> Result<()> {
+        let result = match &self.provider {
+            Provider::Rfc2136(primary) => {
+                with_timeout(primary.update(&self.name, &self.value, is_present)).await
+            }
+            // The arguments of lego's `exec` provider.
+            Provider::Hook(path) => {
+                run_hook(
+                    path,
+                    &[
+                        if is_present { "present" } else { "cleanup" },
+                        &self.name,
+                        &self.value,
+                    ],
+                )
+                .await
+            }
+        };
+        result.context(|| format!("update {}", self.name))
     }
 
     async fn remove(&self) {

@@ -1,9 +1,12 @@
-//! Adds and deletes a TXT record with DNS UPDATE (RFC 2136), signed with TSIG (RFC 8945), over TCP.
+//! Changes records with DNS UPDATE (RFC 2136), signed with TSIG (RFC 8945), over TCP.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use hickory_proto::op::{Message, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
-use hickory_proto::rr::{Name, RData, Record, RecordSet, TSigner};
+use hickory_proto::rr::{Name, RData, Record, RecordSet, RecordType, TSigner};
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Context as _, Error, Result};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,7 +20,7 @@ const TTL_SECONDS: u32 = 10;
 const FUDGE_SECONDS: u16 = 300;
 
 /// The primary server of a zone.
-pub(super) struct Primary {
+pub(crate) struct Primary {
     address: String,
     zone: Name,
     signer: TSigner,
@@ -47,6 +50,36 @@ impl Primary {
         } else {
             update_message::delete_by_rdata(records, self.zone.clone(), false)
         };
+        self.send(message)
+            .await
+            .context(|| format!("DNS server {}", self.address))
+    }
+
+    /// Replaces the A and AAAA records of `name` in one atomic update.
+    pub(super) async fn set_addresses(
+        &self,
+        name: &str,
+        ttl: u32,
+        addresses: &BTreeSet<IpAddr>,
+    ) -> Result<()> {
+        let name = absolute(name)?;
+        let delete = |kind| {
+            update_message::delete_rrset(
+                Record::update0(name.clone(), 0, kind),
+                self.zone.clone(),
+                false,
+            )
+        };
+        let mut message = delete(RecordType::A);
+        // An update uses the authority section for its changes.
+        message
+            .authorities
+            .extend(delete(RecordType::AAAA).authorities);
+        message.authorities.extend(
+            addresses
+                .iter()
+                .map(|ip| Record::from_rdata(name.clone(), ttl, RData::from(*ip))),
+        );
         self.send(message)
             .await
             .context(|| format!("DNS server {}", self.address))

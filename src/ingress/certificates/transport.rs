@@ -26,15 +26,15 @@ pub(super) fn account_builder(config: &Config, retry_after: &RetryAfter) -> Resu
     ))))
 }
 
-pub(super) async fn get(client: &reqwest::Client, url: &str) -> Result<(Value, Option<Duration>)> {
+pub(crate) async fn get(client: &reqwest::Client, url: &str) -> Result<(Value, Option<Duration>)> {
     let response = client
         .get(url)
         .send()
         .await
         .and_then(reqwest::Response::error_for_status);
-    let mut response = response.map_err(acme_error)?;
+    let mut response = response.map_err(request_error)?;
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(acme_error)? {
+    while let Some(chunk) = response.chunk().await.map_err(request_error)? {
         body.extend_from_slice(&chunk);
         if body.len() > MAX_RESPONSE_BYTES {
             return Err(Error::invalid(format!(
@@ -64,7 +64,7 @@ pub(super) fn client(config: &Config) -> Result<reqwest::Client> {
         .timeout(REQUEST_TIMEOUT)
         .tls_backend_preconfigured(tls)
         .build()
-        .map_err(acme_error)
+        .map_err(request_error)
 }
 
 struct Http(reqwest::Client, RetryAfter);
@@ -100,7 +100,7 @@ impl HttpClient for Http {
 }
 
 /// Appends the innermost cause, which for a failed request is the informative one.
-pub(super) fn acme_error(error: impl std::error::Error) -> Error {
+pub(crate) fn request_error(error: impl std::error::Error) -> Error {
     let cause = std::iter::successors(error.source(), |cause| cause.source()).last();
     Error::unavailable(cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}")))
 }

@@ -29,7 +29,7 @@ pub trait Vault: Send + Sync {
 }
 
 /// Reads an HMAC key. DNS servers use standard Base64 and CAs the URL-safe variant, so both are accepted.
-pub(super) async fn mac_key(vault: &dyn Vault, source: &str) -> Result<Vec<u8>> {
+pub(crate) async fn mac_key(vault: &dyn Vault, source: &str) -> Result<Vec<u8>> {
     let text = vault.credential(source).await.context(|| "key-from")?;
     let text = String::from_iter(text.trim_start_matches('\u{feff}').split_whitespace())
         .replace('-', "+")

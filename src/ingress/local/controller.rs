@@ -419,6 +419,7 @@ fn merge(local: &mut RouteTable, cluster: RouteTable) {
         trusted_proxies,
         proxy_protocol,
         access_log,
+        federation,
     } = cluster;
     local.routes.extend(routes);
     sort(&mut local.routes);
@@ -430,6 +431,7 @@ fn merge(local: &mut RouteTable, cluster: RouteTable) {
         local.challenges.entry(token).or_insert(response);
     }
     local.policies = policies;
+    local.federation = federation;
     local.otlp_endpoint = otlp_endpoint;
     local.trusted_proxies = trusted_proxies;
     local.proxy_protocol = proxy_protocol;

@@ -215,3 +215,11 @@ fn reads_the_hosts_that_were_shared_with_the_cluster() {
     let records: Records = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&records).unwrap(), stored.trim_end());
 }
+
+#[test]
+fn reads_the_federation_of_cluster_routes() {
+    let stored = include_str!("../../../tests/fixtures/optional-members/federation.json");
+    let table: orc_host::ingress::table::RouteTable = serde_json::from_str(stored).unwrap();
+    assert!(table.routes[0].policy.failover);
+    assert!(stored.contains(&serde_json::to_string(&table.federation).unwrap()));
+}

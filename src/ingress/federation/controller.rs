@@ -1,0 +1,205 @@
+//! Runs the probes and DNS updates of the current settings, and adds the members to the route table.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use orc_base::task::Tasks;
+use orc_host::ingress::RouteReport;
+use orc_host::ingress::access::BackendTls;
+use orc_host::ingress::federation::{Federation, SERVER_NAME};
+use orc_host::ingress::table::{ListenerKind, Matcher, Route, RouteTable, Upstream};
+use tokio::sync::watch;
+
+use crate::certificates::vault::{Vault, mac_key};
+use crate::config::Config;
+use crate::config::federation::FederationSettings;
+use crate::federation::credentials::Credentials;
+use crate::federation::probe::{self, Results};
+use crate::federation::records::Records;
+
+const DEFAULT_TTL_SECONDS: u16 = 30;
+
+/// Idle unless the settings have a federation.
+pub struct FederationController {
+    vault: Arc<dyn Vault>,
+    hooks: PathBuf,
+    id: String,
+    running: Option<Running>,
+}
+
+struct Running {
+    config: Config,
+    credentials: Credentials,
+    results: watch::Receiver<Results>,
+    dns_errors: Vec<watch::Receiver<Option<String>>>,
+    _tasks: Tasks,
+}
+
+impl FederationController {
+    /// `hooks` is the directory with the DNS hooks that it may run.
+    pub fn new(vault: Arc<dyn Vault>, hooks: PathBuf) -> Self {
+        Self {
+            vault,
+            hooks,
+            id: orc_base::Id::random().short().into(),
+            running: None,
+        }
+    }
+
+    /// Call it for every new table, and about once a second.
+    pub async fn apply(
+        &mut self,
+        config: &Config,
+        table: &mut RouteTable,
+        report: &mut RouteReport,
+    ) {
+        let Some(settings) = &config.federation else {
+            self.running = None;
+            for status in &mut report.routes {
+                if table
+                    .routes
+                    .iter()
+                    .any(|route| route.policy.failover && route.name == status.name)
+                {
+                    status
+                        .notes
+                        .push("no failover: the cluster is in no federation".into());
+                }
+            }
+            return;
+        };
+        let mut warn = |text: String| report.warnings.push(format!("federation: {text}"));
+        match mac_key(&*self.vault, &settings.key_from)
+            .await
+            .and_then(|key| Credentials::derive(&key))
+        {
+            Ok(credentials)
+                if self.running.as_ref().is_some_and(|running| {
+                    running.config == *config && running.credentials == credentials
+                }) => {}
+            Ok(credentials) => self.running = Some(self.start(config, settings, credentials)),
+            // The previous key stays in use.
+            Err(error) => warn(error.to_string()),
+        }
+        let Some(running) = &self.running else { return };
+        running
+            .dns_errors
+            .iter()
+            .filter_map(|error| error.borrow().clone())
+            .for_each(&mut warn);
+        let peers = running.add_peers(settings, &self.id, table, warn);
+        table.federation = Some(Federation {
+            id: self.id.clone(),
+            token: running.credentials.token.clone(),
+            peers,
+        });
+        table
+            .certificates
+            .insert(SERVER_NAME.into(), running.credentials.certificate.clone());
+        // It opens the HTTPS port even if no other route has TLS.
+        let matcher = Matcher {
+            listener: ListenerKind::Https,
+            host: SERVER_NAME.into(),
+            ..Matcher::default()
+        };
+        table.routes.push(Route {
+            name: "federation".into(),
+            matcher,
+            ..Route::default()
+        });
+    }
+
+    fn start(
+        &self,
+        config: &Config,
+        settings: &FederationSettings,
+        credentials: Credentials,
+    ) -> Running {
+        let (sender, results) = watch::channel(Results::from_iter(
+            settings
+                .members
+                .values()
+                .flatten()
+                .map(|address| (address.0, None)),
+        ));
+        let (tasks, mut dns_errors) = (Tasks::default(), Vec::new());
+        for address in results.borrow().keys() {
+            tasks.spawn(
+                "federation probe",
+                probe::run(*address, credentials.clone(), sender.clone()),
+            );
+        }
+        for host in &settings.dns_hosts {
+            let Some(zone) = config.dns_zone(&host.0).cloned() else {
+                continue;
+            };
+            let ttl = settings.dns_ttl.unwrap_or(DEFAULT_TTL_SECONDS).into();
+            let records = Records {
+                host: host.0.clone(),
+                ttl,
+                zone,
+                vault: self.vault.clone(),
+                hooks: self.hooks.clone(),
+            };
+            let error = watch::Sender::default();
+            dns_errors.push(error.subscribe());
+            tasks.spawn("federation records", records.run(results.clone(), error));
+        }
+        Running {
+            config: config.clone(),
+            credentials,
+            results,
+            dns_errors,
+            _tasks: tasks,
+        }
+    }
+}
+
+impl Running {
+    /// Adds an upstream for each other member, and returns their names, the reachable ones first.
+    fn add_peers(
+        &self,
+        settings: &FederationSettings,
+        own_id: &str,
+        table: &mut RouteTable,
+        mut warn: impl FnMut(String),
+    ) -> Vec<String> {
+        let results = self.results.borrow();
+        let mut peers = Vec::new();
+        for (member, addresses) in &settings.members {
+            let (mut up, mut down, mut is_own) = (Vec::new(), Vec::new(), false);
+            for address in addresses.iter().map(|address| address.0) {
+                match results.get(&address).and_then(Option::as_ref) {
+                    Some(Ok(health)) if health.id == own_id => is_own = true,
+                    Some(Err(error)) => {
+                        warn(format!(
+                            "member {} is unreachable at {address}: {error}",
+                            member.0
+                        ));
+                        down.push(address);
+                    }
+                    _ => up.push(address),
+                }
+            }
+            if !is_own {
+                let (name, is_down) = (format!("member {}", member.0), up.is_empty());
+                let tls = BackendTls {
+                    server_name: SERVER_NAME.into(),
+                    ca: Some(self.credentials.certificate.chain.clone()),
+                    ..BackendTls::default()
+                };
+                table.upstreams.insert(
+                    name.clone(),
+                    Upstream {
+                        endpoints: if is_down { down } else { up },
+                        tls: Some(tls),
+                        ..Upstream::default()
+                    },
+                );
+                peers.push((is_down, name));
+            }
+        }
+        peers.sort();
+        peers.into_iter().map(|(_, name)| name).collect()
+    }
+}
