@@ -74,6 +74,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("store", &["base"]),
     ("kube", &["base", "identity"]),
     ("swarm", &["base", "identity", "host", "kube"]),
+    ("mesos", &["base", "kube", "swarm"]),
     (
         "apiserver",
         &["base", "host", "swarm", "identity", "tls", "store", "kube"],
@@ -99,6 +100,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "apiserver",
             "swarm",
             "cluster",
+            "mesos",
             "telemetry",
         ],
     ),
@@ -136,7 +138,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "apply",
-        &["base", "compose", "host", "kube", "registry", "spec", "ui"],
+        &[
+            "base", "compose", "host", "kube", "mesos", "registry", "spec", "ui",
+        ],
     ),
     (
         "project",
@@ -208,6 +212,7 @@ const CLIENT_LAYERS: &[&str] = &[
     "host",
     "identity",
     "kube",
+    "mesos",
     "project",
     "registry",
     "spec",

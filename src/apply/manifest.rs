@@ -6,6 +6,7 @@ use orc_base::{Error, Time, spelling};
 use orc_compose::yaml::documents::Document;
 use orc_kube::kinds::{self, KINDS};
 use orc_kube::{Object, ObjectKind, Status, Target, validate_offline};
+use orc_mesos::marathon;
 
 /// Limit on nested `List` objects.
 const MAX_LIST_DEPTH: usize = 4;
@@ -110,7 +111,19 @@ pub fn manifests(
     }
 }
 
-/// Flattens a `List` into its items.
+/// Each of `overrides` replaces the whole object of the same name, or is added.
+pub fn with_overrides(mut manifests: Vec<Manifest>, overrides: Vec<Manifest>) -> Vec<Manifest> {
+    manifests.retain(|manifest| {
+        overrides
+            .iter()
+            .all(|other| other.target() != manifest.target())
+    });
+    manifests.extend(overrides);
+    manifests.sort_by_key(|manifest| apply_order(manifest.kind));
+    manifests
+}
+
+/// Flattens a `List` into its items, and converts Marathon definitions.
 fn collect(
     document: Document,
     (namespace, custom): (DefaultNamespace<'_>, &[&'static ObjectKind]),
@@ -119,6 +132,20 @@ fn collect(
     errors: &mut Vec<Error>,
 ) {
     let json = document.json();
+    if marathon::is_definition(&json) {
+        match marathon::manifests(json, namespace.name) {
+            Ok(objects) => {
+                parsed.extend(objects.into_iter().filter_map(Manifest::from_object).map(
+                    |manifest| Manifest {
+                        document: Some(document.clone()),
+                        ..manifest
+                    },
+                ));
+            }
+            Err(error) => errors.push(document.field_error(&error.field, &error.message)),
+        }
+        return;
+    }
     let is_list = json["kind"]
         .as_str()
         .is_some_and(|kind| kind.ends_with("List"));

@@ -63,6 +63,11 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("log-driver", r#""json-file""#),
     ("log-level", r#""warn""#),
     ("log-opts", r#"{"max-size": "10m", "max-file": "3"}"#),
+    ("marathon", "true"),
+    (
+        "mesos",
+        r#"{"offer-timeout": "30s", "weights": {"batch": 0.5}}"#,
+    ),
     ("metrics-addr", r#""127.0.0.1:9323""#),
     ("mtu", "1400"),
     ("node", r#"{"system-reserved": {"memory": "512Mi"}}"#),
@@ -219,6 +224,8 @@ impl Config {
                 engine.log.options = deserialize(value)?;
                 orc_engine::check_log_config(&engine.log)?;
             }
+            "marathon" => self.manager.marathon = deserialize(value)?,
+            "mesos" => self.manager.mesos = orc_node::MesosSettings::parse(value)?,
             "metrics-addr" => {
                 self.metrics_address = listen_address(&deserialize::<String>(value)?)?;
             }

@@ -6,6 +6,7 @@
 //!
 //! This crate does not deal with HTTP serving, authentication, nodes or controller logic.
 
+pub mod adapter;
 mod claim;
 #[cfg(any(test, feature = "fake"))]
 pub mod contract;

@@ -114,6 +114,7 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
         never = orc_cluster::images::run(&*manager.objects, context.daemon_connector()) => never,
         result = volumes.run_standbys() => result,
         never = resync_quotas(manager) => never,
+        never = run_adapters(manager) => never,
         never = fill_token_secrets(manager, &roots, &*clock) => never,
         never = gc_expired_events(manager, &*clock) => never,
     }
@@ -145,6 +146,19 @@ async fn fill_token_secrets(manager: &Manager, roots: &str, clock: &dyn Clock) -
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+async fn run_adapters(manager: &Manager) -> Result<()> {
+    let controllers = Vec::from_iter(manager.adapters.iter().map(async |adapter| {
+        loop {
+            if let Err(error) = adapter.run(&*manager.objects).await {
+                tracing::debug!(%error, "run the controller of an API adapter");
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }));
+    futures_util::future::join_all(controllers).await;
+    std::future::pending().await
 }
 
 async fn resync_quotas(manager: &Manager) -> Result<()> {

@@ -70,6 +70,7 @@ mod vip;
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
 pub use orc_cluster::agent::NodeLimits;
+pub use orc_mesos::scheduler::Settings as MesosSettings;
 pub use paths::probe::probe_peers;
 
 use std::path::{Path, PathBuf};

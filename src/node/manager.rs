@@ -16,11 +16,14 @@ use orc_apiserver::server::service::Service;
 use orc_apiserver::server::state::ServerDeps;
 use orc_apiserver::server::{audit, listen};
 use orc_apiserver::{LocalObjects, Settings};
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Clock, Context, Error, Kind, Result};
 use orc_docker::Client;
 use orc_host::telemetry::Telemetry as _;
+use orc_kube::adapter::Adapter;
 use orc_kube::pki::tls::ClientAuth::{Optional, Required};
 use orc_kube::pki::trust::allow_all_peers;
+use orc_mesos::marathon::Marathon;
+use orc_mesos::scheduler::Mesos;
 use orc_store::{ClusterId, KeySource, Options, RaftStore, Store, Timing};
 use rustix::fs::FallocateFlags;
 
@@ -44,6 +47,10 @@ pub struct ManagerOptions {
     pub limits: orc_cluster::agent::NodeLimits,
     /// The proxy's HTTP and HTTPS ports. The leader assumes that all nodes use the same ones.
     pub proxy_ports: [u16; 2],
+    /// Whether to serve Marathon's API.
+    pub marathon: bool,
+    /// Enables Mesos' scheduler API.
+    pub mesos: Option<orc_mesos::scheduler::Settings>,
 }
 
 /// Handles to a manager's store and API objects.
@@ -56,6 +63,7 @@ pub(crate) struct Manager {
     pub(crate) member_cache: Arc<MembershipCache>,
     pub(crate) objects: Arc<LocalObjects>,
     pub(crate) proxy_ports: [u16; 2],
+    pub(crate) adapters: Arc<[Arc<dyn Adapter>]>,
 }
 
 impl Manager {
@@ -87,6 +95,7 @@ impl Manager {
         let shared: Arc<dyn Store> = Arc::new(store.clone());
         let clock = identity.clock();
         Ok(Self {
+            adapters: adapters(manager_options, &store, &clock).into(),
             members: Membership::new(shared.clone(), clock.clone()),
             member_cache: Arc::new(MembershipCache::start(shared.clone())),
             objects: Arc::new(LocalObjects::new(
@@ -170,6 +179,7 @@ impl Manager {
             self.objects.clone(),
             identity.clock(),
         ));
+        service.serve_adapters(self.adapters.to_vec());
         let join_server = JoinServer {
             members: self.members.clone(),
             store: self.store.clone(),
@@ -206,6 +216,31 @@ impl Manager {
             )?,
         ])
     }
+}
+
+fn adapters(
+    options: &ManagerOptions,
+    store: &RaftStore,
+    clock: &Arc<dyn Clock>,
+) -> Vec<Arc<dyn Adapter>> {
+    let mut adapters: Vec<Arc<dyn Adapter>> = Vec::new();
+    if options.marathon {
+        adapters.push(Arc::new(Marathon::new(clock.clone())));
+    }
+    if let Some(settings) = options.mesos.clone() {
+        let store = store.clone();
+        let other_leader = move || {
+            let status = store.status();
+            let leader = status.leader.filter(|leader| *leader != status.node)?;
+            let member = status
+                .members
+                .iter()
+                .find(|member| member.peer.node == leader)?;
+            Some(member.peer.address.parse::<MemberAddress>().ok()?.socket)
+        };
+        adapters.push(Arc::new(Mesos::new(settings, clock.clone(), other_leader)));
+    }
+    adapters
 }
 
 /// Fails while the disk is so full that the store would stop again as soon as it was opened.

@@ -13,7 +13,7 @@ const TEXT: &str = "orc.dev/label-text";
 
 type Labels = BTreeMap<String, String>;
 
-pub(crate) fn encode(key: &str, value: &str) -> (String, String) {
+pub fn encode(key: &str, value: &str) -> (String, String) {
     let or_hash = |text: &str, errors: Vec<String>| {
         if errors.is_empty() {
             text.to_owned()

@@ -19,11 +19,12 @@ use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::{self, Encoding, ResponseFormat};
 use crate::server::request::{self, Query, RequestTarget, Resource};
 use crate::server::response::{self, Reply};
-use crate::server::session::{self, Handshake};
+use crate::server::session::{self, AdapterRoute, Handshake};
 use crate::server::state::{Call, ServerDeps, State};
 use crate::server::{
     authorize, body, encoding, paths, proxy, reviews, upgrade, usage, verbs, watch,
 };
+use orc_kube::adapter::Adapter;
 use orc_kube::pki::peer::Peer;
 use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
@@ -33,6 +34,7 @@ use orc_kube::{Object, Reason, Result, Status};
 pub struct Service {
     state: Arc<State>,
     sessions: OnceLock<session::Handler>,
+    adapters: OnceLock<Vec<Arc<dyn Adapter>>>,
 }
 
 impl Service {
@@ -40,12 +42,18 @@ impl Service {
         Arc::new(Self {
             state: State::new(deps),
             sessions: OnceLock::new(),
+            adapters: OnceLock::new(),
         })
     }
 
     /// Enables namespace sessions. Only the first call has an effect.
     pub fn serve_sessions(&self, handler: session::Handler) {
         self.sessions.get_or_init(|| handler);
+    }
+
+    /// Enables the APIs of other orchestrators. Only the first call has an effect.
+    pub fn serve_adapters(&self, adapters: Vec<Arc<dyn Adapter>>) {
+        self.adapters.get_or_init(|| adapters);
     }
 
     /// Closes all watches and streams.
@@ -83,9 +91,20 @@ impl Service {
             .contains_key(hyper::header::UPGRADE)
             .then(|| hyper::upgrade::on(&mut request));
         let (head, body) = request.into_parts();
-        let target = request::parse_path(head.uri.path())?;
+        let adapter = self
+            .adapters
+            .get()
+            .and_then(|all| AdapterRoute::find(all, head.uri.path()));
+        let target = request::parse_path(if adapter.is_some() {
+            "/"
+        } else {
+            head.uri.path()
+        })?;
         let query = Query::parse(head.uri.query().unwrap_or_default())?;
-        let credential = credential(&head.headers, peer)?;
+        let token = adapter
+            .as_ref()
+            .and_then(|_| AdapterRoute::credential(&head.headers));
+        let credential = token.map_or_else(|| credential(&head.headers, peer), Ok)?;
         reject_anonymous_origin(&head.headers, &credential)?;
         let sender = self.state.authenticate(&credential).await?;
         if head.method == Method::POST && head.uri.path() == orc_kube::pki::workload::PATH {
@@ -100,6 +119,19 @@ impl Service {
             }
             None => (sender.clone(), sender.name.clone()),
         };
+        if let Some(route) = adapter {
+            let handshake = Handshake {
+                sender,
+                user,
+                credential,
+                impersonation,
+                upgrade,
+            };
+            let session = handshake
+                .open(&self.state, &route.namespace, Some(head.uri.to_string()))
+                .await?;
+            return route.handle(self.state.clone(), session, head, body).await;
+        }
         if let Some((namespace, handler)) =
             session::namespace(head.uri.path()).zip(self.sessions.get())
         {

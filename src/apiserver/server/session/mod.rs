@@ -3,6 +3,7 @@
 //! This crate authenticates the user and gives a [`Session`] to the [`Handler`] that serves the connection.
 //! Each operation of the session is authorized, admitted and audited like a request of that user.
 
+mod adapter;
 mod objects;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::server::negotiate::ResponseFormat;
 use crate::server::request::{Query, Resource};
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
+pub(super) use adapter::AdapterRoute;
 pub use objects::Session;
 
 /// Serves a connection. It is cancelled when the user loses access.
@@ -46,25 +48,24 @@ pub(super) fn namespace(path: &str) -> Option<&str> {
 }
 
 impl Handshake {
-    pub(super) async fn accept(
+    /// Returns the session, and the permission that it depends on. `adapter_uri` is as in [`Session`].
+    pub(super) async fn open(
         self,
         state: &Arc<State>,
         namespace: &str,
-        handler: Handler,
-    ) -> Result<Reply> {
+        adapter_uri: Option<String>,
+    ) -> Result<(Arc<Session>, Call)> {
         let session = Session {
             state: state.clone(),
             sender: self.sender,
             user: self.user.clone(),
             namespace: namespace.to_owned(),
+            adapter_uri,
         };
         let pods = Target::new(&POD, namespace, "");
         // The status details let a client distinguish this error from that of a manager without the endpoint.
         let allowed = session.authorize("list", &pods, "").await;
         allowed.map_err(|status| status.with_object(&NAMESPACE, namespace))?;
-        let upgrade = self
-            .upgrade
-            .ok_or_else(|| Status::bad_request("Upgrade request required"))?;
         let call = Call {
             user: self.user,
             credential: self.credential,
@@ -80,13 +81,25 @@ impl Handshake {
             now: state.now(),
             custom: None,
         };
+        Ok((Arc::new(session), call))
+    }
+
+    pub(super) async fn accept(
+        mut self,
+        state: &Arc<State>,
+        namespace: &str,
+        handler: Handler,
+    ) -> Result<Reply> {
+        let upgrade = self.upgrade.take();
+        let (session, call) = self.open(state, namespace, None).await?;
+        let upgrade = upgrade.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
         let (permit, state) = (state.stream_permit()?, state.clone());
         tokio::spawn(async move {
             let Ok(connection) = upgrade.await else {
                 return;
             };
             tokio::select! {
-                () = handler(Arc::new(session), Box::new(TokioIo::new(connection))) => {}
+                () = handler(session, Box::new(TokioIo::new(connection))) => {}
                 () = state.until_revoked(&call) => {}
             }
             drop(permit);

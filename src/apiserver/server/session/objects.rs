@@ -27,6 +27,8 @@ pub struct Session {
     pub(super) sender: User,
     pub(super) user: User,
     pub(super) namespace: String,
+    /// The request, if the session serves an adapter. Admission then treats it like the Kubernetes API.
+    pub(super) adapter_uri: Option<String>,
 }
 
 pub(super) fn attributes(verb: &str, target: &Target, subresource: &str) -> Attributes {
@@ -100,7 +102,7 @@ impl Session {
             .map(drop)
     }
 
-    async fn perform<T>(
+    pub(super) async fn perform<T>(
         &self,
         access: Attributes,
         operation: impl Future<Output = Result<T>>,
@@ -126,14 +128,12 @@ impl Session {
             });
         }
         let query = if dry_run { "?dryRun=All" } else { "" };
+        let own_uri = format!("/orc/v1/namespaces/{}/session{query}", self.namespace);
         self.state.record(&AuditEntry {
             sender: &self.sender,
             user: &self.user,
             attributes: access,
-            uri: Some(&format!(
-                "/orc/v1/namespaces/{}/session{query}",
-                self.namespace
-            )),
+            uri: Some(self.adapter_uri.as_ref().unwrap_or(&own_uri)),
             user_agent: None,
             received: self.state.now(),
             code,
@@ -144,6 +144,9 @@ impl Session {
     /// so must not be exempt from any check.
     fn admission_user(&self) -> User {
         let mut user = self.user.clone();
+        if self.adapter_uri.is_some() {
+            return user;
+        }
         user.groups.retain(|group| group != ADMIN_GROUP);
         user.extra
             .insert(SESSION.to_owned(), vec![self.namespace.clone()]);
@@ -304,6 +307,13 @@ impl Objects for Session {
                     target,
                     patch: Patch::Merge(_),
                 } => attributes("patch", target, ""),
+                Write::Patch {
+                    target,
+                    patch: Patch::Apply(_),
+                } if self.adapter_uri.is_some() => {
+                    self.require("create", target).await.map_err(rejected)?;
+                    attributes("patch", target, "")
+                }
                 Write::Delete { target, options } => {
                     options.user = Some(self.admission_user());
                     attributes("delete", target, "")

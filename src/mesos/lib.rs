@@ -1,0 +1,18 @@
+//! Mesos' scheduler API and Marathon's API, as [adapters](orc_kube::adapter) onto Kubernetes objects.
+//!
+//! A framework is a ConfigMap and its tasks are pods. A Marathon app is a Deployment with its Services, and
+//! does not use offers.
+//!
+//! ```ignore
+//! service.serve_adapters(vec![Arc::new(marathon::Marathon::new(clock))]);
+//! let objects = marathon::manifests(definition, "default")?;
+//! ```
+
+mod container;
+mod http;
+mod input;
+pub mod marathon;
+mod pods;
+pub mod scheduler;
+
+pub use input::Invalid;

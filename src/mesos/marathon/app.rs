@@ -1,0 +1,431 @@
+//! An app definition, with the defaults of Marathon's `app.raml`. It is stored in this form too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::container::{DockerNetwork, Parameter, VolumeMode};
+use crate::input::{Invalid, OtherFields, decode, ensure, remove_nulls};
+use crate::marathon::id::PathId;
+
+/// A definition that was read from the API has these.
+const READ_ONLY: &str = "deployments lastTaskFailure readinessCheckResults tasks taskStats tasksStats tasksHealthy tasksRunning tasksStaged tasksUnhealthy version versionInfo";
+const WITHOUT_EFFECT: &str = "acceptedResourceRoles backoffFactor backoffSeconds executorResources killSelection maxLaunchDelaySeconds role taskRateLimit unreachableStrategy";
+/// These would be ambiguous in a URL.
+const RESERVED_NAMES: [&str; 3] = ["restart", "tasks", "versions"];
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct App {
+    pub(super) id: PathId,
+    pub(super) cmd: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) args: Vec<String>,
+    pub(super) user: Option<String>,
+    #[serde(default)]
+    pub(super) env: BTreeMap<String, Value>,
+    #[serde(default = "number::<_, 1>")]
+    pub(super) instances: i32,
+    #[serde(default = "number::<_, 1>")]
+    pub(super) cpus: f64,
+    #[serde(default = "number::<_, 128>")]
+    pub(super) mem: f64,
+    #[serde(default)]
+    pub(super) disk: f64,
+    #[serde(default)]
+    pub(super) container: Container,
+    #[serde(default)]
+    pub(super) constraints: Vec<Vec<String>>,
+    #[serde(default)]
+    pub(super) dependencies: BTreeSet<PathId>,
+    #[serde(default)]
+    pub(super) health_checks: Vec<HealthCheck>,
+    #[serde(default)]
+    pub(super) readiness_checks: Vec<ReadinessCheck>,
+    #[serde(default)]
+    pub(super) labels: BTreeMap<String, String>,
+    #[serde(default)]
+    networks: Vec<Network>,
+    pub(super) port_definitions: Option<Vec<PortDefinition>>,
+    #[serde(skip_serializing)]
+    ports: Option<Vec<u16>>,
+    #[serde(default)]
+    pub(super) require_ports: bool,
+    pub(super) task_kill_grace_period_seconds: Option<u32>,
+    #[serde(default)]
+    pub(super) upgrade_strategy: UpgradeStrategy,
+    pub(super) tty: Option<bool>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+fn number<T: From<u16>, const N: u16>() -> T {
+    N.into()
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Container {
+    pub(super) docker: Docker,
+    pub(super) port_mappings: Option<Vec<PortMapping>>,
+    pub(super) volumes: Vec<Volume>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Docker {
+    pub(super) image: String,
+    pub(super) force_pull_image: bool,
+    pub(super) privileged: bool,
+    pub(super) parameters: Vec<Parameter>,
+    #[serde(skip_serializing)]
+    network: Option<DockerNetwork>,
+    #[serde(skip_serializing)]
+    port_mappings: Vec<PortMapping>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Volume {
+    pub(super) container_path: String,
+    #[serde(default)]
+    pub(super) host_path: String,
+    pub(super) mode: Option<VolumeMode>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Network {
+    mode: NetworkMode,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum NetworkMode {
+    #[default]
+    Container,
+    #[serde(rename = "container/bridge")]
+    Bridge,
+    Host,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Protocol {
+    #[default]
+    Tcp,
+    Udp,
+    #[serde(rename = "udp,tcp", alias = "tcp,udp")]
+    Both,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct PortMapping {
+    pub(super) container_port: u16,
+    pub(super) host_port: Option<u16>,
+    pub(super) service_port: u16,
+    pub(super) protocol: Protocol,
+    pub(super) name: Option<String>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PortDefinition {
+    pub(super) port: u16,
+    pub(super) protocol: Protocol,
+    pub(super) name: Option<String>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct HealthCheck {
+    pub(super) protocol: Option<String>,
+    pub(super) command: Option<Value>,
+    pub(super) path: Option<String>,
+    pub(super) port: Option<u16>,
+    pub(super) port_index: Option<usize>,
+    #[serde(default = "number::<_, 300>")]
+    pub(super) grace_period_seconds: i32,
+    #[serde(default = "number::<_, 60>")]
+    pub(super) interval_seconds: i32,
+    #[serde(default = "number::<_, 20>")]
+    pub(super) timeout_seconds: i32,
+    #[serde(default = "number::<_, 3>")]
+    pub(super) max_consecutive_failures: i32,
+    #[serde(default = "number::<_, 15>")]
+    pub(super) delay_seconds: i32,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ReadinessCheck {
+    pub(super) protocol: Option<String>,
+    pub(super) path: Option<String>,
+    pub(super) port_name: Option<String>,
+    pub(super) interval_seconds: Option<i32>,
+    pub(super) timeout_seconds: Option<i32>,
+    pub(super) http_status_codes_for_ready: Option<Vec<u16>>,
+    #[serde(flatten)]
+    other: OtherFields,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct UpgradeStrategy {
+    pub(super) minimum_health_capacity: f64,
+    pub(super) maximum_over_capacity: f64,
+}
+
+impl Default for UpgradeStrategy {
+    fn default() -> Self {
+        Self {
+            minimum_health_capacity: 1.0,
+            maximum_over_capacity: 1.0,
+        }
+    }
+}
+
+/// The `id` of an app or a group in `parent`.
+pub(super) fn id_of(definition: &Value, parent: &PathId) -> Result<PathId, Invalid> {
+    let id = parent.join(
+        definition["id"]
+            .as_str()
+            .ok_or_else(|| Invalid::new("id", "a string is required"))?,
+    )?;
+    ensure(
+        parent.contains(&id),
+        "id",
+        &format!("{id} is not in group {parent}"),
+    )?;
+    Ok(id)
+}
+
+/// The `dependencies` of the group `base`, or of an app in it.
+pub(super) fn dependencies_of(
+    definition: &Value,
+    base: &PathId,
+) -> Result<BTreeSet<PathId>, Invalid> {
+    let paths = decode::<Option<Vec<String>>>(definition["dependencies"].clone());
+    let ids = paths.and_then(|paths| paths.iter().flatten().map(|path| base.join(path)).collect());
+    ids.map_err(|error| Invalid::new("dependencies", error.message))
+}
+
+impl App {
+    /// Missing fields get the values of `base`, or else their defaults.
+    pub(super) fn parse(
+        id: &PathId,
+        mut definition: Value,
+        base: Option<&Self>,
+    ) -> Result<Self, Invalid> {
+        remove_nulls(&mut definition);
+        let Value::Object(mut fields) = definition else {
+            return Err(Invalid::new("app", "expected an object"));
+        };
+        fields.retain(|name, _| !READ_ONLY.split(' ').any(|read_only| read_only == name));
+        if let Some(Value::Object(mut old)) = base.map(Self::to_json) {
+            for (given, replaced) in [
+                ("ports", "portDefinitions"),
+                ("args", "cmd"),
+                ("cmd", "args"),
+            ] {
+                if fields.get(given).is_some_and(|value| *value != json!([])) {
+                    old.remove(replaced);
+                }
+            }
+            old.extend(fields);
+            fields = old;
+        }
+        let mut definition = Value::Object(fields);
+        definition["id"] = json!(id);
+        definition["dependencies"] = json!(dependencies_of(&definition, &id.parent())?);
+        let mut app: Self = decode(definition)?;
+        app.normalize_networks()?;
+        app.reject_unsupported()?;
+        app.validate()?;
+        Ok(app)
+    }
+
+    pub(super) fn with_instances(&self, instances: i32) -> Self {
+        Self {
+            instances,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let mut value = json!(self);
+        remove_nulls(&mut value);
+        orc_kube::json::set_default(&mut value["container"], "type", "DOCKER");
+        value
+    }
+
+    /// Converts the fields of Marathon 1.4. Afterwards, the app has either port definitions or port mappings.
+    fn normalize_networks(&mut self) -> Result<(), Invalid> {
+        let Container {
+            docker,
+            port_mappings,
+            ..
+        } = &mut self.container;
+        if docker.network.is_some() || self.networks.is_empty() {
+            let mode = match docker.network.take() {
+                None | Some(DockerNetwork::Host) => NetworkMode::Host,
+                Some(DockerNetwork::Bridge) => NetworkMode::Bridge,
+                Some(DockerNetwork::User) => NetworkMode::Container,
+            };
+            self.networks = vec![Network {
+                mode,
+                ..Network::default()
+            }];
+        }
+        if !docker.port_mappings.is_empty() {
+            *port_mappings = Some(std::mem::take(&mut docker.port_mappings));
+        }
+        let (mode, ports) = (self.networks[0].mode, self.ports.take().unwrap_or(vec![0]));
+        if mode == NetworkMode::Host {
+            let has_no_mappings = port_mappings.take().is_none_or(|all| all.is_empty());
+            ensure(
+                has_no_mappings,
+                "container.portMappings",
+                "requires the network mode container/bridge or container",
+            )?;
+            let definitions = ports.into_iter().map(|port| PortDefinition {
+                port,
+                ..Default::default()
+            });
+            self.port_definitions.get_or_insert(definitions.collect());
+        } else {
+            self.port_definitions = None;
+            for mapping in port_mappings.get_or_insert(vec![PortMapping::default()]) {
+                mapping.host_port = mapping
+                    .host_port
+                    .or((mode == NetworkMode::Bridge).then_some(0));
+            }
+        }
+        Ok(())
+    }
+
+    fn reject_unsupported(&mut self) -> Result<(), Invalid> {
+        fn each<'a, T: 'a>(
+            list: &str,
+            items: impl IntoIterator<Item = &'a T>,
+            other: fn(&T) -> &OtherFields,
+            ignored: &str,
+        ) -> Result<(), Invalid> {
+            items.into_iter().enumerate().try_for_each(|(index, item)| {
+                other(item).reject(&format!("{list}[{index}]."), ignored)
+            })
+        }
+        // The name of the default executor.
+        self.other
+            .0
+            .retain(|name, value| name != "executor" || value != "//cmd");
+        let container = &self.container;
+        self.other.reject("", WITHOUT_EFFECT)?;
+        container.other.reject("container.", "type")?;
+        container.docker.other.reject("container.docker.", "")?;
+        each(
+            "container.volumes",
+            &container.volumes,
+            |item| &item.other,
+            "",
+        )?;
+        each(
+            "container.portMappings",
+            container.port_mappings.iter().flatten(),
+            |item| &item.other,
+            "labels networkNames",
+        )?;
+        each(
+            "portDefinitions",
+            self.port_definitions.iter().flatten(),
+            |item| &item.other,
+            "labels",
+        )?;
+        each(
+            "networks",
+            &self.networks,
+            |item| &item.other,
+            "name labels",
+        )?;
+        each(
+            "healthChecks",
+            &self.health_checks,
+            |item| &item.other,
+            "ignoreHttp1xx ipProtocol",
+        )?;
+        each(
+            "readinessChecks",
+            &self.readiness_checks,
+            |item| &item.other,
+            "name preserveLastResponse",
+        )
+    }
+
+    fn validate(&self) -> Result<(), Invalid> {
+        let has_name = self
+            .id
+            .last_segment()
+            .is_some_and(|name| !RESERVED_NAMES.contains(&name));
+        ensure(
+            has_name,
+            "id",
+            "must end in a name other than restart, tasks and versions",
+        )?;
+        ensure(
+            !self.container.docker.image.is_empty(),
+            "container.docker.image",
+            "apps without an image are not supported",
+        )?;
+        ensure(
+            self.cmd.is_none() || self.args.is_empty(),
+            "args",
+            "cannot be combined with cmd",
+        )?;
+        ensure(
+            self.health_checks.len() <= 1,
+            "healthChecks",
+            "only one health check is supported",
+        )?;
+        ensure(
+            self.readiness_checks.len() <= 1,
+            "readinessChecks",
+            "only one readiness check is supported",
+        )?;
+        for (field, amount) in [
+            ("instances", self.instances.into()),
+            ("cpus", self.cpus),
+            ("mem", self.mem),
+            ("disk", self.disk),
+        ] {
+            ensure(amount >= 0.0, field, "must not be negative")?;
+        }
+        let UpgradeStrategy {
+            minimum_health_capacity,
+            maximum_over_capacity,
+        } = self.upgrade_strategy;
+        let are_fractions = [minimum_health_capacity, maximum_over_capacity]
+            .iter()
+            .all(|capacity| (0.0..=1.0).contains(capacity));
+        ensure(
+            are_fractions,
+            "upgradeStrategy",
+            "the capacities must be between 0 and 1",
+        )
+    }
+}

@@ -1,0 +1,131 @@
+//! `/v2/groups`.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::input::{Invalid, ensure};
+use crate::marathon::app::id_of;
+use crate::marathon::context::{Context, Failure, Result, reply};
+use crate::marathon::group::flatten;
+use crate::marathon::id::PathId;
+use crate::marathon::plan::Change;
+use crate::marathon::state::StoredApp;
+use crate::marathon::view;
+
+/// The apps of a group and of its subgroups.
+fn members<'a>(context: &'a Context<'_>, id: &PathId) -> Vec<&'a StoredApp> {
+    context
+        .apps
+        .values()
+        .filter(|stored| id.child_towards(&stored.app.id).is_some())
+        .collect()
+}
+
+fn existing<'a>(context: &'a Context<'_>, id: &PathId) -> Result<Vec<&'a StoredApp>> {
+    let members =
+        Some(members(context, id)).filter(|all| !all.is_empty() || *id == PathId::default());
+    members.ok_or_else(|| Failure::not_found("Group", id))
+}
+
+pub(super) fn get(context: &Context<'_>, id: &PathId) -> Result {
+    existing(context, id)?;
+    Ok(reply(200, to_json(context, id)))
+}
+
+fn to_json(context: &Context<'_>, id: &PathId) -> Value {
+    let members = members(context, id);
+    let (mut apps, mut groups) = (Vec::new(), Vec::new());
+    for child in BTreeSet::from_iter(
+        members
+            .iter()
+            .filter_map(|stored| id.child_towards(&stored.app.id)),
+    ) {
+        match context.apps.get(&child) {
+            Some(stored) => apps.push(view::app(stored, context.embeds_tasks())),
+            None => groups.push(to_json(context, &child)),
+        }
+    }
+    let version = members.iter().map(|stored| &stored.history.version).max();
+    json!({ "id": id, "apps": apps, "groups": groups, "pods": [], "dependencies": [], "version": version })
+}
+
+pub(super) async fn create(context: &Context<'_>, parent: &PathId) -> Result {
+    let definition = context.body()?;
+    let id = if definition["id"].is_null() {
+        parent.clone()
+    } else {
+        id_of(&definition, parent)?
+    };
+    if context.apps.keys().any(|app| id.contains(app)) {
+        return Err(Failure::exists("Group", id));
+    }
+    let changes = flatten(&id, &definition)?
+        .into_iter()
+        .map(Change::Set)
+        .collect();
+    context.deploy(201, changes).await
+}
+
+pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
+    let definition = context.body()?;
+    // A definition that is sent to the root must not replace the groups beside it.
+    let id = &if *path == PathId::default() && !definition["id"].is_null() {
+        id_of(&definition, path)?
+    } else {
+        path.clone()
+    };
+    let mut changes = Vec::new();
+    if definition["scaleBy"].is_null() {
+        let has_members = definition["apps"].is_array() || definition["groups"].is_array();
+        ensure(
+            has_members || definition["version"].is_null(),
+            "version",
+            "rolling back a group is not supported: roll back its apps",
+        )?;
+        let apps = flatten(id, &definition)?;
+        let old = members(context, id)
+            .into_iter()
+            .map(|stored| &stored.app.id);
+        let removed = old.filter(|old| {
+            is_replaced(old, id, &definition) && apps.iter().all(|app| app.id != **old)
+        });
+        changes.extend(removed.cloned().map(Change::Remove));
+        changes.extend(apps.into_iter().map(Change::Set));
+    } else {
+        let factor = definition["scaleBy"]
+            .as_f64()
+            .filter(|factor| *factor >= 0.0);
+        let factor =
+            factor.ok_or_else(|| Invalid::new("scaleBy", "expected a non-negative number"))?;
+        for StoredApp { app, .. } in existing(context, id)? {
+            changes.push(Change::Set(
+                app.with_instances((f64::from(app.instances) * factor).ceil() as i32),
+            ));
+        }
+    }
+    context.deploy(200, changes).await
+}
+
+/// Whether the definition has the list that the app belongs in. A missing list leaves its members as they are.
+fn is_replaced(app: &PathId, group: &PathId, definition: &Value) -> bool {
+    if app.parent() == *group {
+        return definition["apps"].is_array();
+    }
+    definition["groups"].as_array().is_some_and(|groups| {
+        let mut groups = groups
+            .iter()
+            .filter_map(|child| Some((id_of(child, group).ok()?, child)));
+        groups
+            .find(|(id, _)| id.child_towards(app).is_some())
+            .is_none_or(|(id, child)| is_replaced(app, &id, child))
+    })
+}
+
+pub(super) async fn delete(context: &Context<'_>, id: &PathId) -> Result {
+    let changes = existing(context, id)?
+        .iter()
+        .map(|stored| Change::Remove(stored.app.id.clone()))
+        .collect();
+    context.deploy(200, changes).await
+}

@@ -1,0 +1,113 @@
+//! An app's ports.
+//!
+//! All pods of a Deployment have the same spec, so a task cannot get a random host port. It gets a network
+//! namespace instead, and the app's service port, which is open on every node, stands in for the host port.
+
+use k8s_openapi::api::core::v1::ServicePort;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::container::PodBuilder;
+use crate::marathon::app::{App, Protocol};
+
+/// A task that leaves the choice to Marathon listens on this port plus the port's index.
+const FIRST_DYNAMIC_PORT: u16 = 10000;
+
+pub(super) struct Port<'a> {
+    pub(super) name: Option<&'a str>,
+    /// Where the task listens.
+    pub(super) container: u16,
+    /// A fixed host port.
+    pub(super) host: Option<u16>,
+    /// The requested node port, or 0 for any. `None` if the port is not published.
+    pub(super) service: Option<u16>,
+    protocols: &'static [&'static str],
+}
+
+pub(super) fn ports(app: &App) -> Vec<Port<'_>> {
+    let definitions = app.port_definitions.iter().flatten().map(|definition| {
+        let host = Some(definition.port).filter(|port| app.require_ports && *port != 0);
+        Port {
+            name: definition.name.as_deref(),
+            container: host.unwrap_or(0),
+            host,
+            service: host.is_none().then_some(definition.port),
+            protocols: protocols(definition.protocol),
+        }
+    });
+    let mappings = app.container.port_mappings.iter().flatten().map(|mapping| {
+        let host = mapping.host_port.filter(|port| *port != 0);
+        let is_published = mapping.host_port == Some(0)
+            || mapping.service_port != 0 && Some(mapping.service_port) != host;
+        Port {
+            name: mapping.name.as_deref(),
+            container: mapping.container_port,
+            host,
+            service: is_published.then_some(mapping.service_port),
+            protocols: protocols(mapping.protocol),
+        }
+    });
+    let mut all = Vec::from_iter(definitions.chain(mappings));
+    for (port, dynamic) in all
+        .iter_mut()
+        .zip(FIRST_DYNAMIC_PORT..=u16::MAX)
+        .filter(|(port, _)| port.container == 0)
+    {
+        port.container = port.host.unwrap_or(dynamic);
+    }
+    all
+}
+
+fn protocols(protocol: Protocol) -> &'static [&'static str] {
+    match protocol {
+        Protocol::Tcp => &["tcp"],
+        Protocol::Udp => &["udp"],
+        Protocol::Both => &["tcp", "udp"],
+    }
+}
+
+/// Sets the pod's network, its ports and their variables.
+pub(super) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>]) {
+    if app.port_definitions.is_some() && ports.iter().all(|port| port.host.is_some()) {
+        builder.use_host_network();
+    }
+    let mut numbers = Vec::new();
+    for (index, port) in ports.iter().enumerate() {
+        for protocol in port.protocols {
+            builder.port(port.container, port.host, protocol);
+        }
+        let number = port.host.unwrap_or(port.container).to_string();
+        let named = port
+            .name
+            .map(|name| format!("PORT_{}", name.to_ascii_uppercase()));
+        for variable in [format!("PORT{index}"), format!("PORT_{}", port.container)]
+            .into_iter()
+            .chain(named)
+        {
+            builder.env(&variable, &number);
+        }
+        numbers.push(number);
+    }
+    if let Some(first) = numbers.first() {
+        builder.env("PORT", first);
+        builder.env("PORTS", &numbers.join(","));
+    }
+}
+
+/// Their names end in the port's index.
+pub(super) fn service_ports(ports: &[Port<'_>]) -> Vec<ServicePort> {
+    let mut all = Vec::new();
+    for (index, port) in ports.iter().enumerate() {
+        let Some(requested) = port.service else {
+            continue;
+        };
+        all.extend(port.protocols.iter().map(|protocol| ServicePort {
+            name: Some(format!("{protocol}-{index}")),
+            protocol: Some(protocol.to_ascii_uppercase()),
+            port: port.container.into(),
+            target_port: Some(IntOrString::Int(port.container.into())),
+            node_port: (requested != 0).then_some(requested.into()),
+            app_protocol: None,
+        }));
+    }
+    all
+}
