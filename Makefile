@@ -104,7 +104,7 @@ deps-demo:
 deps-unit:
 	$(call install,$(UNIT_PACKAGES))
 
-deps-test: deps-unit $(WEB)/node_modules
+deps-test: deps-unit $(WEB)/node_modules target/python/clients
 	$(call install,$(TEST_PACKAGES))
 	@command -v prometheus >/dev/null || $(MAKE) --no-print-directory prometheus
 	@command -v docker >/dev/null || $(MAKE) --no-print-directory docker-client
@@ -184,6 +184,11 @@ target/python/bin/ruff:
 	$(call install,python3-venv)
 	python3 -m venv target/python
 	target/python/bin/pip install --quiet --disable-pip-version-check --no-compile mypy==2.5.0 ruff==0.17.8
+
+# The clients of the Mesos and Marathon APIs.
+target/python/clients: tests/e2e/platforms/requirements.txt target/python/bin/ruff
+	target/python/bin/pip install --quiet --disable-pip-version-check --requirement $<
+	@touch $@
 
 format: target/python/bin/ruff
 	$(call install,shellcheck)

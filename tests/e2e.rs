@@ -40,6 +40,7 @@ mod mounts;
 mod namespaces;
 mod network;
 mod operations;
+mod platforms;
 mod policies;
 mod project;
 mod providers;

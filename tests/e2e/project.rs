@@ -15,7 +15,7 @@ fn transcript(name: &str) -> String {
     std::fs::read_to_string(path).expect("read the transcript")
 }
 
-fn run_transcript(lab: &Lab, target: &str, name: &str) {
+pub(super) fn run_transcript(lab: &Lab, target: &str, name: &str) {
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", crate::REPOSITORY).env("TARGET", target);
     let preludes = [
