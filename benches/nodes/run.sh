@@ -18,7 +18,7 @@ services=$((nodes * 5)) pods=$((nodes * 20)) lost=$((nodes / 10))
 directory=$(mktemp -d)
 cd "$directory"
 export ORC_DATA_ROOT=$PWD/data ORC_RUN_ROOT=$PWD/run ORC_CGROUP_PARENT=/orc-bench-nodes-$$ KUBECONFIG=$PWD/kubeconfig
-trap 'jobs -p | xargs -r kill; orc lab rm >log; rm -rf --one-file-system "$directory"' EXIT
+trap 'jobs -p | xargs -r kill || true; orc lab rm >log; rm -rf --one-file-system "$directory"' EXIT
 ip link set lo up
 
 deploy() { # VERSION
