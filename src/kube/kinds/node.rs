@@ -22,6 +22,7 @@ pub static NODE: ObjectKind = ObjectKind {
     namespaced: false,
     subresources: &[Subresource::Status],
     storage_prefix: "core/nodes",
+    prepare_create: |node| node.set_default(&["status"], serde_json::Map::new()),
     selectable_fields: &[("spec.unschedulable", |object| {
         object.flag(&["spec", "unschedulable"]).to_string()
     })],

@@ -11,8 +11,6 @@ api = client.CoreV1Api()
 
 
 def sync_node(node):
-    # A new Node has no status until it reports one.
-    node.status = node.status or client.V1NodeStatus()
     name, taints = node.metadata.name, node.spec.taints or []
     is_ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions or [])
     if not os.path.exists(f"instances/{name}"):
