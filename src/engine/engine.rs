@@ -14,7 +14,7 @@ use orc_base::{Clock, Context, Error, Result};
 use orc_build::builder::Builder;
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
-use orc_host::container::stats::ContainerStats;
+use orc_host::container::stats::{ContainerStats, Stats};
 use orc_host::event::{Origin, Subject};
 use orc_host::network::cluster::{AttachedContainer, ClusterNetwork, ListOverlays};
 use orc_host::stream::{Bytes, Stream};
@@ -25,10 +25,12 @@ use orc_net::Net;
 use orc_net::cluster::wireguard;
 use orc_registry::client::config::RegistryConfig;
 use orc_runtime::Runtime;
+use orc_runtime::cgroup::Cgroup;
 use tokio::sync::mpsc;
 
 use crate::builder::running_builds::RunningBuilds;
-use crate::container::readings::{self, LogState};
+use crate::container::log_changes::{LogChange, LogCursor};
+use crate::container::readings;
 use crate::container::registry::Registry;
 use crate::container::remove::remove;
 use crate::container::start::retry;
@@ -324,10 +326,19 @@ impl Engine {
 
     /// The counters of all running containers. Performs blocking I/O.
     pub fn container_stats(&self) -> Vec<ContainerStats> {
+        self.sample_containers(Cgroup::stats)
+    }
+
+    /// Like [`Engine::container_stats`], with only the cgroup values of [`Cgroup::totals`].
+    pub fn container_totals(&self) -> Vec<ContainerStats> {
+        self.sample_containers(Cgroup::totals)
+    }
+
+    fn sample_containers(&self, read: fn(&Cgroup) -> Result<Stats>) -> Vec<ContainerStats> {
         let (containers, now) = (self.core.containers.all(), self.core.now());
         containers
             .iter()
-            .filter_map(|container| readings::sample(&self.core, container, now))
+            .filter_map(|container| readings::sample(&self.core, container, now, read))
             .collect()
     }
 
@@ -336,13 +347,9 @@ impl Engine {
         readings::take_final(&self.core).into()
     }
 
-    /// The state of the logs of all pod containers.
-    pub fn pod_logs(&self) -> Vec<LogState> {
-        let containers = self.core.containers.all();
-        containers
-            .iter()
-            .filter_map(|container| readings::log_state(&self.core, container))
-            .collect()
+    /// What has changed in the logs of pod containers since the last call with this cursor.
+    pub fn pod_log_changes(&self, cursor: &mut LogCursor) -> Vec<LogChange> {
+        cursor.poll(&self.core)
     }
 
     /// Protects the objects that `lookup` returns from pruning and garbage collection. Only the first call

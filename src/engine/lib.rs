@@ -24,7 +24,7 @@ mod stdio;
 mod system;
 mod volume;
 
-pub use crate::container::readings::LogState;
+pub use crate::container::log_changes::{LogChange, LogCursor};
 pub use crate::engine::{Engine, Options};
 pub use crate::options::{HostChecks, IsolationOptions};
 pub use crate::stdio::log_config::check_log_config;

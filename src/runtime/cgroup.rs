@@ -19,6 +19,7 @@ use rustix::process::{Pid, PidfdFlags, Signal};
 use crate::cgroup::devices::Filter;
 use crate::cgroup::files::{read_file, write_file, write_lines};
 use crate::cgroup::layout::Hierarchy;
+use crate::cgroup::stats::Detail;
 use crate::spec::{BlockDevices, DeviceRule, Resources};
 use crate::sys::linux::SingleThreaded;
 
@@ -187,7 +188,16 @@ impl Cgroup {
     /// The cgroup's counters. Host and network fields keep their defaults, and an unlimited
     /// `memory_limit_bytes` is `u64::MAX`.
     pub fn stats(&self) -> Result<Stats> {
-        stats::read(&self.layout, |hierarchy, file| self.read(hierarchy, file))
+        stats::read(&self.layout, Detail::All, |hierarchy, file| {
+            self.read(hierarchy, file)
+        })
+    }
+
+    /// The CPU time, memory use and limit, and bytes of I/O. It reads five files.
+    pub fn totals(&self) -> Result<Stats> {
+        stats::read(&self.layout, Detail::Totals, |hierarchy, file| {
+            self.read(hierarchy, file)
+        })
     }
 
     /// The CPU time of the group, from a single file.

@@ -126,7 +126,7 @@ impl State {
     /// Charges the ledger, and returns the stats of the running containers.
     fn record_usage(&mut self, engine: &Engine, now: Time) -> Vec<ContainerStats> {
         // Read in this order, so that the final sample of a container that exits in between is the later one.
-        let (running, exited) = (engine.container_stats(), engine.take_final_stats());
+        let (running, exited) = (engine.container_totals(), engine.take_final_stats());
         if let Err(error) = self.ledger.charge(&running, &exited, now) {
             tracing::warn!(%error, "save the usage ledger");
         }

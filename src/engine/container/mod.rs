@@ -10,6 +10,7 @@ pub(crate) mod health;
 mod identity;
 pub(crate) mod inspect;
 pub(crate) mod lifecycle;
+pub(crate) mod log_changes;
 pub(crate) mod names;
 pub(crate) mod probe;
 pub(crate) mod process_tree;

@@ -1,13 +1,12 @@
 //! Cheap per-container stats for periodic sampling. The functions perform blocking file I/O.
 
 use std::collections::VecDeque;
-use std::os::unix::fs::MetadataExt as _;
 use std::sync::PoisonError;
 
-use orc_base::Time;
+use orc_base::{Result, Time};
 use orc_host::container::origin::{Origin, PROJECT_LABELS, SERVICE_LABELS};
 use orc_host::container::stats::{ContainerStats, Stats};
-use orc_host::network::cluster::POD_UID;
+use orc_runtime::cgroup::Cgroup;
 use orc_runtime::spec::Exit;
 
 use crate::container::handle::ContainerHandle;
@@ -20,17 +19,7 @@ use crate::system::info;
 /// The capacity of the queue of final samples. When it is full, the oldest is dropped.
 const MAX_FINAL_SAMPLES: usize = 10_000;
 
-/// A snapshot of a container's log, compared to detect changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogState {
-    pub origin: Origin,
-    /// The container exited with a non-zero code.
-    pub has_failed: bool,
-    /// The log file's inode and size.
-    file: Option<(u64, u64)>,
-}
-
-fn origin(record: &ContainerRecord) -> Origin {
+pub(super) fn origin(record: &ContainerRecord) -> Origin {
     Origin::new(
         record.id.as_str(),
         record.name.as_str(),
@@ -43,6 +32,7 @@ pub(crate) fn sample(
     core: &Core,
     container: &ContainerHandle,
     now: Time,
+    read: fn(&Cgroup) -> Result<Stats>,
 ) -> Option<ContainerStats> {
     let Phase::Running {
         pid, started_at, ..
@@ -51,7 +41,7 @@ pub(crate) fn sample(
         return None;
     };
     let (record, cgroup) = (container.record(), core.cgroup_of(container.id()));
-    let usage = core.runtime.cgroup(&cgroup).ok()?.stats().ok()?;
+    let usage = read(&core.runtime.cgroup(&cgroup).ok()?).ok()?;
     // A cgroup that was just removed yields missing values, not an error.
     usage.cpu_ns?;
     let pid = Some(pid).filter(|_| !info::uses_host_network(core, &record));
@@ -103,20 +93,4 @@ pub(crate) fn take_final(core: &Core) -> VecDeque<ContainerStats> {
             .lock()
             .unwrap_or_else(PoisonError::into_inner),
     )
-}
-
-/// Returns `None` if the container is not in a pod.
-pub(crate) fn log_state(core: &Core, container: &ContainerHandle) -> Option<LogState> {
-    let record = container.record();
-    record.effective.labels.get(POD_UID)?;
-    let file = core.store.log_path(container.id()).metadata();
-    Some(LogState {
-        origin: origin(&record),
-        has_failed: container
-            .wait_state()
-            .exit
-            .is_some_and(|exit| exit.code != 0)
-            && !container.phase().is_running(),
-        file: file.ok().map(|file| (file.ino(), file.len())),
-    })
 }

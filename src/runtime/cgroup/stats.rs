@@ -8,8 +8,15 @@ use crate::cgroup::layout::{Hierarchy, Layout};
 /// v1 reports an unlimited memory limit as the largest page-aligned number, which is above this value.
 const NO_LIMIT: u64 = 1 << 62;
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Detail {
+    Totals,
+    All,
+}
+
 pub(crate) fn read(
     layout: &Layout,
+    detail: Detail,
     read: impl Fn(&Hierarchy, &str) -> Result<String>,
 ) -> Result<Stats> {
     let file = |controller: &str, v1: &str, v2: &str| -> Result<Option<String>> {
@@ -21,9 +28,13 @@ pub(crate) fn read(
             other => other.map(Some),
         }
     };
+    let extra = |controller: &str, v1: &str, v2: &str| match detail {
+        Detail::Totals => Ok(None),
+        Detail::All => file(controller, v1, v2),
+    };
     let number = |text: Option<String>| text.and_then(|text| text.trim().parse::<u64>().ok());
     let memory_stat = file("memory", "memory.stat", "memory.stat")?.unwrap_or_default();
-    let cpu_stat = file("cpu", "cpu.stat", "cpu.stat")?.unwrap_or_default();
+    let cpu_stat = extra("cpu", "cpu.stat", "cpu.stat")?.unwrap_or_default();
     let counter = |line: &str| {
         let (name, value) = line.split_once(' ')?;
         Some((name.to_owned(), value.parse::<u64>().ok()?))
@@ -36,32 +47,36 @@ pub(crate) fn read(
                 .or_else(|| Some(field(&cpu_stat, "throttled_usec")?.saturating_mul(1000)))
                 .unwrap_or(0),
         },
-        memory_counters: memory_stat.lines().filter_map(counter).collect(),
+        memory_counters: memory_stat
+            .lines()
+            .take_while(|_| detail == Detail::All)
+            .filter_map(counter)
+            .collect(),
         memory_bytes: number(file("memory", "memory.usage_in_bytes", "memory.current")?),
         memory_inactive_file_bytes: field(&memory_stat, "total_inactive_file")
             .or_else(|| field(&memory_stat, "inactive_file")),
         memory_limit_bytes: number(file("memory", "memory.limit_in_bytes", "memory.max")?)
             .filter(|limit| *limit < NO_LIMIT)
             .unwrap_or(u64::MAX),
-        pids: number(file("pids", "pids.current", "pids.current")?),
-        pids_max: number(file("pids", "pids.max", "pids.max")?),
+        pids: number(extra("pids", "pids.current", "pids.current")?),
+        pids_max: number(extra("pids", "pids.max", "pids.max")?),
         ..Stats::default()
     };
     if layout.v1_hierarchy_of("memory").is_some() {
         let name = "memory.max_usage_in_bytes";
-        stats.memory_peak_bytes = number(file("memory", name, name)?);
+        stats.memory_peak_bytes = number(extra("memory", name, name)?);
         stats.swap_bytes = field(&memory_stat, "total_swap");
     } else {
         let name = "memory.swap.current";
-        stats.swap_bytes = number(file("memory", name, name)?);
+        stats.swap_bytes = number(extra("memory", name, name)?);
     }
     if layout.v1_hierarchy_of("cpuacct").is_some() {
         let name = "cpuacct.usage_percpu";
-        let per_cpu = file("cpuacct", name, name)?.unwrap_or_default();
+        let per_cpu = extra("cpuacct", name, name)?.unwrap_or_default();
         let per_cpu = per_cpu.split_whitespace();
         stats.per_cpu_ns = per_cpu.filter_map(|ns| ns.parse().ok()).collect();
-        let usage = |name: &str| file("cpuacct", name, name).map(number);
-        stats.cpu_ns = usage("cpuacct.usage")?;
+        let usage = |name: &str| extra("cpuacct", name, name).map(number);
+        stats.cpu_ns = number(file("cpuacct", "cpuacct.usage", "")?);
         stats.cpu_user_ns = usage("cpuacct.usage_user")?;
         stats.cpu_system_ns = usage("cpuacct.usage_sys")?;
     } else if let Some(hierarchy) = layout.unified() {
@@ -78,7 +93,7 @@ pub(crate) fn read(
     )? {
         stats.read_bytes = Some(sum_v1_io(&text, "Read"));
         stats.written_bytes = Some(sum_v1_io(&text, "Write"));
-        let operations = file("blkio", "blkio.throttle.io_serviced_recursive", "io.stat")?;
+        let operations = extra("blkio", "blkio.throttle.io_serviced_recursive", "io.stat")?;
         [stats.reads, stats.writes] =
             ["Read", "Write"].map(|name| Some(sum_v1_io(operations.as_ref()?, name)));
     } else if let Some(text) = file("io", "io.stat", "io.stat")? {
@@ -120,13 +135,26 @@ mod tests {
     use super::*;
 
     fn stats_from(layout: &Layout, files: &[(&str, &str)]) -> Stats {
-        read(layout, |_, name| {
-            let found = files.iter().find(|(file, _)| *file == name);
-            found
-                .map(|(_, text)| text.to_string())
-                .ok_or_else(|| Error::not_found(name))
-        })
-        .unwrap()
+        let [all, totals] = [Detail::All, Detail::Totals].map(|detail| {
+            read(layout, detail, |_, name| {
+                let found = files.iter().find(|(file, _)| *file == name);
+                found
+                    .map(|(_, text)| text.to_string())
+                    .ok_or_else(|| Error::not_found(name))
+            })
+            .unwrap()
+        });
+        let used = |stats: &Stats| {
+            (
+                stats.cpu_ns,
+                stats.memory_used_bytes(),
+                stats.memory_limit_bytes,
+                stats.read_bytes,
+                stats.written_bytes,
+            )
+        };
+        assert_eq!(used(&totals), used(&all));
+        all
     }
 
     #[test]

@@ -3,17 +3,18 @@
 //! It polls the size of each log, so the cost does not depend on how much a container writes.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use orc_base::Time;
-use orc_engine::{Engine, LogState};
+use orc_engine::{Engine, LogCursor};
 use orc_host::event::{EventFilter, Subject};
 use orc_host::network::cluster::POD_UID;
 use orc_host::stream::{LogOptions, Stream};
 use orc_host::telemetry::{TailUpdate, TextLine};
 use orc_host::{Containers as _, System as _};
+use tokio::time::Instant;
 
 use crate::logs::filter::text_line;
 use crate::logs::merge::generate;
@@ -34,38 +35,37 @@ pub fn watch_tails(engine: Arc<Engine>) -> Stream<TailUpdate> {
             ..EventFilter::default()
         });
         let mut exits = exits.await?.ready_chunks(1024);
-        // The last reported state of each container, and the time of the last line sent.
-        let mut sent = HashMap::<String, (LogState, Time)>::new();
+        let mut cursor = LogCursor::default();
+        // The time of each container's last line that was sent.
+        let mut sent = HashMap::<String, Time>::new();
         loop {
-            let mut removed = std::mem::take(&mut sent);
-            for state in engine.pod_logs() {
-                let previous = removed.remove(&state.origin.id);
-                let mut time = previous.as_ref().map_or(Time::EPOCH, |(_, time)| *time);
-                if previous.is_none_or(|(previous, _)| previous != state) {
-                    let lines = last_lines(&engine, &state.origin.id, time).await;
-                    time = lines.last().map_or(time, |line| line.time);
-                    sink.send(update(state.clone(), lines, false)).await;
+            for change in engine.pod_log_changes(&mut cursor) {
+                let (id, mut lines) = (&change.origin.id, Vec::new());
+                let since = sent.remove(id).unwrap_or(Time::EPOCH);
+                if !change.is_removed {
+                    lines = last_lines(&engine, id, since).await;
+                    sent.insert(id.clone(), lines.last().map_or(since, |line| line.time));
                 }
-                sent.insert(state.origin.id.clone(), (state, time));
-            }
-            for (state, _) in removed.into_values() {
-                sink.send(update(state, Vec::new(), true)).await;
+                let update = TailUpdate {
+                    origin: change.origin,
+                    lines,
+                    failed: change.has_failed,
+                    removed: change.is_removed,
+                };
+                sink.send(update).await;
             }
             // Wake up on exits, because a failed container may be removed before the next poll.
-            if let Ok(None) = tokio::time::timeout(POLL_INTERVAL, exits.next()).await {
+            if let Ok(None) = tokio::time::timeout_at(next_poll(), exits.next()).await {
                 return Ok(());
             }
         }
     })
 }
 
-fn update(state: LogState, lines: Vec<TextLine>, removed: bool) -> TailUpdate {
-    TailUpdate {
-        origin: state.origin,
-        lines,
-        failed: state.has_failed,
-        removed,
-    }
+/// The streams of all managers poll together, so that an idle node wakes once.
+fn next_poll() -> Instant {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    *FIRST + POLL_INTERVAL * (FIRST.elapsed().div_duration_f64(POLL_INTERVAL) as u32 + 1)
 }
 
 /// Empty if the container is gone or its log driver cannot be read.
