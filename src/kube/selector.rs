@@ -173,7 +173,11 @@ impl LabelSelector {
     pub fn could_match(&self, json: &[u8]) -> bool {
         self.0.iter().all(|(key, condition)| match condition {
             Condition::In(values) => {
-                contains(json, key) && values.iter().any(|value| contains(json, value))
+                // With its quotes, because a value such as `kubernetes` is also a part of many keys.
+                contains(json, key)
+                    && values
+                        .iter()
+                        .any(|value| contains(json, &format!("\"{value}\"")))
             }
             Condition::Exists | Condition::Greater(_) | Condition::Less(_) => contains(json, key),
             Condition::NotIn(_) | Condition::DoesNotExist => true,

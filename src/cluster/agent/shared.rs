@@ -117,6 +117,21 @@ impl Shared {
         };
     }
 
+    /// The names of the Services that select a pod, or whose endpoints are not managed by a selector.
+    pub(crate) fn possible_services(&self, pod: &Pod) -> Vec<String> {
+        let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
+        let matching = services.iter().filter(|((namespace, _), service)| {
+            let mut selector = service
+                .spec
+                .iter()
+                .flat_map(|spec| &spec.selector)
+                .flatten();
+            namespace == pod.namespace()
+                && selector.all(|(key, value)| pod.labels().get(key) == Some(value))
+        });
+        matching.map(|((_, name), _)| name.clone()).collect()
+    }
+
     /// The Service environment variables for a pod.
     pub(crate) fn service_links(&self, desired: &DesiredPod) -> BTreeMap<String, String> {
         let enabled = desired.spec().enable_service_links != Some(false);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use orc_base::Result;
 use orc_kube::kinds::ENDPOINT_SLICE;
-use orc_kube::{ListOptions, Scope};
+use orc_kube::{LabelSelector, ListOptions, Scope};
 use serde_json::Value;
 
 use crate::agent::desired::DesiredPod;
@@ -21,6 +21,8 @@ const MAX_DRAIN_TIME: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long other nodes may take to observe the change.
 const PROPAGATION_DELAY: Duration = Duration::from_secs(1);
+/// A longer selector might not fit into a URL, so all slices are listed instead.
+const MAX_SELECTOR_BYTES: usize = 4096;
 
 /// Waits until no node routes traffic to the pod, for `timeout` at most.
 pub(crate) async fn wait_until_drained(
@@ -53,10 +55,18 @@ pub(crate) async fn wait_until_drained(
 
 /// Whether the pod is a ready endpoint of any Service. `None` if no EndpointSlice lists it as serving.
 async fn endpoint_readiness(ctx: &OperationContext, desired: &DesiredPod) -> Result<Option<bool>> {
+    let services = ctx.shared.possible_services(&desired.pod).join(",");
+    if services.is_empty() {
+        return Ok(None);
+    }
     let pod_ips = addresses(&ctx.state, desired, ctx.shared.deps.address);
     let scope = Scope::namespaced(&ENDPOINT_SLICE, desired.pod.namespace());
     let from_cache = ListOptions {
         version: "0".to_owned(),
+        labels: match services.len() <= MAX_SELECTOR_BYTES {
+            true => LabelSelector::parse(&format!("kubernetes.io/service-name in ({services})"))?,
+            false => LabelSelector::default(),
+        },
         ..ListOptions::default()
     };
     let slices = ctx.shared.deps.objects.list(&scope, &from_cache).await?;
