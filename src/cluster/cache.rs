@@ -28,9 +28,11 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_base::{Context, Error, Result, Time};
 use orc_kube::custom;
+use orc_kube::selector::Labels;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::label_index::LabelIndex;
 use crate::object::ResourceExt;
 use crate::reference::{Kind, Ref};
 
@@ -133,6 +135,7 @@ pub struct Cache {
     dependents: HashMap<String, BTreeSet<Ref>>,
     pods_on: HashMap<String, BTreeSet<(String, String)>>,
     orphans: BTreeSet<Ref>,
+    pod_labels: LabelIndex,
 }
 
 impl Cache {
@@ -251,6 +254,17 @@ impl Cache {
         self.dependents(uid)
             .filter(move |target| target.kind == kind)
             .chain(orphans.filter(move |target| !self.has_owner(target, uid)))
+    }
+
+    /// The pods of a namespace that have all these labels, by name. No pod matches an empty selector.
+    pub(crate) fn pods_with_labels<'w>(
+        &'w self,
+        namespace: &'w str,
+        selector: &Labels,
+    ) -> impl Iterator<Item = &'w Arc<Pod>> {
+        self.pod_labels
+            .select(namespace, selector)
+            .filter_map(|name| self.pods.get(namespace, name))
     }
 
     /// The pods that are bound to a node.
@@ -382,6 +396,11 @@ impl Cache {
             Some(entry) => self.metas.insert(target.clone(), entry.clone()),
             None => self.metas.remove(&target),
         };
+        if target.kind == Kind::of::<Pod>() {
+            let [old, new] = [&before, &after].map(|entry| Some(entry.as_ref()?.labels()));
+            self.pod_labels
+                .update(&target.namespace, &target.name, old, new);
+        }
         if let Some(entry) = &before {
             self.unindex(&target, entry);
         }

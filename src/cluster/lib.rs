@@ -23,6 +23,7 @@ pub mod in_use;
 mod informer;
 #[cfg(feature = "ingress")]
 pub mod ingress;
+mod label_index;
 pub mod metrics;
 pub mod network;
 mod object;

@@ -317,14 +317,18 @@ pub(super) fn surplus<'p>(
 /// rollout.
 fn sibling_pods<'w>(cache: &'w Cache, object_ref: &Ref, set: &'w ReplicaSet) -> Vec<&'w Arc<Pod>> {
     let owner = set.controller().map(|owner| owner.uid.as_str());
-    let sets = cache
-        .replica_sets_of_kind(object_ref.kind)
-        .in_namespace(set.namespace());
-    let all_pods = sets.filter(|other| match owner {
-        Some(uid) => other.is_controlled_by(uid),
-        None => other.uid() == set.uid(),
+    let sets = cache.replica_sets_of_kind(object_ref.kind);
+    let siblings = owner.into_iter().flat_map(|uid| {
+        cache
+            .dependents(uid)
+            .filter(|other| {
+                other.kind == object_ref.kind && other.namespace == object_ref.namespace
+            })
+            .filter_map(|other| Some(&**sets.get(&other.namespace, &other.name)?))
+            .filter(move |other| other.is_controlled_by(uid))
     });
-    all_pods
+    siblings
+        .chain(owner.is_none().then_some(set))
         .flat_map(|set| cache.dependents(set.uid()))
         .filter_map(|target| cache.pods.get(&target.namespace, &target.name))
         .filter(|pod| pods::is_active(pod))

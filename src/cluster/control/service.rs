@@ -114,8 +114,11 @@ fn selects_pod(service: &Service, labels: &orc_kube::selector::Labels) -> bool {
 fn backends<'w>(cache: &'w Cache, service: &'w Service) -> Vec<Backend<'w>> {
     let spec = service.spec.clone().unwrap_or_default();
     let publishes_unready = spec.publish_not_ready_addresses == Some(true);
-    let pods = cache.pods.in_namespace(service.namespace());
-    pods.filter(|pod| selects_pod(service, pod.labels()) && !pods::is_terminated(pod))
+    let pods = spec
+        .selector
+        .iter()
+        .flat_map(|selector| cache.pods_with_labels(service.namespace(), selector));
+    pods.filter(|pod| !pods::is_terminated(pod))
         .filter_map(|pod| {
             let addresses = addresses(pod);
             let node = cache.nodes.get("", pods::node(pod).unwrap_or_default());
