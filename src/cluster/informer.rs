@@ -333,8 +333,16 @@ impl Informer {
                 return Ok(Vec::new());
             }
         };
+        let (object, exists) = match event {
+            WatchEvent::Bookmark(object) => {
+                object.resource_version().clone_into(&mut self.version);
+                return Ok(Vec::new());
+            }
+            WatchEvent::Added(object) | WatchEvent::Modified(object) => (object, true),
+            WatchEvent::Deleted(object) => (object, false),
+        };
         // Convert first: reading a field would decode the shared copy, which would then be cloned.
-        let object = into_cached_value(event.object().clone());
+        let object = into_cached_value(object);
         let metadata = |field: &str| {
             object["metadata"][field]
                 .as_str()
@@ -342,18 +350,16 @@ impl Informer {
                 .to_owned()
         };
         self.version = metadata("resourceVersion");
-        Ok(match event {
-            WatchEvent::Bookmark(_) => Vec::new(),
-            WatchEvent::Added(_) | WatchEvent::Modified(_) => {
-                self.known.insert(object_ref(kind, &object));
-                vec![CacheUpdate::Upsert(kind, object)]
-            }
-            WatchEvent::Deleted(_) => {
-                let (uid, target) = (metadata("uid"), object_ref(kind, &object));
-                self.known.remove(&target);
-                vec![CacheUpdate::Deleted { target, uid }]
-            }
-        })
+        let target = object_ref(kind, &object);
+        if exists {
+            self.known.insert(target);
+            return Ok(vec![CacheUpdate::Upsert(kind, object)]);
+        }
+        self.known.remove(&target);
+        Ok(vec![CacheUpdate::Deleted {
+            target,
+            uid: metadata("uid"),
+        }])
     }
 
     /// Relists if the watch's resource version has expired. Other errors are returned.

@@ -90,12 +90,12 @@ impl ManagedFieldsEntry {
 
     fn to_json(&self) -> Value {
         let mut value = json!({
-            "manager": self.manager,
-            "operation": if self.applied { "Apply" } else { "Update" },
-            "apiVersion": self.api_version,
-            "fieldsType": "FieldsV1",
-            "fieldsV1": self.fields.to_json(),
+        "manager": self.manager,
+        "operation": if self.applied { "Apply" } else { "Update" },
+        "apiVersion": self.api_version,
+        "fieldsType": "FieldsV1",
         });
+        value["fieldsV1"] = self.fields.to_json();
         if !self.time.is_empty() {
             value["time"] = self.time.as_str().into();
         }
@@ -131,11 +131,10 @@ pub(crate) fn track(
     subresource: Option<&str>,
     now: Time,
 ) {
-    let before = entries(live);
     let (mut managers, reset) = match new.remove(&["metadata", "managedFields"]) {
         Some(submitted) if is_reset(&submitted) => (Vec::new(), true),
-        Some(submitted) => (read(&submitted).unwrap_or_else(|| before.clone()), false),
-        None => (before, false),
+        Some(submitted) => (read(&submitted).unwrap_or_else(|| entries(live)), false),
+        None => (entries(live), false),
     };
     let (old_value, new_value) = (
         without_managed_fields(live, Some(new)),

@@ -148,7 +148,7 @@ fn compare_at(
 ) {
     let first = first.filter(|value| !value.is_null());
     let second = second.filter(|value| !value.is_null());
-    let Some(present) = second.or(first) else {
+    let Some(present) = second.or(first).filter(|_| first != second) else {
         return;
     };
     let same_kind = match (first, second) {

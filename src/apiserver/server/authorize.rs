@@ -89,17 +89,26 @@ async fn condition_holds(objects: &dyn Objects, condition: &NodeCondition) -> Re
             name,
             node,
         } => {
-            let options = ListOptions {
-                fields: FieldSelector::equal("spec.nodeName", node),
-                ..ListOptions::default()
-            };
-            let pods = objects
-                .list(&Scope::namespaced(&POD, namespace), &options)
-                .await?;
-            let uses = |pod| node::uses(pod, node, resource, name);
-            Ok(pods.items.iter().any(uses)
-                || resource == "secrets"
-                    && node_storage::needs_secret(objects, node, namespace, name).await?)
+            // Most requests are for the root certificate or a token, which any one pod uses.
+            for limit in [1, 0] {
+                let options = ListOptions {
+                    fields: FieldSelector::equal("spec.nodeName", node),
+                    limit,
+                    ..ListOptions::default()
+                };
+                let pods = objects
+                    .list(&Scope::namespaced(&POD, namespace), &options)
+                    .await?;
+                if pods
+                    .items
+                    .iter()
+                    .any(|pod| node::uses(pod, node, resource, name))
+                {
+                    return Ok(true);
+                }
+            }
+            Ok(resource == "secrets"
+                && node_storage::needs_secret(objects, node, namespace, name).await?)
         }
     }
 }

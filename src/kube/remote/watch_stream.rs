@@ -1,5 +1,6 @@
 //! Decodes a watch response, which has one line of JSON per event.
 
+use bytes::BytesMut;
 use futures_util::stream;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -17,7 +18,7 @@ const MAX_LINE_BYTES: usize = 8 << 20;
 pub(super) fn watch(response: ApiResponse) -> Watch {
     let lines = Some(Lines {
         body: response.body,
-        buffer: Vec::new(),
+        buffer: BytesMut::new(),
         searched: 0,
     });
     Watch::new(stream::unfold(lines, |lines| async {
@@ -35,22 +36,21 @@ pub(super) fn watch(response: ApiResponse) -> Watch {
 
 struct Lines {
     body: Incoming,
-    buffer: Vec<u8>,
+    buffer: BytesMut,
     /// The buffer has no newline before this offset.
     searched: usize,
 }
 
 impl Lines {
-    async fn next(&mut self) -> Result<Option<Vec<u8>>> {
+    async fn next(&mut self) -> Result<Option<BytesMut>> {
         loop {
             let end = self.buffer[self.searched..]
                 .iter()
                 .position(|byte| *byte == b'\n');
             if let Some(end) = end {
                 let end = self.searched + end + 1;
-                let rest = self.buffer.split_off(end);
                 self.searched = 0;
-                return Ok(Some(std::mem::replace(&mut self.buffer, rest)));
+                return Ok(Some(self.buffer.split_to(end)));
             }
             self.searched = self.buffer.len();
             if self.searched > MAX_LINE_BYTES {
