@@ -33,13 +33,12 @@ const EVENT_GC_INTERVAL: Duration = Duration::from_secs(300);
 /// Runs the controllers whenever this manager is the leader, until the store closes.
 pub(crate) async fn run(context: ManagerContext, dirs: Dirs) {
     let manager = &context.manager;
-    let is_leader = |status: &orc_store::Status| status.leader == Some(status.node);
     loop {
-        if manager.store.wait(is_leader).await.is_err() {
+        if manager.store.wait_for_leadership(true).await.is_err() {
             return;
         }
         tracing::info!("this manager is now the leader");
-        let lost = manager.store.wait(|status| !is_leader(status));
+        let lost = manager.store.wait_for_leadership(false);
         tokio::select! {
             lost = lost => {
                 // A closed store still reports its last leader.

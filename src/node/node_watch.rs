@@ -122,14 +122,14 @@ impl NodeWatcher {
             return std::future::pending().await;
         };
         loop {
-            let has_leader = store.wait(|status| status.leader.is_some());
+            let has_leader = store.wait_for_leader(|leader| leader.is_some());
             match tokio::time::timeout(LEADERLESS_TIMEOUT, has_leader).await {
                 Err(_) => return,
                 // The store is being stopped.
                 Ok(Err(_)) => return std::future::pending().await,
-                Ok(Ok(_)) => {}
+                Ok(Ok(())) => {}
             }
-            let _ = store.wait(|status| status.leader.is_none()).await;
+            let _ = store.wait_for_leader(|leader| leader.is_none()).await;
         }
     }
 

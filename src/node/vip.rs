@@ -39,9 +39,9 @@ pub(crate) fn check(address: Ipv4Addr, record: &MemberRecord) -> Result<()> {
 
 /// Holds the address whenever this manager is the leader, until its store stops.
 pub(crate) async fn hold_while_leader(manager: Manager) {
-    while manager.store.wait(is_leader).await.is_ok() {
+    while manager.store.wait_for_leadership(true).await.is_ok() {
         let lost = tokio::select! {
-            lost = manager.store.wait(|status| !is_leader(status)) => lost,
+            lost = manager.store.wait_for_leadership(false) => lost,
             () = renew_lease_loop(&manager) => return,
         };
         // The only manager keeps the address while its daemon restarts.

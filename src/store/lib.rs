@@ -49,7 +49,7 @@ pub use model::{
 pub use raft::fuzz::fuzz;
 pub use raft::{
     Backup, ClusterId, LogPosition, Member, Options, RaftStore, RecoveryReport, Role, Status,
-    Survivor, Timing, recover, restore, verify,
+    Survivor, Timing, recover, restore, share_read_index, verify,
 };
 pub use transport::{MAX_MESSAGE_BYTES, NodeId, Peer, Transport};
 pub use watch::Watch;

@@ -22,11 +22,12 @@ mod tests;
 mod watch;
 mod write;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Clock;
-use orc_store::Store;
+use orc_store::{Store, share_read_index};
 
 use crate::local::context::{Cluster, Context};
 use crate::local::plan::Plan;
@@ -249,7 +250,8 @@ impl LocalObjects {
         writes: &[Write],
         options: &WriteOptions,
     ) -> std::result::Result<Vec<Plan>, TransactionError> {
-        commit::commit(&self.cluster(), writes, options, self.context.clock.now()).await
+        let (cluster, now) = (self.cluster(), self.context.clock.now());
+        share_read_index(pin!(commit::commit(&cluster, writes, options, now))).await
     }
 
     /// Converts the result of a write to the `scale` subresource into a Scale.

@@ -206,11 +206,11 @@ impl<'o> Executor<'o> {
     }
 }
 
-/// Groups adjacent creations and deletions of distinct objects into batches.
+/// Groups adjacent creations, patches and deletions of distinct objects into batches.
 fn into_batches(operations: Vec<Operation>) -> Vec<Vec<Operation>> {
     let mut batches: Vec<Vec<Operation>> = Vec::new();
     let is_batchable = |operation: &Operation| match &operation.actions[..] {
-        [Action::Create { .. }] => true,
+        [Action::Create { .. } | Action::Patch { .. }] => true,
         [
             Action::Delete {
                 absent_owners: gone,

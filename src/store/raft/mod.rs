@@ -13,6 +13,7 @@ mod message;
 mod network;
 mod options;
 mod pending;
+mod read_scope;
 mod reads;
 mod receive;
 mod recovery;
@@ -25,5 +26,6 @@ mod types;
 
 pub use members::{Member, Role, Status};
 pub use options::{ClusterId, Options, Timing};
+pub use read_scope::share_read_index;
 pub use recovery::{Backup, LogPosition, RecoveryReport, Survivor, recover, restore, verify};
 pub use store::RaftStore;

@@ -33,6 +33,7 @@ use crate::raft::message::{MemberChange, Request, Response};
 use crate::raft::network::{AddressResolver, Network};
 use crate::raft::options::{ClusterId, Options};
 use crate::raft::pending::ProposalState;
+use crate::raft::read_scope;
 use crate::raft::reads::ReadIndexBatcher;
 use crate::raft::receive::RpcHandler;
 use crate::raft::recovery::{self, Backup, LogPosition};
@@ -214,6 +215,24 @@ impl RaftStore {
                 .await
                 .map_err(|_| stopped_error("the store is closed"))?;
         }
+    }
+
+    /// Waits until the known leader satisfies `predicate`. Unlike [`RaftStore::wait`], writes do not wake it.
+    pub async fn wait_for_leader(&self, predicate: impl Fn(Option<NodeId>) -> bool) -> Result<()> {
+        let mut metrics = self.0.raft.server_metrics();
+        while !predicate(metrics.borrow_and_update().current_leader) {
+            metrics
+                .changed()
+                .await
+                .map_err(|_| stopped_error("the store is closed"))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until this member is the leader, or until it is not.
+    pub async fn wait_for_leadership(&self, is_leader: bool) -> Result<()> {
+        self.wait_for_leader(|leader| (leader == Some(self.0.options.node)) == is_leader)
+            .await
     }
 
     /// Adds a non-voting member, or updates a member's address.
@@ -464,7 +483,9 @@ impl RaftStore {
     async fn prepare_read(&self, read: Consistency) -> Result<Option<Revision>> {
         match read {
             Consistency::Local => Ok(None),
-            Consistency::Latest => self.read_barrier().await.map(|()| None),
+            Consistency::Latest => read_scope::catch_up(self.read_barrier())
+                .await
+                .map(|()| None),
             Consistency::AtLeast(revision) => {
                 let reached = self.0.state_machine.map().wait_for_revision(revision);
                 match tokio::time::timeout(self.0.options.timing.request_timeout, reached).await {
@@ -654,6 +675,7 @@ impl Store for RaftStore {
 
     async fn commit(&self, transaction: Transaction) -> Result<CommitResult> {
         transaction.validate()?;
+        read_scope::record_write();
         match self.propose(&Proposal::Transaction(transaction)).await? {
             Outcome::Transaction(result) => Ok(result),
             Outcome::Done => Err(unexpected_response()),
