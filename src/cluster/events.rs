@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use futures_util::future::join_all;
 use orc_base::Time;
 use orc_kube::kinds::CORE_EVENT;
 use orc_kube::{Object, Objects, Patch, Scope, Target, Write, WriteOptions};
@@ -61,10 +62,12 @@ impl EventQueue {
         let batch = self.take_batch();
         let options = WriteOptions::by("events");
         if objects.transact(batch.clone(), &options).await.is_err() {
-            for write in batch {
-                if let Err(rejection) = objects.transact(vec![write], &options).await {
-                    tracing::debug!(status = %rejection.status.message(), "failed to record event");
-                }
+            // Concurrently, because a large cluster's managers commit the Events of nodes in ticks.
+            let writes = batch
+                .into_iter()
+                .map(|write| objects.transact(vec![write], &options));
+            for rejection in join_all(writes).await.into_iter().filter_map(Result::err) {
+                tracing::debug!(status = %rejection.status.message(), "failed to record event");
             }
         }
         true

@@ -13,6 +13,7 @@
 pub mod audit;
 pub mod audit_log;
 mod authorize;
+mod batching;
 mod encoding;
 mod impersonation;
 pub mod kubeconfig;

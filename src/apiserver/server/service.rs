@@ -1,5 +1,6 @@
 //! The request pipeline: authentication, impersonation, authorization, dispatch and audit.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -7,6 +8,7 @@ use hyper::body::Body;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, ORIGIN, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::{Method, Request};
+use orc_store::share_read_index;
 use tracing::Instrument as _;
 
 use crate::aggregation::METRICS_GROUP;
@@ -15,6 +17,7 @@ use crate::auth::decision::Attributes;
 use crate::metrics::RequestLabels;
 use crate::server::audit::Line;
 use crate::server::audit_log::AuditEntry;
+use crate::server::batching;
 use crate::server::impersonation::Impersonation;
 use crate::server::negotiate::{self, Encoding, ResponseFormat};
 use crate::server::request::{self, Query, RequestTarget, Resource};
@@ -70,7 +73,8 @@ impl Service {
     {
         let span =
             tracing::info_span!("request", method = %request.method(), path = request.uri().path());
-        match self.try_handle(request, peer).instrument(span).await {
+        let handled = pin!(self.try_handle(request, peer));
+        match share_read_index(handled).instrument(span).await {
             Ok(reply) => reply,
             Err(status) => response::failure(&status),
         }
@@ -176,6 +180,9 @@ impl Service {
         let accept = header(&head.headers, &ACCEPT);
         let result = async {
             allowed?;
+            if verb != "watch" && batching::can_wait(&user, &access) {
+                batching::next_tick(&self.state).await;
+            }
             let call = Call {
                 user: user.clone(),
                 credential,

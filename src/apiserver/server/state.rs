@@ -201,6 +201,10 @@ impl State {
         permit(&self.watches, "watches")
     }
 
+    pub(super) fn open_watches(&self) -> usize {
+        self.deps.max_watches - self.watches.available_permits()
+    }
+
     pub(super) fn stream_permit(&self) -> Result<OwnedSemaphorePermit> {
         permit(&self.streams, "streams")
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::{FutureExt as _, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::Response;
 use hyper::body::Frame;
@@ -17,15 +17,17 @@ use tokio::time::Instant;
 use crate::metrics;
 use crate::server::response::Reply;
 use crate::server::state::{Call, State};
-use crate::server::{options, verbs};
+use crate::server::{batching, options, verbs};
 use orc_kube::kind::ObjectKind;
-use orc_kube::{Objects as _, Scope, Watch};
+use orc_kube::{Objects as _, Scope, Watch, WatchEvent};
 use orc_kube::{Reason, Result, Status};
 
 /// Without `timeoutSeconds`, a watch lasts between one and two times this long, so that clients do not all
 /// reconnect at once.
 const MIN_DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);
 const REAUTHORIZE_INTERVAL: Duration = Duration::from_secs(20);
+/// Events that are ready share a frame, until it has this size.
+const FRAME_BYTES: usize = 64 << 10;
 
 /// Starts a watch. Fails with 429 if too many are open.
 pub(super) async fn handle(
@@ -52,6 +54,7 @@ pub(super) async fn handle(
         deadline: Instant::now() + timeout,
         reauthorize_at: Instant::now() + REAUTHORIZE_INTERVAL,
         is_finished: false,
+        has_backlog: false,
         _permit: permit,
         _gauge: metrics::watch(kind.plural),
     };
@@ -73,13 +76,15 @@ struct WatchStream {
     deadline: Instant,
     reauthorize_at: Instant,
     is_finished: bool,
+    /// Whether the last frame was full.
+    has_backlog: bool,
     /// Counts against the watch limit until dropped.
     _permit: OwnedSemaphorePermit,
     _gauge: GaugeGuard,
 }
 
 impl WatchStream {
-    /// The next line, or `None` when the watch has ended.
+    /// The next lines, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Bytes> {
         if self.is_finished {
             return None;
@@ -97,21 +102,45 @@ impl WatchStream {
                     }
                 }
             };
-            return Some(match event {
-                Ok(event) => {
-                    let object = verbs::serialize(&self.call, self.kind, event.object());
-                    event_line(event.name(), &object)
-                }
-                Err(status) => {
-                    self.is_finished = true;
-                    event_line("ERROR", status.to_json().to_string().as_bytes())
-                }
-            });
+            if !self.has_backlog && batching::can_wait(&self.call.user, &self.call.attributes) {
+                batching::next_tick(&self.state).await;
+            }
+            return Some(self.frame(event));
         }
     }
-}
 
-fn event_line(event_type: &str, object: &[u8]) -> Bytes {
-    let prefix = format!("{{\"type\":\"{event_type}\",\"object\":");
-    [prefix.as_bytes(), object, b"}\n"].concat().into()
+    /// The lines of `first` and of the events that are ready after it.
+    fn frame(&mut self, first: Result<WatchEvent>) -> Bytes {
+        let mut frame = Vec::new();
+        self.write_line(&mut frame, first);
+        while !self.is_finished && frame.len() < FRAME_BYTES {
+            match self.watch.next().now_or_never() {
+                Some(Some(event)) => self.write_line(&mut frame, event),
+                Some(None) => self.is_finished = true,
+                None => break,
+            }
+        }
+        self.has_backlog = frame.len() >= FRAME_BYTES;
+        frame.into()
+    }
+
+    fn write_line(&mut self, frame: &mut Vec<u8>, event: Result<WatchEvent>) {
+        self.is_finished = event.is_err();
+        let (name, object) = match event {
+            Ok(event) => (
+                event.name(),
+                verbs::serialize(&self.call, self.kind, event.object()),
+            ),
+            Err(status) => ("ERROR", status.to_json().to_string().into()),
+        };
+        for part in [
+            b"{\"type\":\"",
+            name.as_bytes(),
+            b"\",\"object\":",
+            &object,
+            b"}\n",
+        ] {
+            frame.extend_from_slice(part);
+        }
+    }
 }

@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
+use futures_util::future::{join_all, try_join_all};
 use orc_base::clock::SystemClock;
 use orc_kube::kinds::{CONFIG_MAP, NODE};
 use orc_kube::pki::identity::{NodeIdentity, Role, Subject};
 use orc_kube::pki::tls;
 use orc_kube::pki::trust::allow_all_peers;
 use orc_kube::remote::{Member, RemoteObjects};
-use orc_kube::{Object, Objects, Reason, Scope, Target, WriteOptions, contract};
+use orc_kube::{Object, Objects, Reason, Scope, Target, WatchOptions, WriteOptions, contract};
 
 use crate::cluster::{Cluster, PORT, run_isolated};
 
@@ -37,6 +39,13 @@ fn objects(cluster: &Cluster, subject: &Subject) -> RemoteObjects {
     RemoteObjects::new(members("m1.node.test.orc.internal"), tls)
 }
 
+fn worker() -> Subject {
+    Subject::Node {
+        identity: NodeIdentity::new("test", "w1", Role::Worker).unwrap(),
+        names: vec![],
+    }
+}
+
 fn administrator() -> Subject {
     Subject::User {
         name: "admin".to_owned(),
@@ -53,14 +62,39 @@ fn passes_contract_suite() {
     });
 }
 
+/// With this many watches, a node gets its events in batches. These fill several frames.
+#[test]
+fn batched_watches_deliver_every_event_in_order() {
+    run_isolated(|cluster| async move {
+        let (remote, scope) = (objects(&cluster, &worker()), Scope::all(&NODE));
+        let (all, options) = (WatchOptions::default(), WriteOptions::by("test"));
+        let watches = try_join_all((0..80).map(|_| remote.watch(&scope, &all)))
+            .await
+            .unwrap();
+        let names = Vec::from_iter((0..20).map(|number| format!("n{number}")));
+        for name in &names {
+            let mut node = Object::new("v1", "Node", "", name);
+            node.set(&["metadata", "annotations", "fill"], "x".repeat(8 << 10));
+            cluster
+                .objects
+                .create(&scope, node, &options)
+                .await
+                .unwrap();
+        }
+        let received = watches.into_iter().map(|watch| {
+            watch
+                .take(names.len())
+                .map(|event| event.unwrap().object().name().to_owned())
+                .collect::<Vec<_>>()
+        });
+        assert_eq!(join_all(received).await, vec![names; 80]);
+    });
+}
+
 #[test]
 fn errors_name_the_manager_and_cause() {
     run_isolated(|cluster| async move {
-        let worker = Subject::Node {
-            identity: NodeIdentity::new("test", "w1", Role::Worker).unwrap(),
-            names: vec![],
-        };
-        let remote = objects(&cluster, &worker);
+        let remote = objects(&cluster, &worker());
         let options = WriteOptions::by("w1");
         let node = |name| Object::new("v1", "Node", "", name);
         let scope = Scope::all(&NODE);
