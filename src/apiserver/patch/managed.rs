@@ -90,10 +90,10 @@ impl ManagedFieldsEntry {
 
     fn to_json(&self) -> Value {
         let mut value = json!({
-        "manager": self.manager,
-        "operation": if self.applied { "Apply" } else { "Update" },
-        "apiVersion": self.api_version,
-        "fieldsType": "FieldsV1",
+            "manager": self.manager,
+            "operation": if self.applied { "Apply" } else { "Update" },
+            "apiVersion": self.api_version,
+            "fieldsType": "FieldsV1",
         });
         value["fieldsV1"] = self.fields.to_json();
         if !self.time.is_empty() {
