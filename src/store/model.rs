@@ -84,7 +84,8 @@ pub struct Entry {
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// Linearizable: sees every write acknowledged before the read began.
+    /// Linearizable: sees every write acknowledged before the read began. Under
+    /// [`share_read_index`](crate::share_read_index), that means before the request began.
     Latest,
     /// This member's current state, which may be stale.
     Local,
