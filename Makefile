@@ -31,7 +31,7 @@ TEST_PACKAGES += crun passt runc runsc uidmap
 TEST_PACKAGES += $(DIST_PACKAGES) perl unzip
 # The seccomp tables are compared with these kernel headers.
 UNIT_PACKAGES = linux-libc-dev-amd64-cross linux-libc-dev-arm64-cross linux-libc-dev-armhf-cross
-WEB = src/dashboard/web
+WEB = src/client/dashboard/web
 
 export DEBIAN_FRONTEND = noninteractive
 install = @missing=; for package in $(1); do \
@@ -178,7 +178,7 @@ doc-check:
 
 quick: check unit ## Format, lints and unit tests
 
-SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging src/client tests -name '*.sh')
+SCRIPTS = .ci/run tests/vm/init $(wildcard packaging/debian/p*) $(shell find benches images packaging src/client/commands tests -name '*.sh')
 
 target/python/bin/ruff:
 	$(call install,python3-venv)
@@ -278,20 +278,20 @@ upgrade: deps-test sshd images $(RELEASES:%=target/previous/%/target/debug/orc) 
 	done
 
 sim: ## The cluster's store and controllers under faults, in simulated time, from more seeds than `test` tries
-	SIM_SEEDS=50 $(CARGO) test -p orc-cluster --lib --profile ci --locked tests::sim::converges
+	SIM_SEEDS=50 $(CARGO) test -p orc-controllers --lib --profile ci --locked tests::sim::converges
 	SIM_SEEDS=$(SIM_SEEDS) SIM_FIRST=$(SIM_FIRST) $(CARGO) test -p orc-store --lib --profile ci --locked sim::seeds -- --nocapture
 
 # How long each target runs, and which. Wants the nightly toolchain and `cargo install cargo-fuzz --locked`.
 FUZZ_SECONDS ?= 300
 FUZZ_TARGETS ?= tar pax manifest config reference dockerfile ignore words compose protobuf spdy patch raft shim
-DOCKERFILES = src/dockerfile/testdata/plans src/dockerfile/testdata/instructions
+DOCKERFILES = src/images/dockerfile/testdata/plans src/images/dockerfile/testdata/instructions
 
 fuzz: ## Fuzzes the parsers that docs/reference/fuzzing.md lists
 	$(call install,$(FUZZ_PACKAGES))
 	$(CARGO) run --quiet --package orc-hostile --bin hostile-seeds --locked -- target/fuzz/seeds/tar tar
 	$(CARGO) run --quiet --package orc-hostile --bin hostile-seeds --locked -- target/fuzz/seeds/pax pax
 	@mkdir -p target/fuzz/seeds/compose; awk '/^=== /{close(file); file=sprintf("target/fuzz/seeds/compose/%04d", ++cases); next} \
-		/^>>>/{file=""} file != "" && !/^[$$] /{print > file}' src/compose/testdata/config/*.txt
+		/^>>>/{file=""} file != "" && !/^[$$] /{print > file}' src/client/compose/testdata/config/*.txt
 	@for target in $(FUZZ_TARGETS); do \
 		mkdir -p target/fuzz/corpus/$$target target/fuzz/artifacts/$$target; \
 		seeds=; for seed in fuzz/seeds/$$target target/fuzz/seeds/$$target; do \

@@ -13,7 +13,10 @@ pub(crate) fn main() {
 }
 
 fn run(part: &str) {
-    let script = format!("{}/src/dashboard/web/tests/bench.js", crate::REPOSITORY);
+    let script = format!(
+        "{}/src/client/dashboard/web/tests/bench.js",
+        crate::REPOSITORY
+    );
     let host = Lab::with_busybox("dashboard");
     let status = host
         .command(["timeout", "900", "node", &script, part])

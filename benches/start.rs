@@ -28,7 +28,7 @@ pub(crate) fn main() {
         .expect("build the runtime");
     runtime.block_on(async {
         let socket = lab.run_root().join("orc.sock");
-        let client = orc_docker::Client::connect(&socket)
+        let client = orc_docker_api::Client::connect(&socket)
             .await
             .expect("connect to the daemon");
         let host: Arc<dyn Host> = Arc::new(client);

@@ -70,7 +70,7 @@ deb_package() {
 mkdir -p "$out" "$share"/{man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
 install -D -m 644 -t "$share/doc/orc" README.md CHANGELOG.md
 find docs -name '*.md' -exec install -D -m 644 {} "$share/doc/orc/{}" \;
-cat LICENSE-MIT LICENSE-APACHE src/dashboard/dist/licenses.txt >"$share/doc/orc/copyright"
+cat LICENSE-MIT LICENSE-APACHE src/client/dashboard/dist/licenses.txt >"$share/doc/orc/copyright"
 "$host_binary" man "$share/man/man1" >/dev/null
 gzip -9n "$share"/man/man1/*
 "$host_binary" completion bash >"$share/bash-completion/completions/orc"

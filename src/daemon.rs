@@ -44,8 +44,8 @@ use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Result};
 use orc_engine::Engine;
-use orc_node::Member;
-use orc_node::lock;
+use orc_membership::Member;
+use orc_membership::lock;
 use rustix::process::Pid;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
@@ -180,9 +180,9 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
 
 async fn serve(
     options: orc_engine::Options,
-    manager: orc_node::ManagerOptions,
+    manager: orc_membership::ManagerOptions,
     ingress: ingress::Settings,
-    alerts: Option<orc_attention::Webhook>,
+    alerts: Option<orc_alerts::Webhook>,
     metrics_address: Option<std::net::SocketAddr>,
     socket: &Socket,
 ) -> Result<()> {
@@ -192,7 +192,7 @@ async fn serve(
     let (tag, shim_cgroup) = (options.net.table.clone(), options.shim_cgroup.clone());
     let engine = Engine::open(options).await?;
     let references = references::Sources::register(&engine);
-    let audit = orc_node::audit::sink(&manager.api);
+    let audit = orc_membership::audit::sink(&manager.api);
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
@@ -254,7 +254,7 @@ async fn serve(
         stopping_member.shutdown().await;
         stopping_engine.begin_shutdown().await;
     };
-    let docker = orc_docker::Options {
+    let docker = orc_docker_api::Options {
         version: env!("CARGO_PKG_VERSION").into(),
         storage: Some(storage),
         volume_data: Some(engine.clone()),
@@ -263,9 +263,9 @@ async fn serve(
         audit,
         health: Some(health),
         buildkit: Some(Arc::new(orc_buildkit::Service::new(engine.clone()))),
-        ..orc_docker::Options::default()
+        ..orc_docker_api::Options::default()
     };
-    let served = orc_docker::serve(listener, engine.clone(), member, docker, shutdown).await;
+    let served = orc_docker_api::serve(listener, engine.clone(), member, docker, shutdown).await;
     engine.close().await;
     served
 }

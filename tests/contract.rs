@@ -12,7 +12,7 @@ fn engine_passes_host_contract_over_socket() {
     let runtime = tokio::runtime::Runtime::new().expect("create the tokio runtime");
     runtime.block_on(async {
         let socket = lab.run_root().join("orc.sock");
-        let client = orc_docker::Client::connect(&socket)
+        let client = orc_docker_api::Client::connect(&socket)
             .await
             .expect("connect to the daemon");
         orc_host::contract::run_all(Arc::new(client), "example/busybox:1").await;

@@ -45,7 +45,7 @@ pub(crate) fn main() {
         .expect("build the runtime");
     runtime.block_on(async {
         let socket = lab.run_root().join("orc.sock");
-        let host = orc_docker::Client::connect(&socket)
+        let host = orc_docker_api::Client::connect(&socket)
             .await
             .expect("connect to the daemon");
         five_steps(&lab, &host).await;

@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use orc_dockerfile::syntax::ignore::Ignore;
-use orc_spec::glob::{Glob, split_wildcards};
+use orc_notation::glob::{Glob, split_wildcards};
 
 fuzz_target!(|text: &str| {
     let (file, path) = text.split_once('\0').unwrap_or((text, "a/b/c.txt"));

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../src/apiserver/patch/mod.rs"]
+#[path = "../../src/cluster/apiserver/patch/mod.rs"]
 mod patch;
 
 use libfuzzer_sys::{Corpus, fuzz_target};

@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../src/apiserver/protobuf/mod.rs"]
+#[path = "../../src/cluster/apiserver/protobuf/mod.rs"]
 mod protobuf;
 
 use libfuzzer_sys::fuzz_target;

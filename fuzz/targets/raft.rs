@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../src/apiserver/frame.rs"]
+#[path = "../../src/cluster/apiserver/frame.rs"]
 #[expect(dead_code, reason = "only the reader is fuzzed")]
 mod frame;
 

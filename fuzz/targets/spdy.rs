@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../src/apiserver/server/streams/spdy.rs"]
+#[path = "../../src/cluster/apiserver/server/streams/spdy.rs"]
 #[expect(dead_code, reason = "only the decoder is fuzzed")]
 mod spdy;
 

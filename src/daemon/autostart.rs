@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Kind, Result};
-use orc_docker::Client;
-use orc_node::lock;
-use orc_node::log::last_line;
+use orc_docker_api::Client;
+use orc_membership::lock;
+use orc_membership::log::last_line;
 
 use crate::daemon::install;
 use crate::daemon::process::{EXIT_LOCKED, PATH};

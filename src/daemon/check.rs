@@ -13,7 +13,7 @@ use orc_host::Containers as _;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::ingress::table::KeyPair;
 use orc_host::storage::{CheckFinding, CheckOutcome};
-use orc_node::Member;
+use orc_membership::Member;
 
 const MAX_BYTES: u64 = 256 << 20;
 const DAMAGED: &str = "damaged";

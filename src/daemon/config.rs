@@ -109,9 +109,9 @@ pub(crate) struct Config {
     pub(crate) engine: orc_engine::Options,
     /// If unset, the default depends on whether the host runs systemd.
     pub(crate) cgroup_parent: Option<String>,
-    pub(crate) manager: orc_node::ManagerOptions,
+    pub(crate) manager: orc_membership::ManagerOptions,
     pub(crate) ingress: ingress::Settings,
-    pub(crate) alerts: Option<orc_attention::Webhook>,
+    pub(crate) alerts: Option<orc_alerts::Webhook>,
     /// The listen address for Prometheus metrics.
     pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) log_level: &'static str,
@@ -170,7 +170,7 @@ impl Config {
     fn set(&mut self, key: &str, value: &Value) -> Result<()> {
         let engine = &mut self.engine;
         match key {
-            "alerts" => self.alerts = Some(orc_attention::Webhook::parse(value)?),
+            "alerts" => self.alerts = Some(orc_alerts::Webhook::parse(value)?),
             "bip" => {
                 engine.net.bridge_address =
                     network::bridge_address(&deserialize::<String>(value)?)?;
@@ -214,7 +214,7 @@ impl Config {
                     engine.net.firewall.mode = firewall::Mode::Off;
                 }
             }
-            "kubernetes" => self.manager.api = orc_node::ApiConfig::load(value)?.into(),
+            "kubernetes" => self.manager.api = orc_membership::ApiConfig::load(value)?.into(),
             "log-driver" => {
                 engine.log.driver = deserialize(value)?;
                 orc_engine::check_log_config(&engine.log)?;
@@ -225,12 +225,12 @@ impl Config {
                 orc_engine::check_log_config(&engine.log)?;
             }
             "marathon" => self.manager.marathon = deserialize(value)?,
-            "mesos" => self.manager.mesos = orc_node::MesosSettings::parse(value)?,
+            "mesos" => self.manager.mesos = orc_membership::MesosSettings::parse(value)?,
             "metrics-addr" => {
                 self.metrics_address = listen_address(&deserialize::<String>(value)?)?;
             }
             "mtu" => engine.net.bridge_mtu = network::mtu(deserialize(value)?)?,
-            "node" => self.manager.limits = orc_node::NodeLimits::parse(value)?,
+            "node" => self.manager.limits = orc_membership::NodeLimits::parse(value)?,
             "proc-limits" => engine.isolation.proc_limits = deserialize(value)?,
             "proxies" => engine.registries.proxies = proxy::from_json(value)?,
             "raft" => self.manager.timing = raft_timing(value)?,

@@ -14,7 +14,7 @@ use hyper::{Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::{metrics, server};
 use orc_host::ingress::LocalIngress;
-use orc_node::Member;
+use orc_membership::Member;
 use tokio::net::TcpListener;
 
 const MAX_CONNECTIONS: usize = 32;

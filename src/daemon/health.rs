@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
-use orc_attention::{Notifier, Sources, Webhook};
+use orc_alerts::{Notifier, Sources, Webhook};
 use orc_base::Result;
 use orc_base::clock::SystemClock;
 use orc_base::task::Tasks;
-use orc_docker::health::{Health, ProbeResult, ProbeTarget, Problem};
+use orc_docker_api::health::{Health, ProbeResult, ProbeTarget, Problem};
 use orc_engine::Engine;
 use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
-use orc_node::Member;
+use orc_membership::Member;
 use tokio::sync::watch;
 
 struct Daemon {
@@ -63,6 +63,6 @@ impl Health for Daemon {
     }
 
     async fn probe(&self, targets: &[ProbeTarget]) -> Result<Vec<ProbeResult>> {
-        orc_node::probe_peers(&self.engine, targets).await
+        orc_membership::probe_peers(&self.engine, targets).await
     }
 }

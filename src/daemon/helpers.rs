@@ -9,7 +9,7 @@ use orc_net::cluster::wireguard;
 use crate::daemon::rootless::keeper;
 
 #[global_allocator]
-static ALLOCATOR: orc_node::allocator::Allocator = orc_node::allocator::Allocator;
+static ALLOCATOR: orc_membership::allocator::Allocator = orc_membership::allocator::Allocator;
 
 /// Runs the helper that the first argument names, then exits. Returns if it names no helper.
 pub(crate) fn run_if_requested(args: &[OsString]) {

@@ -12,15 +12,15 @@ use async_trait::async_trait;
 use clap::Args;
 use orc_base::clock::SystemClock;
 use orc_base::{Context as _, Error, Result, bridge_net, fs};
-use orc_docker::storage::Storage;
+use orc_docker_api::storage::Storage;
 use orc_engine::Engine;
 use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
 use orc_host::swarm::{LocalState, Membership as _};
 use orc_ingress::{HostIngress, HostSystem, Redirect};
+use orc_membership::Member;
 use orc_net::intercept::Interceptor;
-use orc_node::Member;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use serde_json::{Map, Value};
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Result};
-use orc_node::lock;
+use orc_membership::lock;
 
 use crate::daemon::process::{self, PATH};
 use crate::daemon::rootless::paths;

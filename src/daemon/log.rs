@@ -4,13 +4,8 @@ use std::io::Write;
 
 pub(super) fn init(level: &str) {
     // orc's crates log at `level`, and dependencies only warnings. openraft's warnings are suppressed because
-    // orc's own crates report those that matter.
-    let filter = format!(
-        "warn,openraft=error,openraft::raft::api=off,{}",
-        LOG_TARGETS
-            .map(|target| format!("{target}={level}"))
-            .join(",")
-    );
+    // orc's own crates report those that matter. A target matches by prefix.
+    let filter = format!("warn,openraft=error,openraft::raft::api=off,audit={level},orc={level}");
     tracing_subscriber::fmt()
         .compact()
         .with_ansi(false)
@@ -33,18 +28,3 @@ impl Write for LossyWriter {
         Ok(())
     }
 }
-
-const LOG_TARGETS: [&str; 12] = [
-    "audit",
-    "orc",
-    "orc_base",
-    "orc_image",
-    "orc_runtime",
-    "orc_net",
-    "orc_engine",
-    "orc_docker",
-    "orc_compose",
-    "orc_store",
-    "orc_kube",
-    "orc_cluster",
-];

@@ -10,7 +10,7 @@ use orc_archive::linux::mirror::Mirror;
 use orc_archive::linux::unpack::Unpacker;
 use orc_archive::pipe::{self, blocking};
 use orc_base::{Error, Id, Name, Result};
-use orc_docker::storage::{MirrorUpdate, StagingDirectory};
+use orc_docker_api::storage::{MirrorUpdate, StagingDirectory};
 use orc_host::progress::Silent;
 use orc_host::stream::{Bytes, Stream, lease};
 use orc_image::store::cache_mount::CacheMount;

@@ -8,7 +8,7 @@ use orc_base::{Error, Result};
 use orc_engine::Engine;
 use orc_host::storage::in_use::{ReferenceKind, References};
 use orc_ingress::HostIngress;
-use orc_node::Member;
+use orc_membership::Member;
 
 use crate::daemon::storage::DiskStorage;
 

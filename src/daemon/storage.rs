@@ -15,7 +15,7 @@ use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
 use orc_compose::state::labels::PROJECT;
-use orc_docker::storage::{MAX_HISTORY_BYTES, MirrorUpdate, StagingDirectory, Storage};
+use orc_docker_api::storage::{MAX_HISTORY_BYTES, MirrorUpdate, StagingDirectory, Storage};
 use orc_engine::Engine;
 use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;

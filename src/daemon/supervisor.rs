@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Result};
-use orc_node::lock;
+use orc_membership::lock;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};

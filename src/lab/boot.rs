@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Result, id};
-use orc_node::lock;
+use orc_membership::lock;
 use rustix::io::Errno;
 use rustix::mount::UnmountFlags;
 use rustix::process::{Pid, WaitOptions};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use orc_base::{Error, Name, Result};
-use orc_docker::Client;
-use orc_node::log::last_line;
+use orc_docker_api::Client;
+use orc_membership::log::last_line;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use orc_base::fs::Durability;
 use orc_base::{Error, Result, fs};
-use orc_docker::Client;
+use orc_docker_api::Client;
 use orc_host::swarm::{LocalState, Membership};
 use orc_runtime::ShimHandle;
 

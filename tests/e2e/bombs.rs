@@ -1,7 +1,7 @@
 //! Tests that the binary rejects resource-exhaustion Compose files (YAML bombs) within CPU and memory limits,
 //! without starting a daemon or creating files.
 
-#[path = "../../src/compose/tests/bombs/files.rs"]
+#[path = "../../src/client/compose/tests/bombs/files.rs"]
 mod files;
 
 use std::os::unix::process::ExitStatusExt;

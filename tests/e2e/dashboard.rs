@@ -1,11 +1,11 @@
-//! `orc ui` in headless Chromium. The tests themselves are in `src/dashboard/web/tests`.
+//! `orc ui` in headless Chromium. The tests themselves are in `src/client/dashboard/web/tests`.
 
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
 
 fn run(host: &Lab, script: &str) {
     let script = format!(
-        "{}/src/dashboard/web/tests/{script}",
+        "{}/src/client/dashboard/web/tests/{script}",
         env!("CARGO_MANIFEST_DIR")
     );
     let output = host

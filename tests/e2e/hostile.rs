@@ -16,7 +16,7 @@ use orc_hostile::cases::{self, Case, Expected};
 use orc_hostile::model::WhiteoutMode;
 use orc_hostile::registry::Registry;
 use orc_hostile::sentinel::Sentinel;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::support::lab::Lab;
 

@@ -2,8 +2,8 @@
 
 use orc_hostile::builder::{tar_builder, zstd};
 use orc_hostile::entry::{ACL, Entry, archive};
+use orc_notation::digest::Digest;
 use orc_registry::oci::manifest::{OCI_INDEX, OCI_LAYER, OCI_MANIFEST};
-use orc_spec::digest::Digest;
 use serde_json::{Value, json};
 
 use crate::e2e::confine::run_script;

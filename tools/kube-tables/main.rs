@@ -59,12 +59,12 @@ fn main() -> Result<()> {
         .iter()
         .map(|(name, fields)| format!("{name}{fields}\n"));
     fs::write(
-        "src/apiserver/protobuf/messages.txt",
+        "src/cluster/apiserver/protobuf/messages.txt",
         lines.collect::<String>(),
     )?;
     let rules = messages.keys().map(|name| merge_rules(&types, name));
     fs::write(
-        "src/kube/schema/lists.txt",
+        "src/cluster/kube/schema/lists.txt",
         rules.collect::<Result<String>>()?,
     )?;
     Ok(())

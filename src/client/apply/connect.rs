@@ -14,7 +14,7 @@ use orc_kube::pki::tls;
 use orc_kube::pki::trust::{TrustStore, allow_all_peers};
 use orc_kube::remote::{Member, RemoteObjects};
 use orc_kube::{Objects, Target};
-use orc_ui::out;
+use orc_terminal::out;
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -11,7 +11,7 @@ use orc_kube::kinds::{
 };
 use orc_kube::pki::ca::new_user_csr;
 use orc_kube::{Object, Objects, Patch, Reason, Scope, Subresource, Target, WriteOptions};
-use orc_ui::out;
+use orc_terminal::out;
 use serde_json::{Value, json};
 
 const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use orc_base::{Error, Result};
 use orc_kube::kinds::{KINDS, SECRET};
 use orc_kube::{LabelSelector, Object, ObjectKind, Objects, Target};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::manifest::Manifest;
 use crate::prune::{ObjectKey, object_key, prune, scopes};

@@ -12,7 +12,7 @@ use orc_base::{Error, Result};
 use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_kube::kinds::POD;
 use orc_kube::{Object, ObjectKind, Objects, Scope, Target, Watch, WatchEvent, WatchOptions};
-use orc_ui::progress::{Progress, TICK_INTERVAL};
+use orc_terminal::progress::{Progress, TICK_INTERVAL};
 use tokio::time::Instant;
 
 use crate::readiness::{Readiness, pod_problem, readiness};

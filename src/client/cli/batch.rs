@@ -4,8 +4,8 @@ use std::future::Future;
 
 use futures_util::future::join_all;
 use orc_base::Result;
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_ui::{error, out};
+use orc_commands::exit::{Failure, OK, Outcome};
+use orc_terminal::{error, out};
 
 /// Runs `action` for each name and prints its output or error. Fails if any action failed.
 pub(crate) async fn for_each<F>(names: &[String], action: impl Fn(String) -> F) -> Outcome

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use orc_base::{Context, Error, Result, units};
-use orc_client::build::context::{self, BuildInput};
-use orc_client::build::secrets::{find_ssh_agent, read_secret};
-use orc_client::build::{output, progress};
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
+use orc_commands::build::context::{self, BuildInput};
+use orc_commands::build::secrets::{find_ssh_agent, read_secret};
+use orc_commands::build::{output, progress};
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
 use orc_host::container::Resources;
 use orc_host::image::build::{BuildRequest, BuildSpec, ContextSource, DockerfileSource};
-use orc_spec::flags::build::{self as parse, Output};
-use orc_spec::flags::{env, limits, network};
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_notation::flags::build::{self as parse, Output};
+use orc_notation::flags::{env, limits, network};
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::build::options::Build;
 use crate::session::Session;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use orc_client::remote::tcp::Tls;
+use orc_commands::remote::tcp::Tls;
 use orc_registry::credentials::config_file;
 
 #[derive(Debug, Clone, Default, Args)]

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use orc_base::{Context, Error};
-use orc_client::exit::Outcome;
-use orc_docker::version;
+use orc_commands::exit::Outcome;
+use orc_docker_api::version;
 use orc_host::swarm::SourceKind;
-use orc_ui::{error, out, terminal};
+use orc_terminal::{error, out, terminal};
 
 use crate::apply::command::Apply;
 use crate::apply::delete::Delete;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
 use orc_base::Context;
-use orc_client::exit::{OK, Outcome};
-use orc_ui::out;
+use orc_commands::exit::{OK, Outcome};
+use orc_terminal::out;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \

@@ -2,9 +2,9 @@
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_docker::Client;
-use orc_project::remote::cache::Cache;
-use orc_project::remote::endpoint::Endpoint;
+use orc_deploy::remote::cache::Cache;
+use orc_deploy::remote::endpoint::Endpoint;
+use orc_docker_api::Client;
 
 use crate::endpoint::DaemonEndpoint;
 
@@ -33,7 +33,7 @@ pub async fn connect(endpoint: &DaemonEndpoint) -> Result<Client> {
 /// remote daemon is an error.
 pub async fn connect_if_running(endpoint: &DaemonEndpoint) -> Result<Option<Client>> {
     if let Some(access) = endpoint.kubeconfig_access()? {
-        return orc_project::scoped::dial::connect(access).await.map(Some);
+        return orc_deploy::scoped::dial::connect(access).await.map(Some);
     }
     let remote = endpoint.remote()?;
     endpoint.warn_ignored_docker_host(remote.as_ref());

@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
-use orc_client::exit::{OK, Outcome};
-use orc_client::remote::address::Address;
-use orc_client::remote::context::{Context, DEFAULT};
-use orc_client::remote::endpoint::Endpoint;
-use orc_client::remote::tcp::Tls;
-use orc_spec::flags::parse_bool;
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::out;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::remote::address::Address;
+use orc_commands::remote::context::{Context, DEFAULT};
+use orc_commands::remote::endpoint::Endpoint;
+use orc_commands::remote::tcp::Tls;
+use orc_notation::flags::parse_bool;
+use orc_terminal::format::{Column, Format, Row};
+use orc_terminal::out;
 
 use crate::batch::for_each;
 use crate::endpoint::DaemonEndpoint;

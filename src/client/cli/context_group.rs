@@ -3,9 +3,9 @@
 use clap::ArgMatches;
 use futures_util::future::join_all;
 use orc_base::Error;
-use orc_client::exit::{Failure, INTERRUPTED, OK, Outcome, or_interrupted};
-use orc_project::group::{Group, Member};
-use orc_ui::{error, out};
+use orc_commands::exit::{Failure, INTERRUPTED, OK, Outcome, or_interrupted};
+use orc_deploy::group::{Group, Member};
+use orc_terminal::{error, out};
 
 use crate::endpoint::DaemonEndpoint;
 use crate::session::Session;

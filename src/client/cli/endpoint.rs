@@ -7,8 +7,8 @@ use async_trait::async_trait;
 use clap::{ArgMatches, Args, Command};
 use orc_base::dirs::Dirs;
 use orc_base::{Error, Result, Time};
-use orc_client::exit::Outcome;
-use orc_docker::Client;
+use orc_commands::exit::Outcome;
+use orc_docker_api::Client;
 use orc_host::system::doctor::Check;
 
 use crate::client_flags::ClientFlags;

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use orc_base::Result;
-use orc_client::settings;
-use orc_ui::format::Format;
+use orc_commands::settings;
+use orc_terminal::format::Format;
 
 /// Output format flags.
 #[derive(Debug, Clone, Default, Args)]

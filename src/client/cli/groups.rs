@@ -2,7 +2,7 @@
 //! commands by object.
 
 use clap::Subcommand;
-use orc_client::exit::Outcome;
+use orc_commands::exit::Outcome;
 
 use crate::build::options;
 use crate::container::{commit, cp, exec, lifecycle, logs, ps, run, start, stats, status, update};

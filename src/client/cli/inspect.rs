@@ -3,16 +3,16 @@
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use orc_base::{Error, Result};
-use orc_client::exit::{Failure, OK, OrExit, Outcome};
-use orc_client::settings;
-use orc_docker::Client;
-use orc_ui::template::Template;
-use orc_ui::{error, escape, json, out, terminal};
+use orc_commands::exit::{Failure, OK, OrExit, Outcome};
+use orc_commands::settings;
+use orc_docker_api::Client;
+use orc_terminal::template::Template;
+use orc_terminal::{error, escape, json, out, terminal};
 
 use crate::image::platform::PlatformFlag;
 use crate::session::Session;
 
-pub(crate) use orc_docker::client::inspect::ObjectKind as Kind;
+pub(crate) use orc_docker_api::client::inspect::ObjectKind as Kind;
 
 /// Docker's exit status for a template that does not parse.
 pub(crate) const EXIT_BAD_TEMPLATE: u8 = 64;

@@ -4,12 +4,12 @@ use std::net::Ipv6Addr;
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_client::exit::{Failure, OK, Outcome};
+use orc_commands::exit::{Failure, OK, Outcome};
 use orc_host::container::origin::Selector;
 use orc_host::network::Protocol;
 use orc_host::network::trace::TraceRequest;
 use orc_host::telemetry::Telemetry as _;
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::session::Session;
 

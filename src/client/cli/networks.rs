@@ -4,13 +4,13 @@ use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::network::{
     AddressPool, ENDPOINT_INTERFACE, EndpointSpec, Network, NetworkSpec, options_of,
 };
-use orc_spec::flags::{env, filter, network};
-use orc_ui::out;
-use orc_ui::views::describe;
+use orc_notation::flags::{env, filter, network};
+use orc_terminal::out;
+use orc_terminal::views::describe;
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};

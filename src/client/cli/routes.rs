@@ -2,11 +2,11 @@
 
 use clap::Subcommand;
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::routes;
 use orc_host::ingress::{Ingress as _, RouteStatus};
-use orc_project::routes;
-use orc_ui::format::{Format, Row};
-use orc_ui::{out, terminal};
+use orc_terminal::format::{Format, Row};
+use orc_terminal::{out, terminal};
 
 use crate::format_flags::FormatFlags;
 use crate::session::Session;

@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use orc_base::{Error, Result, units};
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
 use orc_host::swarm::{
     Availability, Cluster, ClusterSettings, InitSpec, JoinSpec, JoinTokenSpec, LocalState,
     Membership, PORT, Rotate, parse_address,
 };
-use orc_spec::flags::env;
-use orc_ui::out;
-use orc_ui::views::info::lost_address_warning;
+use orc_notation::flags::env;
+use orc_terminal::out;
+use orc_terminal::views::info::lost_address_warning;
 
 use crate::session::Session;
 

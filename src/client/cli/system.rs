@@ -8,11 +8,11 @@ pub(crate) mod prune;
 pub(crate) mod ui;
 
 use clap::{Args, Subcommand};
-use orc_client::exit::{OK, Outcome};
-use orc_docker::Client;
-use orc_docker::version;
+use orc_commands::exit::{OK, Outcome};
+use orc_docker_api::Client;
+use orc_docker_api::version;
 use orc_registry::oci::platform::Platform;
-use orc_ui::{out, views};
+use orc_terminal::{out, views};
 use serde_json::{Value, json};
 
 use crate::session::Session;

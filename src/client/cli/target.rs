@@ -9,10 +9,10 @@ use std::sync::OnceLock;
 
 use orc_apply::kubeconfig::{self, Access};
 use orc_base::{Error, Result};
-use orc_client::remote::address::{Address, DOCKER_SOCKET};
-use orc_client::remote::context::{DEFAULT, Store};
-use orc_client::remote::endpoint::Endpoint;
-use orc_client::settings::warn_once;
+use orc_commands::remote::address::{Address, DOCKER_SOCKET};
+use orc_commands::remote::context::{DEFAULT, Store};
+use orc_commands::remote::endpoint::Endpoint;
+use orc_commands::settings::warn_once;
 
 use crate::client_flags::variable;
 use crate::endpoint::DaemonEndpoint;

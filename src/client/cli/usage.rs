@@ -6,7 +6,7 @@ use clap::builder::{BoolishValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgAction, ArgMatches, Command, Error};
 use orc_base::{Result, spelling};
-use orc_ui::error;
+use orc_terminal::error;
 
 use crate::unsupported;
 

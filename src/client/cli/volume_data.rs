@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Name};
-use orc_client::archive;
-use orc_client::cluster::find_volume;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::archive;
+use orc_commands::cluster::find_volume;
+use orc_commands::exit::{OK, Outcome};
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::volumes::MoveEvent;
-use orc_ui::{escape, out, terminal};
+use orc_terminal::{escape, out, terminal};
 
 use crate::session::Session;
 

@@ -3,10 +3,10 @@
 use clap::Args;
 use orc_base::units::format_duration;
 use orc_base::{Error, Name, Time};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::ingress::settings::PositiveDuration;
 use orc_host::swarm::standby::{StandbyRequest, StandbySettings};
-use orc_ui::{out, prompt, terminal};
+use orc_terminal::{out, prompt, terminal};
 
 use crate::session::Session;
 use crate::volume_data::Move;

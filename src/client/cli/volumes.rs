@@ -2,15 +2,15 @@
 
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::state::labels::PROJECT;
 use orc_host::storage::in_use::InUse;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
-use orc_spec::flags::{env, filter};
-use orc_ui::format::{Column, Row};
-use orc_ui::out;
-use orc_ui::views::describe;
+use orc_notation::flags::{env, filter};
+use orc_terminal::format::{Column, Row};
+use orc_terminal::out;
+use orc_terminal::views::describe;
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Result, os};
 use orc_host::stream::{Bytes, Stream};
-use orc_ui::{out, terminal};
+use orc_terminal::{out, terminal};
 use tokio::fs::{File, OpenOptions};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 

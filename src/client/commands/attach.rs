@@ -7,8 +7,8 @@ use orc_host::Host;
 use orc_host::container::{ContainerSpec, WaitFor};
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
-use orc_spec::flags::detach::DetachKeys;
-use orc_ui::{out, terminal};
+use orc_notation::flags::detach::DetachKeys;
+use orc_terminal::{out, terminal};
 
 use crate::container::{force_remove, start, start_exit_code};
 use crate::exit::{

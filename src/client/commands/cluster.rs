@@ -5,7 +5,7 @@ use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{
     LocalState, Membership, Node, STACK, ServiceMode, Services, TaskState, find,
 };
-use orc_ui::out;
+use orc_terminal::out;
 
 /// Docker's name for the node that a command runs on.
 pub const SELF: &str = "self";

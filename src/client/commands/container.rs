@@ -5,8 +5,8 @@ use orc_compose::plan::PullPolicy;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerSpec, RemoveOptions};
 use orc_host::storage::UsageQuery;
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::exit::{COMMAND_NOT_FOUND, DAEMON_ERROR, Failure, NOT_EXECUTABLE, OrExit};
 use crate::image;
@@ -35,10 +35,10 @@ pub async fn create(
             match host.inspect_image(&spec.image).await {
                 Err(missing) if missing.kind() == Kind::NotFound => {
                     // Do not try to pull an invalid reference.
-                    orc_spec::reference::Reference::parse(&spec.image)?;
+                    orc_notation::reference::Reference::parse(&spec.image)?;
                     out::note(&format!(
                         "image {} not found locally: pulling it",
-                        orc_ui::escape::line(&spec.image)
+                        orc_terminal::escape::line(&spec.image)
                     ));
                     if let Err(error) = pull_image().await {
                         return Err(with_suggestion(host, &spec.image, error).await);

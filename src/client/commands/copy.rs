@@ -12,8 +12,8 @@ use orc_base::{Context, Error, Result, os, units};
 use orc_host::Host;
 use orc_host::container::archive::{PathStat, WriteOptions};
 use orc_host::stream::{Bytes, Stream};
-use orc_spec::flags::copy::Location;
-use orc_ui::out;
+use orc_notation::flags::copy::Location;
+use orc_terminal::out;
 
 use crate::copy_paths::{self as paths, FileKind, Source, Target};
 use crate::{archive, input};

@@ -5,10 +5,10 @@ use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::{Image, Progress as Step};
 use orc_host::stream::Stream;
+use orc_notation::reference::Reference;
 use orc_registry::oci::platform::Platform;
-use orc_spec::reference::Reference;
-use orc_ui::color::Ansi;
-use orc_ui::progress::{Mode, Progress, TICK_INTERVAL};
+use orc_terminal::color::Ansi;
+use orc_terminal::progress::{Mode, Progress, TICK_INTERVAL};
 
 /// The result of a transfer.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use orc_base::{Context, Error, Result};
-use orc_spec::flags::env::{Environment, MAX_FILE_BYTES};
+use orc_notation::flags::env::{Environment, MAX_FILE_BYTES};
 
 pub fn current_dir() -> Result<PathBuf> {
     std::env::current_dir().context(|| "get the working directory")

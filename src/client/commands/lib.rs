@@ -1,6 +1,6 @@
 //! Client-side operations that need several API calls, local files or a terminal.
 //!
-//! Functions take an [`orc_host::Host`] and plain values, report through `orc-ui`, and are independent of CLI
+//! Functions take an [`orc_host::Host`] and plain values, report through `orc-terminal`, and are independent of CLI
 //! flags. Start at [`container`] and [`attach`] for `orc run`, and at [`exit`] for the result type of
 //! commands.
 //!

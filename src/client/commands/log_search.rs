@@ -4,8 +4,8 @@ use futures_util::TryStreamExt as _;
 use orc_base::{Error, Result};
 use orc_host::stream::Stream;
 use orc_host::telemetry::LogEvent;
-use orc_ui::prefix::Prefixes;
-use orc_ui::{escape, out};
+use orc_terminal::prefix::Prefixes;
+use orc_terminal::{escape, out};
 
 /// Prints each line prefixed with its source. Fails with `missing` if the search selected no container.
 pub async fn print(

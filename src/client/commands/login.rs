@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::image::Credentials;
+use orc_notation::reference::{DEFAULT_REGISTRY, registry_host};
 use orc_registry::credentials::config_file::{self, CredentialStore};
-use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
-use orc_ui::out;
+use orc_terminal::out;
 
 /// The path of the user's `config.json`.
 pub fn config_path() -> Result<PathBuf> {

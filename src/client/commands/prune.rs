@@ -5,7 +5,7 @@ use orc_host::Host;
 use orc_host::image::Removal;
 use orc_host::storage::CachePrune;
 use orc_host::storage::unused::{PruneFilter, PruneKind, PruneReport, PruneRequest};
-use orc_ui::out;
+use orc_terminal::out;
 
 /// Prunes one kind of object.
 pub async fn objects(host: &dyn Host, prune: &PruneRequest) -> Result<u64> {

@@ -9,14 +9,14 @@ use std::sync::{Mutex, PoisonError};
 use async_trait::async_trait;
 use futures_util::{StreamExt, stream};
 use orc_base::Result;
-use orc_docker::client::Settings;
+use orc_docker_api::client::Settings;
 use orc_host::image::Credentials;
 use orc_host::image::build::BuildSpec;
 use orc_host::system::proxy::Proxies;
+use orc_notation::flags::detach::DetachKeys;
+use orc_notation::reference::Reference;
 use orc_registry::credentials::config_file::{ClientConfig, default_file};
-use orc_spec::flags::detach::DetachKeys;
-use orc_spec::reference::Reference;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::build::base_images;
 

@@ -14,8 +14,8 @@ use orc_base::{Context, Error, Result};
 use orc_host::Host;
 use orc_host::container::ContainerSpec;
 use orc_host::stream::{Attached, Output, TerminalSize};
-use orc_spec::flags::detach::{DetachKeys, ScanResult};
-use orc_ui::{out, terminal};
+use orc_notation::flags::detach::{DetachKeys, ScanResult};
+use orc_terminal::{out, terminal};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// Why an attach session ended.

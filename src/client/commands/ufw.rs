@@ -8,7 +8,7 @@ use orc_compose::state::labels;
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::system::doctor::BlockedPort;
-use orc_ui::out;
+use orc_terminal::out;
 
 /// A ufw rule takes 15 port numbers, and a range counts as two.
 const RANGES_PER_RULE: usize = 7;

@@ -24,7 +24,7 @@ use orc_host::container::{
 use orc_host::image::Healthcheck;
 use orc_host::network::{AddressPool, NetworkSpec};
 use orc_host::volume::VolumeSpec;
-use orc_spec::flags::verbatim::RunFlags;
+use orc_notation::flags::verbatim::RunFlags;
 
 use crate::model::resources::{Network, Volume};
 use crate::model::service::{DeployRestart, Service, Ulimit as Limit};
@@ -259,7 +259,7 @@ pub(crate) fn restart(service: &Service) -> Result<RestartPolicy> {
 
 fn declared_restart(service: &Service) -> Result<RestartPolicy> {
     let Some(policy) = deploy_restart(service) else {
-        return orc_spec::restart::parse(service.restart.as_deref().unwrap_or("no"));
+        return orc_notation::restart::parse(service.restart.as_deref().unwrap_or("no"));
     };
     let max_retries = policy.max_attempts;
     Ok(match policy.condition.as_deref() {
@@ -513,10 +513,11 @@ fn system_mounts(service: &Service) -> SystemMounts {
 }
 
 fn security_modules(service: &Service) -> Result<SecurityModules> {
-    Ok(
-        orc_spec::flags::limits::security_options(&service.security_opt, &|_| Ok(String::new()))?
-            .modules,
-    )
+    Ok(orc_notation::flags::limits::security_options(
+        &service.security_opt,
+        &|_| Ok(String::new()),
+    )?
+    .modules)
 }
 
 fn has_security_opt(service: &Service, wanted: &[&str]) -> bool {
@@ -563,5 +564,5 @@ fn log_config(service: &Service) -> LogConfig {
 }
 
 pub(crate) fn has_log_driver(name: &str) -> bool {
-    name.is_empty() || orc_spec::log_options::DRIVERS.contains(&name)
+    name.is_empty() || orc_notation::log_options::DRIVERS.contains(&name)
 }

@@ -2,7 +2,7 @@
 //!
 //! There are two pure steps. [`rules::rules`] builds the rules from the project and warns about those that
 //! have no effect. [`decide::plan_operations`] turns changed files into operations. Watching the file system, matching
-//! ignore patterns and executing the operations are left to the caller (`orc_project::watch`).
+//! ignore patterns and executing the operations are left to the caller (`orc_deploy::watch`).
 
 pub mod decide;
 pub mod rule;

@@ -3,7 +3,7 @@
 use futures_util::{StreamExt as _, stream};
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Error, Kind, Result, units};
-use orc_docker::Client;
+use orc_docker_api::Client;
 use orc_host::container::RemoveOptions;
 use orc_host::container::stop::StopOptions;
 use orc_host::storage::CachePrune;
@@ -134,14 +134,14 @@ pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String>
                 .await?;
         }
         Action::Node { name, availability } => {
-            let mut node = orc_client::cluster::find_nodes(daemon, &[name])
+            let mut node = orc_commands::cluster::find_nodes(daemon, &[name])
                 .await?
                 .remove(0)?;
             node.spec.availability = availability;
             daemon.update_node(&node.id, &node.spec).await?;
             if availability == Availability::Drain {
                 let stranded =
-                    orc_client::cluster::stranded_volume_warnings(daemon, &node.name, false);
+                    orc_commands::cluster::stranded_volume_warnings(daemon, &node.name, false);
                 return Ok(stranded.await.join("\n"));
             }
         }
@@ -186,7 +186,7 @@ async fn service_action(daemon: &Client, name: &str, verb: WorkloadVerb) -> Resu
     let mut found = services.inspect_service(name).await?;
     match verb {
         WorkloadVerb::Scale { replicas } => {
-            orc_client::cluster::scale(&*services, name, replicas).await
+            orc_commands::cluster::scale(&*services, name, replicas).await
         }
         WorkloadVerb::Restart => {
             found.spec.task.force_update += 1;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use orc_apply::connect::{local_config, objects, with_forwarded_server};
 use orc_apply::kubeconfig;
 use orc_base::{Kind, Result};
-use orc_docker::Client;
+use orc_docker_api::Client;
 use orc_kube::remote::RemoteObjects;
 use tokio::sync::Mutex;
 

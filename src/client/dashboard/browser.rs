@@ -10,7 +10,7 @@ mod windows;
 use std::process::Stdio;
 
 use orc_base::os;
-use orc_ui::out;
+use orc_terminal::out;
 
 #[cfg(target_os = "linux")]
 use self::linux as system;

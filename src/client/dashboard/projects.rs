@@ -3,20 +3,20 @@
 //! Those operations are not `Send`, so they are queued for the task that runs the dashboard.
 
 use futures_util::{StreamExt as _, stream};
-use orc_attention::redact::{Secrets, redact};
+use orc_alerts::redact::{Secrets, redact};
 use orc_base::{Error, Result};
 use orc_compose::converge::MAX_CONCURRENCY;
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_compose::state::history::History;
 use orc_compose::yaml::documents::{self, Document};
-use orc_docker::Client;
-use orc_docker::storage::Storage as _;
-use orc_project::connection::Connection;
-use orc_project::deploy::options::RunOptions;
-use orc_project::deploy::{revisions, rollback};
-use orc_project::target::select;
-use orc_ui::progress::Mode;
+use orc_deploy::connection::Connection;
+use orc_deploy::deploy::options::RunOptions;
+use orc_deploy::deploy::{revisions, rollback};
+use orc_deploy::target::select;
+use orc_docker_api::Client;
+use orc_docker_api::storage::Storage as _;
+use orc_terminal::progress::Mode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::{SinkExt as _, StreamExt as _, TryStreamExt as _};
 use hyper::StatusCode;
-use orc_attention::redact::{Secrets, redact};
+use orc_alerts::redact::{Secrets, redact};
 use orc_base::task::blocking;
 use orc_base::{Error, Result, url};
 use orc_host::stream::{Bytes, Stream};

@@ -9,8 +9,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::{Context, Result, server};
-use orc_docker::Client;
-use orc_project::connection::Connection;
+use orc_deploy::connection::Connection;
+use orc_docker_api::Client;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::auth::Authenticator;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::{Result, Time};
-use orc_docker::storage::Storage;
+use orc_docker_api::storage::Storage;
 use orc_host::Host;
 use orc_host::backup::Backups;
 use orc_host::image::Credentials;

@@ -10,7 +10,7 @@ use orc_compose::model::service::Service;
 use orc_compose::plan::{Action, BuildPolicy, Plan, Up};
 use orc_host::Host;
 use orc_host::swarm::Membership;
-use orc_ui::out;
+use orc_terminal::out;
 
 /// One command's state for a whole group.
 pub struct Group {

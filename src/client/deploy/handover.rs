@@ -16,12 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use orc_apply::connect;
 use orc_base::failpoint::failpoint;
 use orc_base::{Error, Result};
-use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Down, Goal, Plan, Recreate, Stop, Up};
 use orc_compose::stack::deploy::stack_of;
 use orc_host::container::Container;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;

@@ -1,7 +1,7 @@
 //! Runs Compose projects: all the I/O around the pure plans of `orc-compose`.
 //!
 //! It executes plans on an [`deploy::execute::Target`] (a host or a cluster), stores revisions, runs providers,
-//! fetches remote files and watches local ones. It reports through `orc-ui` and does not parse flags.
+//! fetches remote files and watches local ones. It reports through `orc-terminal` and does not parse flags.
 //!
 //! Start reading at [`deploy::execute::ProjectContext`], which observes, plans and executes, and at
 //! [`target::commands`], which implements the commands on top of it.

@@ -8,11 +8,11 @@ pub mod programs;
 use std::borrow::Cow;
 
 use orc_base::{Error, Result};
-use orc_client::exit::{Failure, OK, or_interrupted};
+use orc_commands::exit::{Failure, OK, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::plan::{Goal, Up};
 use orc_compose::provider::variables::add_outputs;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 

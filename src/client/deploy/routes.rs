@@ -15,8 +15,8 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::ingress::{CertificateState, RouteStatus, refused_port_message};
 use orc_host::swarm::STACK;
 use orc_swarm::names::NamespacedName;
-use orc_ui::progress::Mode;
-use orc_ui::{escape, out};
+use orc_terminal::progress::Mode;
+use orc_terminal::{escape, out};
 use tokio::time::Instant;
 
 use crate::connection::Connection;
@@ -229,7 +229,7 @@ async fn try_print(context: &ProjectContext<'_>, timeout: Duration) -> Result<()
         }
     }
     if routes.values().any(|routes| !routes.urls.is_empty()) {
-        orc_client::ufw::warn_routes(host).await;
+        orc_commands::ufw::warn_routes(host).await;
     }
     Ok(())
 }

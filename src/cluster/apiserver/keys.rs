@@ -198,7 +198,7 @@ mod tests {
         let pattern =
             regex_lite::Regex::new(r"(?:^|[^\w.])((?:orc\.dev/|com\.docker\.)[\w.-]+)").unwrap();
         let mut found = BTreeSet::new();
-        for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..")) {
+        for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
             let text = std::fs::read_to_string(path).unwrap();
             for line in text
                 .lines()
@@ -213,6 +213,9 @@ mod tests {
             key.ends_with('.') && listed.iter().any(|listed_key| listed_key.starts_with(key))
         };
         found.retain(|key| lookup(key.trim_end_matches('.')).is_none() && !is_prefix(key));
-        assert!(found.is_empty(), "add {found:?} to src/apiserver/keys.rs");
+        assert!(
+            found.is_empty(),
+            "add {found:?} to src/cluster/apiserver/keys.rs"
+        );
     }
 }

@@ -12,7 +12,7 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::volume::project_files::{FILES_IMAGE, copy_tag, is_cluster_image, required_images};
 use orc_kube::Objects;
 use orc_kube::kinds::{CRON_JOB, NODE, STATEFUL_SET};
-use orc_spec::reference::normalize;
+use orc_notation::reference::normalize;
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 

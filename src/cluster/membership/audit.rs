@@ -7,7 +7,7 @@ use orc_apiserver::config::Config;
 use orc_apiserver::server::audit_log::AuditEntry;
 use orc_base::Clock as _;
 use orc_base::clock::SystemClock;
-use orc_docker::server::audit::{Request, Sink};
+use orc_docker_api::server::audit::{Request, Sink};
 use orc_kube::user::User;
 
 /// `None` if no audit log is configured.

@@ -9,7 +9,7 @@ use orc_apiserver::membership::{ClusterRecord, NodeRecord};
 use orc_apiserver::node_rpc::NodeClient;
 use orc_base::Kind;
 use orc_base::clock::SystemClock;
-use orc_cluster::swarm::Swarm;
+use orc_controllers::swarm::Swarm;
 use orc_host::swarm::{Services, SourceKind};
 use orc_kube::pki::rotation::Roots;
 use orc_kube::pki::token::TokenRecord;
@@ -117,9 +117,9 @@ async fn open_release(release: &str) {
 fn encrypted_record_requires_its_key() {
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();
-    let record = include_bytes!("../../tests/fixtures/member-2/member.json");
+    let record = include_bytes!("../../../tests/fixtures/member-2/member.json");
     std::fs::write(directory.join("member.json"), record).unwrap();
-    let key = parse_key(include_str!("../../tests/fixtures/member-2/unlock-key")).unwrap();
+    let key = parse_key(include_str!("../../../tests/fixtures/member-2/unlock-key")).unwrap();
     let load = |key| Identity::load(directory, key, Arc::new(SystemClock));
     let wrong = SecretKey::generate();
     assert!(Identity::is_locked(directory).unwrap());

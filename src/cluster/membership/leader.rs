@@ -12,11 +12,11 @@ use orc_apiserver::event_ttl::delete_expired_events;
 use orc_apiserver::membership::{DeletedNodes, reconcile};
 use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result};
-use orc_cluster::autoscale::{MetricSources, RequestRates, autoscale};
-use orc_cluster::control::node::NodeController;
-use orc_cluster::driver::{Driver, Settings};
-use orc_cluster::ingress;
-use orc_docker::Client;
+use orc_controllers::autoscale::{MetricSources, RequestRates, autoscale};
+use orc_controllers::control::node::NodeController;
+use orc_controllers::driver::{Driver, Settings};
+use orc_controllers::ingress;
+use orc_docker_api::Client;
 use orc_host::ingress::Ingress;
 
 use crate::adapters::RemoteDaemon;
@@ -95,7 +95,7 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
             node,
         }))
     };
-    let volumes = orc_cluster::volume::Volumes::new(
+    let volumes = orc_controllers::volume::Volumes::new(
         manager.objects.clone(),
         clock.clone(),
         context.daemon_connector(),
@@ -110,7 +110,7 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
         never = ingress::run(manager.objects.clone(), dirs, manager.proxy_ports, &daemon, &rates, &*clock) => never,
         result = sign_requests(&*manager.objects, &manager.members, &*clock) => result,
         result = probe_api_services(manager, identity, &roots) => result,
-        never = orc_cluster::images::run(&*manager.objects, context.daemon_connector()) => never,
+        never = orc_controllers::images::run(&*manager.objects, context.daemon_connector()) => never,
         result = volumes.run_standbys() => result,
         never = resync_quotas(manager) => never,
         never = run_adapters(manager) => never,

@@ -11,9 +11,9 @@ use orc_apiserver::join::{self, JoinResponse, ListenAddress, new_member_id};
 use orc_apiserver::membership::{ClusterInit, check_certificate_lifetime};
 use orc_apiserver::server::kubeconfig;
 use orc_base::{Context as _, Error, Result, fs};
-use orc_cluster::swarm::{self, Swarm};
-use orc_cluster::volume::{NodeDaemon, Volumes};
-use orc_docker::Client;
+use orc_controllers::swarm::{self, Swarm};
+use orc_controllers::volume::{NodeDaemon, Volumes};
+use orc_docker_api::Client;
 use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::ClusterVolumes;
@@ -590,13 +590,17 @@ impl Membership for Member {
     async fn sync_images(&self) -> Result<()> {
         let context = self.manager_context().await?;
         self.agent().await?.confirm_deployed_images().await?;
-        orc_cluster::images::sync(&*context.manager.objects, &context.daemon_connector()).await
+        orc_controllers::images::sync(&*context.manager.objects, &context.daemon_connector()).await
     }
 
     async fn image_platform(&self, name: &str) -> Result<Option<String>> {
         let context = self.manager_context().await?;
-        orc_cluster::images::platform(&*context.manager.objects, &context.daemon_connector(), name)
-            .await
+        orc_controllers::images::platform(
+            &*context.manager.objects,
+            &context.daemon_connector(),
+            name,
+        )
+        .await
     }
 
     async fn host_running(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {

@@ -1,6 +1,6 @@
 //! The daemon's Prometheus metrics: those of every crate, plus the process metrics.
 //!
-//! They are listed in `docs/reference/metrics.md`, which `BLESS=1 cargo test -p orc-node metrics` generates.
+//! They are listed in `docs/reference/metrics.md`, which `BLESS=1 cargo test -p orc-membership metrics` generates.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 /// The collectors, grouped by crate.
 static COLLECTORS: [&[&dyn Collector]; 5] = [
     orc_apiserver::metrics::METRICS,
-    orc_cluster::metrics::METRICS,
+    orc_controllers::metrics::METRICS,
     orc_store::metrics::METRICS,
     crate::renewal::METRICS,
     &[&crate::conditions::CONDITIONS, &BUILD, &ProcessCollector],
@@ -126,13 +126,13 @@ mod tests {
         for ((name, help), (_, kind)) in after("# HELP ").zip(after("# TYPE ")) {
             text += &format!("| `{name}` | {kind} | {help} |\n");
         }
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/metrics.md");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/metrics.md");
         if std::env::var_os("BLESS").is_some() {
             std::fs::write(&file, &text).unwrap();
         }
         assert!(
             std::fs::read_to_string(&file).unwrap_or_default() == text,
-            "docs/reference/metrics.md is out of date: run `BLESS=1 cargo test -p orc-node metrics`"
+            "docs/reference/metrics.md is out of date: run `BLESS=1 cargo test -p orc-membership metrics`"
         );
     }
 

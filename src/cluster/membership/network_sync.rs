@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Result};
-use orc_cluster::network::{HealthChecks, NetworkWatcher, NodeAddressing, Update};
+use orc_controllers::network::{HealthChecks, NetworkWatcher, NodeAddressing, Update};
 use orc_engine::Engine;
 use orc_host::network::cluster::ClusterNetwork;
 use orc_kube::Objects;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use orc_apiserver::node_rpc::NodeClient;
 use orc_base::{Error, Result};
-use orc_docker::Client;
+use orc_docker_api::Client;
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Object, ObjectKind, Objects, Scope};
 

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream;
 use orc_base::error::excerpt;
 use orc_base::{Clock, Error, Kind, Result, Time};
-use orc_docker::Client;
+use orc_docker_api::Client;
 use orc_engine::Engine;
 use orc_host::Containers as _;
 use orc_host::container::origin::Origin;

@@ -31,6 +31,6 @@ pub(crate) fn write(disk: &dyn Disk, frames: u64) -> Result<()> {
 fn format_is_stable() {
     assert_eq!(
         encode(258),
-        include_bytes!("../../tests/fixtures/optional-members/store-durable")
+        include_bytes!("../../../tests/fixtures/optional-members/store-durable")
     );
 }

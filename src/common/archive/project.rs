@@ -6,7 +6,7 @@ use std::path::Path;
 use orc_base::{Error, Result, Time};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::PathKind;
-use orc_spec::digest::Hasher;
+use orc_notation::digest::Hasher;
 
 use crate::local::{implementation, pack_to_stream};
 pub use crate::options::Source;

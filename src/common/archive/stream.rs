@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use orc_base::{Error, Kind, Result};
-use orc_spec::digest::{Digest, Hasher};
+use orc_notation::digest::{Digest, Hasher};
 
 use crate::compression::{Compression, MAGIC_BYTES};
 use crate::frames::ZstdFrames;

@@ -316,7 +316,7 @@ mod tests {
     use super::*;
     use crate::entry::{Device, Entry};
     use crate::reader::Reader;
-    use orc_spec::digest::Digest;
+    use orc_notation::digest::Digest;
 
     fn header(name: &str, kind: EntryKind) -> Header {
         Header {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use orc_base::task::Tasks;
 pub(crate) use orc_base::task::blocking;
 use orc_base::{Clock, Error, Id, Result, Time};
-use orc_build::builder::Builder;
+use orc_builder::builder::Builder;
 use orc_host::container::LogConfig;
 use orc_host::container::stats::ContainerStats;
 use orc_host::event::{Origin, Subject};

@@ -11,7 +11,7 @@ use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context, Error, Result};
-use orc_build::builder::Builder;
+use orc_builder::builder::Builder;
 use orc_host::container::LogConfig;
 use orc_host::container::RemoveOptions;
 use orc_host::container::stats::{ContainerStats, Stats};

@@ -1,6 +1,6 @@
 //! Checks that the records written by the previous release decode without loss.
 
-#[path = "../../tests/fixtures/mod.rs"]
+#[path = "../../../tests/fixtures/mod.rs"]
 mod fixtures;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Shims outlive an upgrade, so the previous release's messages and files must decode.
 
-#[path = "../../tests/fixtures/mod.rs"]
+#[path = "../../../tests/fixtures/mod.rs"]
 mod fixtures;
 
 use fixtures::assert_round_trip;

@@ -5,8 +5,8 @@ use std::sync::Once;
 
 use orc_base::dirs::Dirs;
 use orc_base::{Error, Kind, Result};
-use orc_docker::Client;
-use orc_ui::out;
+use orc_docker_api::Client;
+use orc_terminal::out;
 
 use crate::daemon::cli::settings::Settings;
 use crate::daemon::rootless::paths;

@@ -4,9 +4,9 @@
 
 use clap::{Args, Subcommand};
 use orc_base::Result;
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_node::lock;
-use orc_ui::out;
+use orc_commands::exit::{Failure, OK, Outcome};
+use orc_membership::lock;
+use orc_terminal::out;
 
 use crate::daemon::cli::settings::Settings;
 use crate::daemon::{self, Mode, install};

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::System as _;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::daemon;
 use crate::daemon::cli::settings::Settings;

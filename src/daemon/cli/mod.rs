@@ -16,8 +16,8 @@ use orc_base::{Result, Time};
 use orc_cli::command::{block_on, from_matches};
 use orc_cli::endpoint::{DaemonEndpoint, LocalDaemon};
 use orc_cli::session::Session;
-use orc_client::exit::Outcome;
-use orc_docker::Client;
+use orc_commands::exit::Outcome;
+use orc_docker_api::Client;
 use orc_host::system::doctor::Check;
 
 use crate::daemon::cli::settings::Settings;
@@ -88,7 +88,7 @@ impl LocalDaemon for Builtin {
     }
 
     fn use_fast_allocator(&self) {
-        orc_node::allocator::use_mimalloc();
+        orc_membership::allocator::use_mimalloc();
     }
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use orc_base::dirs::Dirs;
 use orc_base::{Context, Error, Result};
-use orc_node::lock;
+use orc_membership::lock;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use rustix::mount::{
     MountPropagationFlags, UnmountFlags, mount_bind_recursive, mount_change, unmount,

@@ -23,11 +23,11 @@ use orc_image::images::Images;
 use orc_image::store::Store;
 use orc_image::store::index::StoredIndex;
 use orc_image::transfer::flight::Flights;
+use orc_notation::digest::Digest;
 use orc_registry::client::http::HttpClient;
 use orc_registry::oci::emulation;
 use orc_registry::oci::manifest::Descriptor;
 use orc_registry::oci::platform::Platform;
-use orc_spec::digest::Digest;
 
 use crate::builder::platform_events::PlatformEvents;
 use crate::cache::blobs::{Blobs, PackSettings};

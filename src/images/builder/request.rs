@@ -6,8 +6,8 @@ use orc_base::{Error, Result};
 use orc_host::image::Credentials;
 use orc_host::image::build::{BuildEvent, BuildSpec, MAX_SECRET_BYTES};
 use orc_host::image::build_session::BuildSession;
+use orc_notation::reference::Reference;
 use orc_registry::oci::platform::Platform;
-use orc_spec::reference::Reference;
 
 const MAX_PLATFORMS: usize = 32;
 

@@ -11,7 +11,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::Host;
 use orc_host::image::build::BuildSpec;
 use orc_host::image::build_session::{BuildResult, BuildSession};
-use orc_spec::reference::{self, Reference};
+use orc_notation::reference::{self, Reference};
 use tokio_util::io::ReaderStream;
 
 use crate::client::Client;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orc_base::error::excerpt;
 use orc_base::{Error, Result};
 use orc_host::image::build::{BuildSpec, ContextSource, DockerfileSource};
-use orc_spec::flags::{limits, network};
+use orc_notation::flags::{limits, network};
 
 use crate::llb;
 use crate::proto::gateway::SolveRequest;

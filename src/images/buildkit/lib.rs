@@ -10,7 +10,7 @@
 //!
 //! ```ignore
 //! let buildkit = Some(Arc::new(orc_buildkit::Service::new(host.clone())) as _);
-//! orc_docker::serve(listener, host, membership, Options { buildkit, ..options }, end).await?;
+//! orc_docker_api::serve(listener, host, membership, Options { buildkit, ..options }, end).await?;
 //! ```
 
 mod cache;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 use orc_host::image::build::{BuildSpec, DockerfileSource};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 use prost::Message;
 
 use crate::proto::control::{Definition, OpMetadata};

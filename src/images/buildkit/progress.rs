@@ -7,7 +7,7 @@ use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Id};
 use orc_host::image::build::{BuildEvent, BuildStep, StepState};
 use orc_host::stream::Output;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 use tokio::sync::mpsc;
 
 use crate::proto::control::{

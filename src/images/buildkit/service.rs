@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future, stream};
 use orc_base::{Error, Result};
-use orc_docker::buildkit::{BuildKit, BuildProgress, Connection, Output, SHARED_KEY_HEADER};
+use orc_docker_api::buildkit::{BuildKit, BuildProgress, Connection, Output, SHARED_KEY_HEADER};
 use orc_host::Host;
 use orc_host::image::build::BuildRequest;
 use orc_host::stream::Stream;

@@ -10,8 +10,8 @@ use orc_host::Host;
 use orc_host::image::build::{BuildEvent, BuildRequest, BuildSpec, DockerfileSource};
 use orc_host::image::build_session::{BuildResult, BuildSession};
 use orc_host::stream::Stream;
-use orc_spec::flags::build::parse_fields;
-use orc_spec::reference::Reference;
+use orc_notation::flags::build::parse_fields;
+use orc_notation::reference::Reference;
 use tonic::Status;
 
 use crate::client::{Client, Session};

@@ -4,7 +4,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use orc_docker::buildkit::Connection;
+use orc_docker_api::buildkit::Connection;
 use tokio_util::io::{ReaderStream, StreamReader};
 use tonic::Status;
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use orc_notation::mount::Sharing;
 use orc_registry::oci::config::ConfigFile;
 use orc_registry::oci::platform::Platform;
-use orc_spec::mount::Sharing;
 
 /// An index into [`Plan::steps`].
 pub type StepId = usize;

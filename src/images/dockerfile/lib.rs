@@ -1,7 +1,7 @@
 //! Parses a Dockerfile and plans its build, without any I/O.
 //!
 //! [`syntax`] parses the text into a [`syntax::ast::Dockerfile`] and reads `.dockerignore`. [`plan`] turns
-//! the instructions into a [`graph::Plan`], the graph of steps that `orc-build` executes. Start reading at
+//! the instructions into a [`graph::Plan`], the graph of steps that `orc-builder` executes. Start reading at
 //! [`graph`].
 
 pub mod chmod;

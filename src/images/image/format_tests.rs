@@ -1,6 +1,6 @@
 //! Checks that the image store's files from the previous release decode without loss.
 
-#[path = "../../tests/fixtures/mod.rs"]
+#[path = "../../../tests/fixtures/mod.rs"]
 mod fixtures;
 
 use fixtures::assert_round_trip;

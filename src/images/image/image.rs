@@ -2,8 +2,8 @@
 
 use orc_base::Time;
 use orc_host::image::{History, ImageConfig};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 /// A complete local image: its blobs are stored and its layers are unpacked.
 #[derive(Debug, Clone, PartialEq, Eq)]

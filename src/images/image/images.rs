@@ -16,8 +16,8 @@ use orc_host::image::registry::{Artifact, PulledArtifact, RemoteManifest};
 use orc_host::image::{Credentials, Progress, Removal};
 use orc_host::storage::{CheckOptions, CheckReport};
 use orc_host::system::proxy::Proxies;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::archive::commit::{self, CommitOptions};
 use crate::archive::import::{self, ImportOptions};

@@ -54,8 +54,8 @@ use orc_base::clock::SystemClock;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Context, Error, Kind, Result, fs};
 use orc_host::image::Removal;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::store::cache_mount::CacheMounts;

@@ -19,7 +19,7 @@ use orc_base::http_time::http_date;
 use orc_base::{Context, Error, Kind, Result, Time, os};
 use orc_host::image::Progress;
 use orc_host::system::proxy::Proxies;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::client::http::HttpClient;
 use crate::client::proxy;
@@ -210,7 +210,7 @@ async fn write_to_file(
         file.write_all(&chunk).await?;
     }
     file.flush().await?;
-    match (hasher.map(orc_spec::digest::Hasher::finish), expected) {
+    match (hasher.map(orc_notation::digest::Hasher::finish), expected) {
         (Some(digest), Some(expected)) if digest != *expected => Err(Error::invalid(format!(
             "digest mismatch {digest}: {expected}"
         ))),

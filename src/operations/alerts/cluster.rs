@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 use orc_host::container::SCHEDULE_LABEL;
 use orc_kube::Object;
 use orc_kube::json::text;

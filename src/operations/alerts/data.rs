@@ -1,6 +1,6 @@
 //! Derives the problems of backups and standby copies from their status, without I/O.
 
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 use orc_host::backup::PolicyStatus;
 use orc_host::swarm::standby::Standby;
 

@@ -2,7 +2,7 @@
 
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::state::labels::ONE_OFF;
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 use orc_host::container::origin::Origin;
 use orc_host::container::{Container, State};
 use orc_host::ingress::{RouteStatus, refused_port_message};

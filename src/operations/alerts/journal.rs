@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use orc_base::{Id, Time};
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 use serde::{Deserialize, Serialize};
 
 use crate::problem;
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn continues_a_stored_journal() {
-        let stored = include_str!("../../tests/fixtures/alerts-1/alerts.json");
+        let stored = include_str!("../../../tests/fixtures/alerts-1/alerts.json");
         let journal = &mut serde_json::from_str(stored).unwrap();
         assert_eq!(
             events(journal, "xxxxx...."),

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use orc_base::format::Format;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Error, Kind, Result};
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 use orc_host::swarm::LocalNode;
 use orc_kube::kinds::CONFIG_MAP;
 use orc_kube::{Object, Scope, Target, WriteOptions};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 
 use crate::redact::{Secrets, redact_text};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use orc_base::{Error, Result};
-use orc_docker::health::Problem;
+use orc_docker_api::health::Problem;
 use orc_host::Host;
 use orc_host::backup::Backups;
 use orc_host::container::ContainerFilter;

@@ -1,4 +1,4 @@
-//! Telemetry for a single host: resource samples, usage accounting, log search and network traces. `orc-node`
+//! Telemetry for a single host: resource samples, usage accounting, log search and network traces. `orc-membership`
 //! aggregates these across nodes to implement [`orc_host::telemetry::Telemetry`].
 //!
 //! Start with [`Meter`], which samples containers and records their usage. [`cadvisor`] exports Prometheus

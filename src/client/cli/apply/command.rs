@@ -11,12 +11,12 @@ use orc_apply::sets::ApplySet;
 use orc_apply::wait::{WaitTarget, wait_until_ready};
 use orc_apply::{batch, files};
 use orc_base::{Context, Error, Result, units};
-use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::output::render::document;
 use orc_kube::Object;
-use orc_ui::color::Ansi;
-use orc_ui::progress::{Mode, Progress};
-use orc_ui::{error, out};
+use orc_terminal::color::Ansi;
+use orc_terminal::progress::{Mode, Progress};
+use orc_terminal::{error, out};
 use serde_json::json;
 
 use crate::kube::flags::ClusterFlags;

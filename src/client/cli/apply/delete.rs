@@ -6,8 +6,8 @@ use clap::Args;
 use orc_apply::deletion::wait_until_deleted;
 use orc_apply::prune;
 use orc_base::{Error, units};
-use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
-use orc_ui::{error, out};
+use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_terminal::{error, out};
 
 use crate::apply::command::FileFlags;
 use crate::kube::flags::ClusterFlags;

@@ -3,14 +3,14 @@
 use clap::{Args, Subcommand};
 use orc_base::units::{format_bytes, human_duration};
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_commands::exit::{OK, Outcome, or_interrupted};
+use orc_deploy::backup::session::follow;
+use orc_deploy::connection::Connection as _;
 use orc_host::backup::{Keep, Policy, Scope};
 use orc_host::ingress::settings::PositiveDuration;
-use orc_project::backup::session::follow;
-use orc_project::connection::Connection as _;
-use orc_ui::format::{Column, Row};
-use orc_ui::out;
-use orc_ui::views::describe::ago;
+use orc_terminal::format::{Column, Row};
+use orc_terminal::out;
+use orc_terminal::views::describe::ago;
 
 use crate::backup::restore::Restore;
 use crate::backup::selection::{Selection, SelectionFlags};

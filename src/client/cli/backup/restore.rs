@@ -5,15 +5,15 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Error, Name, Result, fs, os};
-use orc_client::input;
+use orc_commands::input;
 use orc_compose::model::protection::BACKUP;
+use orc_deploy::backup::namespace::NamespaceRestore;
+use orc_deploy::backup::{restore, session};
+use orc_deploy::connection::Connection as _;
+use orc_deploy::target::location::Location;
 use orc_host::backup::{self, Backup, ItemKind, Origin, Scope};
 use orc_host::swarm::InitSpec;
-use orc_project::backup::namespace::NamespaceRestore;
-use orc_project::backup::{restore, session};
-use orc_project::connection::Connection as _;
-use orc_project::target::location::Location;
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::backup::selection::Selection;
 use crate::session::Session;
@@ -71,7 +71,7 @@ impl Restore {
                     .as_ref()
                     .filter(|project| !project.files.is_empty());
                 if let Some(own) = own {
-                    orc_project::protection::settings::keep_current(definition, own)?;
+                    orc_deploy::protection::settings::keep_current(definition, own)?;
                 }
                 // On a new host, the repository's disk may be mounted elsewhere.
                 if let (None, backup::Location::Directory(_), Some(configured)) = (

@@ -6,11 +6,11 @@ use clap::Args;
 use orc_base::{Error, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::protection::BackupSettings;
+use orc_deploy::connection::Connection as _;
+use orc_deploy::deploy::options::environment;
+use orc_deploy::protection::settings;
 use orc_host::backup::{Backup, Keep, Location, Policy, Repository, Scope};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
-use orc_project::connection::Connection as _;
-use orc_project::deploy::options::environment;
-use orc_project::protection::settings;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -129,7 +129,7 @@ impl Selection {
         {
             Some(Location::Directory(path)) => {
                 Location::Directory(os::daemon_path(orc_compose::load::files::join(
-                    &orc_client::input::current_dir()?,
+                    &orc_commands::input::current_dir()?,
                     &os::to_slash(path),
                 )))
             }

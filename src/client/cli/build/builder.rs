@@ -2,10 +2,10 @@
 
 use clap::Subcommand;
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome};
-use orc_docker::version::{BUILDX, equivalent};
+use orc_commands::exit::{OK, Outcome};
+use orc_docker_api::version::{BUILDX, equivalent};
 use orc_registry::oci::platform::Platform;
-use orc_ui::out;
+use orc_terminal::out;
 use serde_json::json;
 
 use crate::build::options;

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::image::trust::TrustFlag;
-use orc_ui::progress::Mode;
+use orc_terminal::progress::Mode;
 
 /// Build an image from a Dockerfile
 #[derive(Debug, Default, Clone, Args)]

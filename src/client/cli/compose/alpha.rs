@@ -4,9 +4,9 @@
 
 use clap::{Args, FromArgMatches, Subcommand};
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::graph;
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::compose::generate::Generate;
 use crate::compose::lifecycle::Scale;

@@ -1,20 +1,20 @@
 //! `compose bridge`: converts a project to other formats.
 //!
-//! Kubernetes manifests are generated natively by `orc_project::kubernetes`. Other formats use Docker Compose
+//! Kubernetes manifests are generated natively by `orc_deploy::kubernetes`. Other formats use Docker Compose
 //! transformation images (`transform.rs`).
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
 use orc_compose::stack::contents::read_sources;
-use orc_project::kubernetes::transform;
-use orc_project::kubernetes::{bundle, directory};
-use orc_ui::format::{Column, Format, Row};
-use orc_ui::views::describe;
-use orc_ui::{escape, out};
+use orc_deploy::kubernetes::transform;
+use orc_deploy::kubernetes::{bundle, directory};
+use orc_terminal::format::{Column, Format, Row};
+use orc_terminal::views::describe;
+use orc_terminal::{escape, out};
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Context, Result, units};
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
 use orc_compose::image_build::Overrides;
 use orc_compose::plan::{Action, Build as BuildOptions, Goal};
-use orc_project::images::bake;
-use orc_spec::flags::build as parse;
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_deploy::images::bake;
+use orc_notation::flags::build as parse;
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -100,7 +100,7 @@ impl Build {
             overrides: self.overrides()?,
         });
         let context = flags.open_host_target(session, &project).await?;
-        let context = orc_project::target::select::for_build(context).await;
+        let context = orc_deploy::target::select::for_build(context).await;
         let plan = context.apply(&goal, "build").await?;
         if !self.push || flags.dry_run {
             return Ok(OK);
@@ -120,7 +120,7 @@ impl Build {
                 ));
                 continue;
             }
-            orc_client::image::push(&*context.host, image, flags.progress).await?;
+            orc_commands::image::push(&*context.host, image, flags.progress).await?;
         }
         Ok(OK)
     }

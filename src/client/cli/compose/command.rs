@@ -1,7 +1,7 @@
 //! The subcommands of `orc compose` and their dispatch.
 
 use clap::{Args, Subcommand};
-use orc_client::exit::{Outcome, or_interrupted};
+use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::compose::{
     alpha, bridge, build, config, copy, down, exec, forward, graph, history, lifecycle, lint, list,

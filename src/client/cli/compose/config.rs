@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Result};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
 use orc_compose::output::config::{self, Selection};
@@ -12,9 +12,9 @@ use orc_compose::output::explain::explain;
 use orc_compose::output::pins;
 use orc_compose::output::render::{self, render};
 use orc_compose::output::variables::{self, variables};
-use orc_project::images::pin::resolve_digests;
-use orc_ui::out;
-use orc_ui::table::Table;
+use orc_deploy::images::pin::resolve_digests;
+use orc_terminal::out;
+use orc_terminal::table::Table;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::Error;
-use orc_client::archive;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::archive;
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::containers;
 use orc_host::container::Container;
-use orc_project::containers;
-use orc_spec::flags::copy::{self, Location};
-use orc_ui::out;
+use orc_notation::flags::copy::{self, Location};
+use orc_terminal::out;
 
 use crate::container::commit::CommitFlags;
 use crate::container::cp::CopyFlags;

@@ -1,10 +1,10 @@
 //! `compose down`: stops and removes a project.
 
 use clap::{Args, ValueEnum};
-use orc_client::exit::Outcome;
+use orc_commands::exit::Outcome;
 use orc_compose::plan::{Down as DownOptions, RemoveImages};
-use orc_project::target::commands;
-use orc_spec::flags::time;
+use orc_deploy::target::commands;
+use orc_notation::flags::time;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

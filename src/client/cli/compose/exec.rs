@@ -2,14 +2,14 @@
 
 use clap::Args;
 use orc_base::Error;
-use orc_client::attach::{self, AttachOptions};
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
-use orc_client::settings;
+use orc_commands::attach::{self, AttachOptions};
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
+use orc_commands::settings;
+use orc_deploy::containers;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
-use orc_project::containers;
-use orc_ui::terminal;
+use orc_terminal::terminal;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use clap::Args;
-use orc_client::exit::Outcome;
-use orc_project::containers;
-use orc_project::routes::forward;
+use orc_commands::exit::Outcome;
+use orc_deploy::containers;
+use orc_deploy::routes::forward;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

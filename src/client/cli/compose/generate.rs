@@ -2,10 +2,10 @@
 
 use clap::{Args, ValueEnum};
 use orc_base::Result;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::generate::generate;
 use orc_compose::output::render::document;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::session::Session;
 

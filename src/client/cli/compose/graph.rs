@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use orc_base::Context;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::graph::{self, GraphFormat};
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::project::ProjectFlags;
 

@@ -1,11 +1,11 @@
 //! `compose history`: lists the deployed revisions of a project, or shows one.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::state::history::{History as RevisionHistory, Revision};
-use orc_project::deploy::revisions;
-use orc_ui::format::{Format, Row};
-use orc_ui::{escape, out, views};
+use orc_deploy::deploy::revisions;
+use orc_terminal::format::{Format, Row};
+use orc_terminal::{escape, out, views};
 
 use crate::format_flags::FormatFlags;
 use crate::project::ProjectFlags;

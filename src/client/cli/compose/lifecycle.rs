@@ -1,11 +1,11 @@
 //! Commands that each execute a single plan: `start`, `stop`, `restart`, `kill`, `rm` and `scale`.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::plan::{self, Goal};
-use orc_project::target::commands;
-use orc_spec::flags::time;
-use orc_ui::{escape, out, prompt};
+use orc_deploy::target::commands;
+use orc_notation::flags::time;
+use orc_terminal::{escape, out, prompt};
 
 use crate::compose::up::{parse_scales, wait_timeout};
 use crate::project::ProjectFlags;

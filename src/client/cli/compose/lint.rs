@@ -1,10 +1,10 @@
 //! `compose lint`: reports problems in the Compose files, each with its location and a fix.
 
 use clap::{Args, ValueEnum};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::lint;
 use orc_compose::load::LoadOptions;
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::project::ProjectFlags;
 

@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use orc_base::Result;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::state::labels;
+use orc_deploy::containers;
+use orc_deploy::containers::names;
+use orc_deploy::stack::services;
+use orc_deploy::target::select;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::swarm::{Service, Task, TaskState};
-use orc_project::containers;
-use orc_project::containers::names;
-use orc_project::stack::services;
-use orc_project::target::select;
-use orc_spec::flags::filter;
-use orc_ui::format::{Format, Row};
-use orc_ui::out;
-use orc_ui::views::{self, describe};
+use orc_notation::flags::filter;
+use orc_terminal::format::{Format, Row};
+use orc_terminal::out;
+use orc_terminal::views::{self, describe};
 
 use crate::format_flags::{FormatFlags, Listing};
 use crate::project::ProjectFlags;
@@ -168,7 +168,7 @@ impl Ls {
         if self.quiet {
             projects
                 .keys()
-                .for_each(|name| out::line(&orc_ui::escape::line(name)));
+                .for_each(|name| out::line(&orc_terminal::escape::line(name)));
             return Ok(OK);
         }
         let rows: Vec<Row> = projects

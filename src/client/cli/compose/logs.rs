@@ -2,10 +2,10 @@
 
 use clap::Args;
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
-use orc_project::containers;
-use orc_ui::color::Ansi;
-use orc_ui::prefix::Prefixes;
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::containers;
+use orc_terminal::color::Ansi;
+use orc_terminal::prefix::Prefixes;
 
 use crate::container::log_flags::LogFlags;
 use crate::project::ProjectFlags;

@@ -1,8 +1,8 @@
 //! `compose pause` and `compose unpause`.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
-use orc_project::containers::pause::set_paused;
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::containers::pause::set_paused;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

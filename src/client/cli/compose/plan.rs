@@ -3,10 +3,10 @@
 //! For scripts, the exit code shows whether changes are pending, and `--format json` prints a single object.
 
 use clap::{Args, ValueEnum};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Up};
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 use serde_json::json;
 
 use crate::compose::up::ConvergeFlags;

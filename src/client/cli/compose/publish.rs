@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::publish::publication;
-use orc_project::images::pin::resolve_digests;
-use orc_project::images::publish;
-use orc_project::images::transfer::{images_to_push, push};
-use orc_ui::{escape, out, prompt, terminal};
+use orc_deploy::images::pin::resolve_digests;
+use orc_deploy::images::publish;
+use orc_deploy::images::transfer::{images_to_push, push};
+use orc_terminal::{escape, out, prompt, terminal};
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

@@ -2,12 +2,12 @@
 
 use clap::Args;
 use orc_base::Result;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Goal};
-use orc_project::images::transfer::{pull_all, report_skipped};
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_deploy::images::transfer::{pull_all, report_skipped};
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::compose::up::Pull as PullFlag;
 use crate::project::ProjectFlags;

@@ -1,10 +1,10 @@
 //! `compose push`: pushes the images of services that have both `build` and `image`.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
-use orc_project::images::transfer::{images_to_push, push};
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::images::transfer::{images_to_push, push};
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_compose::plan::Up;
-use orc_project::deploy::rollback::roll_back;
-use orc_spec::flags::time;
-use orc_ui::out;
+use orc_deploy::deploy::rollback::roll_back;
+use orc_notation::flags::time;
+use orc_terminal::out;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use orc_base::{Error, Result, words};
-use orc_client::exit::Outcome;
-use orc_client::input;
+use orc_commands::exit::Outcome;
+use orc_commands::input;
 use orc_compose::model::Project;
 use orc_compose::one_off::{RunOptions, environment};
+use orc_deploy::target::commands;
 use orc_host::container::Mount;
-use orc_project::target::commands;
-use orc_spec::flags::{mount, port};
-use orc_ui::terminal;
+use orc_notation::flags::{mount, port};
+use orc_terminal::terminal;
 
 use crate::compose::up::{Pull, build_policy};
 use crate::project::ProjectFlags;
@@ -159,7 +159,7 @@ impl Run {
             return Err(Error::invalid("a service is required").into());
         };
         if self.quiet || self.quiet_build {
-            flags.progress = orc_ui::progress::Mode::Quiet;
+            flags.progress = orc_terminal::progress::Mode::Quiet;
         }
         let services = std::slice::from_ref(service);
         let project = flags.load_with_consent(session, services, false).await?;

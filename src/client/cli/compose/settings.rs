@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use orc_base::{Error, Result};
 use orc_compose::load::{self, LoadOptions};
 
-use orc_ui::status::is_truthy;
+use orc_terminal::status::is_truthy;
 
 /// The variables that are also read from the process environment here. The consumers of the others read the
 /// environment themselves.
@@ -97,7 +97,7 @@ impl From<&[(&str, &str)]> for Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orc_ui::color::Ansi;
+    use orc_terminal::color::Ansi;
 
     #[test]
     fn parses_enums_integers_and_booleans() {

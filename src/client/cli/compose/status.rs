@@ -3,16 +3,16 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome, exit_code};
+use orc_commands::exit::{OK, Outcome, exit_code};
 use orc_compose::plan::{Down, Goal};
 use orc_compose::state::labels;
+use orc_deploy::containers;
+use orc_deploy::containers::wait;
 use orc_host::container::ContainerFilter;
 use orc_host::event::{EventFilter, Subject};
 use orc_host::network::Port;
-use orc_project::containers;
-use orc_project::containers::wait;
-use orc_spec::flags::time;
-use orc_ui::{escape, out, prefix, views};
+use orc_notation::flags::time;
+use orc_terminal::{escape, out, prefix, views};
 use serde_json::json;
 
 use crate::container::stats::{self, StatsFlags};
@@ -242,7 +242,8 @@ impl Version {
     pub(crate) fn run(&self, as_docker: bool) -> Outcome {
         let mut version = env!("CARGO_PKG_VERSION").to_owned();
         if as_docker {
-            version = orc_docker::version::equivalent(orc_docker::version::COMPOSE, &version);
+            version =
+                orc_docker_api::version::equivalent(orc_docker_api::version::COMPOSE, &version);
         }
         out::line(&match (self.short, self.format.as_str()) {
             (true, _) => version,

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
-use orc_client::exit::Outcome;
+use orc_commands::exit::Outcome;
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
-use orc_project::attach::follow::ServiceSelection;
-use orc_project::attach::foreground;
-use orc_project::target::{AttachOptions, commands};
-use orc_project::watch::backend::{RebuildOptions, always_build_watched};
-use orc_project::watch::runner::Watch;
-use orc_spec::flags::{service, time};
-use orc_ui::color::Ansi;
-use orc_ui::progress::Mode;
+use orc_deploy::attach::follow::ServiceSelection;
+use orc_deploy::attach::foreground;
+use orc_deploy::target::{AttachOptions, commands};
+use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
+use orc_deploy::watch::runner::Watch;
+use orc_notation::flags::{service, time};
+use orc_terminal::color::Ansi;
+use orc_terminal::progress::Mode;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

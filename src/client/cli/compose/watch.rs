@@ -4,12 +4,12 @@
 //! leaves the containers running.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::plan::Up;
-use orc_project::target::commands;
-use orc_project::watch::backend::{RebuildOptions, always_build_watched};
-use orc_project::watch::runner::{Watch as WatchRunner, print_status, watch_rules};
-use orc_ui::{escape, out};
+use orc_deploy::target::commands;
+use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
+use orc_deploy::watch::runner::{Watch as WatchRunner, print_status, watch_rules};
+use orc_terminal::{escape, out};
 
 use crate::project::ProjectFlags;
 use crate::session::Session;

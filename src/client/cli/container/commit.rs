@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use orc_client::archive;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::archive;
+use orc_commands::exit::{OK, Outcome};
 use orc_host::Host;
 use orc_host::container::archive::{ChangeKind, CommitSpec};
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::session::Session;
 

@@ -1,10 +1,10 @@
 //! `cp`: copies files between this host and a container.
 
 use clap::Args;
-use orc_client::cluster::task_container;
-use orc_client::copy::CopyOptions;
-use orc_client::exit::{OK, Outcome};
-use orc_spec::flags::copy;
+use orc_commands::cluster::task_container;
+use orc_commands::copy::CopyOptions;
+use orc_commands::exit::{OK, Outcome};
+use orc_notation::flags::copy;
 
 use crate::session::Session;
 

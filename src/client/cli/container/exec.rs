@@ -2,13 +2,13 @@
 
 use clap::Args;
 use orc_base::{Error, Kind};
-use orc_client::cluster::task_container;
-use orc_client::exit::Outcome;
-use orc_client::settings;
-use orc_client::{attach, input};
+use orc_commands::cluster::task_container;
+use orc_commands::exit::Outcome;
+use orc_commands::settings;
+use orc_commands::{attach, input};
+use orc_deploy::containers::{self, Target};
 use orc_host::exec::ExecSpec;
-use orc_project::containers::{self, Target};
-use orc_ui::terminal;
+use orc_terminal::terminal;
 
 use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;

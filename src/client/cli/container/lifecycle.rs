@@ -2,10 +2,10 @@
 
 use clap::Args;
 use orc_base::Kind;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::container::stop::StopOptions;
 use orc_host::container::{RemoveOptions, WaitFor};
-use orc_spec::flags::time;
+use orc_notation::flags::time;
 
 use crate::batch::{for_each, for_each_found};
 use crate::container::targets::Targets;

@@ -4,8 +4,8 @@ use clap::Args;
 use orc_base::{Error, Result};
 use orc_host::container::Resources;
 use orc_host::container::block_io::BlockIo;
-use orc_spec::flags::limits;
-use orc_ui::out;
+use orc_notation::flags::limits;
+use orc_terminal::out;
 
 /// Resource limits that can be set at creation and updated later.
 #[derive(Debug, Default, Clone, Args)]

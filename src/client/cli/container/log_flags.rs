@@ -4,7 +4,7 @@ use clap::Args;
 use orc_base::{Result, Time};
 use orc_host::stream::LogOptions;
 use orc_host::telemetry::LogQuery;
-use orc_spec::flags::time;
+use orc_notation::flags::time;
 
 /// Flags that select log lines.
 #[derive(Debug, Clone, Default, Args)]

@@ -4,13 +4,13 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::{Error, Kind, Time};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::containers::{self, Target};
 use orc_host::Host;
 use orc_host::container::origin::Selector;
 use orc_host::telemetry::Telemetry as _;
-use orc_project::containers::{self, Target};
-use orc_ui::out;
-use orc_ui::prefix::{self, Prefixes};
+use orc_terminal::out;
+use orc_terminal::prefix::{self, Prefixes};
 
 use crate::compose::logs as project_logs;
 use crate::container::log_flags::LogFlags;
@@ -65,7 +65,7 @@ impl Logs {
         let mut not_found = None;
         if !self.all && query.selector.namespace.is_empty() {
             if session.endpoint.client.kubeconfig().is_some() && query.pattern.is_empty() {
-                let tasks = orc_project::target::select::all_containers(session, None).await?;
+                let tasks = orc_deploy::target::select::all_containers(session, None).await?;
                 if let Some(task) = tasks.iter().find(|task| {
                     task.name == name || name.len() >= 12 && task.id.starts_with(&name)
                 }) {
@@ -79,8 +79,10 @@ impl Logs {
                 Ok(Target::Container(container)) if query.pattern.is_empty() => {
                     let mut details = String::new();
                     if self.details {
-                        details =
-                            orc_spec::log_options::details(&container, &host.info().await?.name)?;
+                        details = orc_notation::log_options::details(
+                            &container,
+                            &host.info().await?.name,
+                        )?;
                     }
                     return show(&*host, &container.id, &self.logs, &details, session.now()).await;
                 }
@@ -109,7 +111,7 @@ impl Logs {
             (!name.is_empty()).then(error)
         });
         let events = session.client().await?.search_logs(&query, false).await?;
-        orc_client::log_search::print(events, prefixes, not_found).await?;
+        orc_commands::log_search::print(events, prefixes, not_found).await?;
         Ok(OK)
     }
 }

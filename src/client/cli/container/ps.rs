@@ -2,12 +2,12 @@
 
 use clap::Args;
 use orc_base::{Result, units};
-use orc_client::container;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::container;
+use orc_commands::exit::{OK, Outcome};
 use orc_host::container::ContainerFilter;
-use orc_spec::flags::filter;
-use orc_ui::out;
-use orc_ui::views::describe;
+use orc_notation::flags::filter;
+use orc_terminal::out;
+use orc_terminal::views::describe;
 use serde_json::Value;
 
 use crate::format_flags::{FormatFlags, Listing};
@@ -74,7 +74,7 @@ impl Ps {
         let lists_projects =
             session.endpoint.client.kubeconfig().is_some() || session.member.is_some();
         let containers = if lists_projects && server_filters.is_empty() {
-            let mut tasks = orc_project::target::select::all_containers(session, None).await?;
+            let mut tasks = orc_deploy::target::select::all_containers(session, None).await?;
             tasks.retain(|task| selection.matches(task));
             tasks.sort_by_key(|task| std::cmp::Reverse(task.created));
             tasks.truncate(selection.limit.unwrap_or(usize::MAX));

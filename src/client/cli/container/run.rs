@@ -2,14 +2,14 @@
 
 use clap::{ArgAction, Args};
 use orc_base::{Error, Result};
-use orc_client::cidfile::CidFile;
-use orc_client::exit::{DAEMON_ERROR, OK, OrExit, Outcome};
-use orc_client::settings;
-use orc_client::stdio::{self, StdioOptions};
-use orc_client::{attach, container, input, ufw};
+use orc_commands::cidfile::CidFile;
+use orc_commands::exit::{DAEMON_ERROR, OK, OrExit, Outcome};
+use orc_commands::settings;
+use orc_commands::stdio::{self, StdioOptions};
+use orc_commands::{attach, container, input, ufw};
 use orc_host::container::ContainerSpec;
-use orc_spec::flags::verbatim::RunFlags;
-use orc_ui::out;
+use orc_notation::flags::verbatim::RunFlags;
+use orc_terminal::out;
 
 use crate::container::flags::CreateFlags;
 use crate::container::spec;

@@ -10,8 +10,8 @@ use orc_host::container::isolation::{NET_RATE_LABEL, PROC_LIMITS_LABEL, SYSTEMD_
 use orc_host::container::system_mounts::SystemMounts;
 use orc_host::container::{ContainerSpec, LogConfig, NetworkMode, Resources, RestartPolicy};
 use orc_host::network::EndpointSpec;
-use orc_spec::flags::env::{self, Environment};
-use orc_spec::flags::{gpus, limits, mount, network, port, time};
+use orc_notation::flags::env::{self, Environment};
+use orc_notation::flags::{gpus, limits, mount, network, port, time};
 
 use crate::container::flags::CreateFlags;
 
@@ -193,7 +193,7 @@ fn add_storage(spec: &mut ContainerSpec, flags: &CreateFlags, directory: &Path) 
     for text in &flags.volume {
         spec.security_modules
             .relabel
-            .extend(orc_spec::mount::relabel(text));
+            .extend(orc_notation::mount::relabel(text));
         match mount::volume(text, directory)? {
             mount::Volume::Anonymous(target) => drop(spec.anonymous_volumes.insert(target)),
             mount::Volume::Mount(mount) => spec.mounts.push(mount.with_volume_driver(driver)),
@@ -226,7 +226,7 @@ fn add_devices(spec: &mut ContainerSpec, flags: &CreateFlags) -> Result<()> {
     }
     let mut names = Vec::new();
     for text in &flags.device {
-        if orc_spec::cdi::is_qualified_name(text) {
+        if orc_notation::cdi::is_qualified_name(text) {
             names.push(text.clone());
         } else {
             spec.devices.push(limits::device(text)?);

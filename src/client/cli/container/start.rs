@@ -2,10 +2,10 @@
 
 use clap::{ArgAction, Args};
 use orc_base::Error;
-use orc_client::attach::{self, AttachOptions};
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_client::settings;
-use orc_client::stdio::StdioOptions;
+use orc_commands::attach::{self, AttachOptions};
+use orc_commands::exit::{Failure, OK, Outcome};
+use orc_commands::settings;
+use orc_commands::stdio::StdioOptions;
 use orc_host::stream::Begin;
 
 use crate::container::targets::Targets;

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
-use orc_client::stats::{Selection, sample};
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::stats::{Selection, sample};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::container::stats::Stats as ContainerStats;
-use orc_ui::format::{Format, Row};
-use orc_ui::{out, terminal, views};
+use orc_terminal::format::{Format, Row};
+use orc_terminal::{out, terminal, views};
 
 use crate::format_flags::Listing;
 use crate::session::Session;

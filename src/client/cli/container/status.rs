@@ -3,11 +3,11 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Error;
-use orc_client::exit::{OK, OrExit, Outcome};
+use orc_commands::exit::{OK, OrExit, Outcome};
 use orc_host::network::Port;
-use orc_spec::flags::{filter, time};
-use orc_ui::views::{self, describe};
-use orc_ui::{escape, out};
+use orc_notation::flags::{filter, time};
+use orc_terminal::views::{self, describe};
+use orc_terminal::{escape, out};
 use serde_json::json;
 
 use crate::inspect;

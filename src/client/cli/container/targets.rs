@@ -4,9 +4,9 @@ use std::cell::LazyCell;
 
 use clap::Args;
 use orc_base::{Kind, Result};
-use orc_client::exit::Outcome;
+use orc_commands::exit::Outcome;
+use orc_deploy::containers::{self, Target};
 use orc_host::Host;
-use orc_project::containers::{self, Target};
 
 use crate::batch::for_each_found;
 use crate::project::{ProjectFlags, ServiceFlags};

@@ -2,10 +2,10 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_client::exit::Outcome;
+use orc_commands::exit::Outcome;
 use orc_host::container::update::ContainerUpdate;
-use orc_spec::flags::limits;
-use orc_ui::out;
+use orc_notation::flags::limits;
+use orc_terminal::out;
 
 use crate::container::limit_flags::LimitFlags;
 use crate::container::targets::Targets;

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 use clap::{Arg, ArgMatches, Command};
 use orc_base::dirs::{DATA_ROOT, Dirs};
 use orc_base::{Error, Kind, Result};
-use orc_client::exit::Outcome;
-use orc_docker::Client;
+use orc_commands::exit::Outcome;
+use orc_docker_api::Client;
 
 #[cfg(target_os = "linux")]
 use self::linux as system;
@@ -109,7 +109,7 @@ impl LocalDaemon for ExternalDaemon {
             .lines()
             .chain(REMOTE_STEPS.lines())
         {
-            orc_ui::out::note(line);
+            orc_terminal::out::note(line);
         }
         Err(Error::unavailable(system::no_daemon(&endpoint.socket()?)))
     }

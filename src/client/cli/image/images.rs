@@ -2,15 +2,15 @@
 
 use clap::Args;
 use orc_base::{Error, Kind, Result, Time};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::container::ContainerFilter;
 use orc_host::image::{Image, Removal};
-use orc_spec::flags::filter::{self, ListFilter};
-use orc_spec::flags::time;
-use orc_spec::glob;
-use orc_ui::format::{Format, Row};
-use orc_ui::out;
-use orc_ui::views::{self, describe};
+use orc_notation::flags::filter::{self, ListFilter};
+use orc_notation::flags::time;
+use orc_notation::glob;
+use orc_terminal::format::{Format, Row};
+use orc_terminal::out;
+use orc_terminal::views::{self, describe};
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};

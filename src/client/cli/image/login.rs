@@ -4,11 +4,11 @@ use std::io::{BufRead, Read, Write};
 
 use clap::Args;
 use orc_base::{Context, Error, Result};
-use orc_client::exit::{OK, Outcome};
-use orc_client::login;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::login;
 use orc_host::image::Credentials;
 use orc_registry::credentials::config_file;
-use orc_ui::{out, terminal};
+use orc_terminal::{out, terminal};
 
 use crate::session::Session;
 

@@ -15,6 +15,6 @@ pub(crate) struct PlatformFlag {
 
 impl PlatformFlag {
     pub(crate) async fn check(&self, host: &dyn Host, images: &[String]) -> Result<()> {
-        orc_client::image::check_platform(host, images, &self.platform).await
+        orc_commands::image::check_platform(host, images, &self.platform).await
     }
 }

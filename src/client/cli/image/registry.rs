@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use futures_util::StreamExt;
 use orc_base::{Context, Error, Result, fs};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::image::registry::{ServeEvent, ServeSpec, ServeTls};
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::session::Session;
 

@@ -1,10 +1,10 @@
 //! `--with-registry-auth`: whether the user's registry credentials are sent to the nodes with a service.
 
 use clap::Args;
-use orc_client::settings;
+use orc_commands::settings;
+use orc_deploy::stack::credentials;
 use orc_host::Host;
 use orc_host::image::Credentials;
-use orc_project::stack::credentials;
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct RegistryAuth {

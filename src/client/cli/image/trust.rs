@@ -3,7 +3,7 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::client_flags::variable;
 

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use orc_client::exit::{Outcome, or_interrupted};
+use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::kube::flags::ClusterFlags;
 use crate::kube::{config, kubectl};

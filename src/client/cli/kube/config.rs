@@ -10,10 +10,10 @@ use orc_apply::connect::no_cluster_error;
 use orc_apply::grant::Grant;
 use orc_apply::{kubeconfig, kubeconfig_file};
 use orc_base::{Error, units};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
-use orc_ui::out;
-use orc_ui::views::info::lost_address_warning;
+use orc_terminal::out;
+use orc_terminal::views::info::lost_address_warning;
 
 use crate::kube::flags::ClusterFlags;
 use crate::session::Session;
@@ -80,9 +80,11 @@ impl Config {
                     Error::invalid("`--expires` without `--for` works only on a manager").into(),
                 );
             }
-            (None, None) if source.is_local && orc_ui::terminal::stderr_is_terminal() => out::note(
-                "This administrator's certificate lasts a year and cannot be revoked: shorten it with `--expires`, or use `--for USER`",
-            ),
+            (None, None) if source.is_local && orc_terminal::terminal::stderr_is_terminal() => {
+                out::note(
+                    "This administrator's certificate lasts a year and cannot be revoked: shorten it with `--expires`, or use `--for USER`",
+                )
+            }
             _ => {}
         }
         if let Some(context) = &flags.context {

@@ -14,7 +14,7 @@ use orc_apply::connect::{
 use orc_apply::kubeconfig;
 use orc_base::Result;
 use orc_host::swarm::LocalState;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::session::Session;
 

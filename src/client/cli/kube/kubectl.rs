@@ -11,7 +11,7 @@ use std::process::Command;
 
 use orc_apply::connect::no_cluster_error;
 use orc_base::Error;
-use orc_client::exit::{COMMAND_NOT_FOUND, OrExit, Outcome, exit_code};
+use orc_commands::exit::{COMMAND_NOT_FOUND, OrExit, Outcome, exit_code};
 
 #[cfg(target_os = "linux")]
 use self::linux::{Kubeconfig, replace_process};

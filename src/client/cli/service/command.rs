@@ -2,14 +2,14 @@
 
 use clap::{Args, Subcommand};
 use orc_base::Result;
-use orc_client::cluster;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::cluster;
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::stack::converge;
 use orc_host::swarm::Services;
-use orc_project::stack::converge;
-use orc_spec::flags::filter;
-use orc_ui::out;
-use orc_ui::views::describe::short_id;
-use orc_ui::views::{pretty, service};
+use orc_notation::flags::filter;
+use orc_terminal::out;
+use orc_terminal::views::describe::short_id;
+use orc_terminal::views::{pretty, service};
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};
@@ -152,7 +152,7 @@ impl Scale {
         let scales = self
             .scales
             .iter()
-            .map(|text| orc_spec::flags::service::scale(text));
+            .map(|text| orc_notation::flags::service::scale(text));
         let scales: Vec<(&str, u64)> = scales.collect::<Result<_>>()?;
         let services = session.membership().await?.services().await?;
         for (name, number) in &scales {

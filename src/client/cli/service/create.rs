@@ -2,13 +2,13 @@
 
 use clap::{Args, ValueEnum};
 use orc_base::{Context, Error, Result, words};
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
+use orc_deploy::stack::{converge, platforms};
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
-use orc_project::stack::{converge, platforms};
-use orc_spec::flags::env::Environment;
-use orc_ui::out;
+use orc_notation::flags::env::Environment;
+use orc_terminal::out;
 
 use crate::service::flags::ServiceFlags;
 use crate::service::lists::{ListFlags, RemovalFlags, rename_for_update};
@@ -90,7 +90,7 @@ impl Create {
             converge::wait(&*services, &created.id, self.wait.quiet).await?;
         }
         if !spec.ports.is_empty() {
-            orc_client::ufw::warn(&*host, None).await;
+            orc_commands::ufw::warn(&*host, None).await;
         }
         Ok(OK)
     }

@@ -7,8 +7,8 @@ use orc_base::{Error, Result};
 use orc_host::container::NetworkMode;
 use orc_host::network::{Network, Port};
 use orc_host::swarm::{ServicePort, ServiceSpec, SourceKind};
-use orc_spec::flags::env::{self, Environment};
-use orc_spec::flags::{limits, mount, network, port, service};
+use orc_notation::flags::env::{self, Environment};
+use orc_notation::flags::{limits, mount, network, port, service};
 
 use crate::service::lists::{ListFlags, RemovalFlags};
 

@@ -3,12 +3,12 @@
 use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Kind;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::swarm::{LogTarget, ServiceMode, Task, TaskLogLine};
-use orc_ui::out;
-use orc_ui::prefix::timestamp;
-use orc_ui::views::describe::short_id;
-use orc_ui::views::service::Names;
+use orc_terminal::out;
+use orc_terminal::prefix::timestamp;
+use orc_terminal::views::describe::short_id;
+use orc_terminal::views::service::Names;
 
 use crate::container::log_flags::LogFlags;
 use crate::session::Session;

@@ -8,7 +8,7 @@ use orc_host::image::Healthcheck;
 use orc_host::swarm::{
     FailureAction, Resolution, ServiceMode, ServiceSpec, TaskSpec, UpdatePolicy,
 };
-use orc_spec::flags::{env, limits};
+use orc_notation::flags::{env, limits};
 
 use crate::service::flags::{
     self, EndpointMode, Order, PolicyFlags, RestartCondition, ServiceFlags,

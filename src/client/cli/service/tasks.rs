@@ -2,11 +2,11 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::swarm::{Membership, Node, Service, Task};
-use orc_spec::flags::filter;
-use orc_ui::out;
-use orc_ui::views::service::{self, Names};
+use orc_notation::flags::filter;
+use orc_terminal::out;
+use orc_terminal::views::service::{self, Names};
 
 use crate::format_flags::{FormatFlags, Listing};
 use crate::session::Session;

@@ -1,7 +1,7 @@
 //! The subcommands of `orc stack`.
 
 use clap::Subcommand;
-use orc_client::exit::{Outcome, or_interrupted};
+use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::session::Session;
 use crate::stacks::{deploy, list, remove, status};

@@ -3,14 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::output::render::{Format, render};
 use orc_compose::stack::model::Semantics;
-use orc_project::stack::deployment::{DeployRequest, deploy_stack};
-use orc_project::stack::images;
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_deploy::stack::deployment::{DeployRequest, deploy_stack};
+use orc_deploy::stack::images;
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::image::registry_auth::RegistryAuth;
 use crate::project::ProjectFlags;
@@ -86,7 +86,7 @@ impl Deploy {
             flags.progress = Mode::Quiet;
         }
         let mut project = flags.load_with_consent(session, &[], false).await?;
-        orc_project::protection::settings::warn_ignored(&project);
+        orc_deploy::protection::settings::warn_ignored(&project);
         // Docker never builds for a stack, so stack files are often deployed without the sources.
         for service in project
             .services

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use orc_base::Result;
+use orc_deploy::stack::volumes;
 use orc_host::swarm::{Membership, ServiceSpec};
-use orc_project::stack::volumes;
 
 /// The policy for a service that cannot run on the node that holds its volume data.
 #[derive(Debug, Clone, Copy, Default, Args)]

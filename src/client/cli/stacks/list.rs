@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::stack::deploy::stack_of;
-use orc_ui::format::{Column, Format, Row};
+use orc_terminal::format::{Column, Format, Row};
 
 use crate::session::Session;
 

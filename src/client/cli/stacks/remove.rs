@@ -1,11 +1,11 @@
 //! `orc stack rm`: removes all resources of a stack except its volumes.
 
 use clap::Args;
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_project::stack::removal::remove_stack;
-use orc_ui::color::Ansi;
-use orc_ui::error;
-use orc_ui::progress::{Mode, Progress};
+use orc_commands::exit::{Failure, OK, Outcome};
+use orc_deploy::stack::removal::remove_stack;
+use orc_terminal::color::Ansi;
+use orc_terminal::error;
+use orc_terminal::progress::{Mode, Progress};
 
 use crate::session::Session;
 

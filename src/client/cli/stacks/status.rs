@@ -2,10 +2,10 @@
 
 use clap::Args;
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
+use orc_deploy::stack::services;
 use orc_host::swarm::Task;
-use orc_project::stack::services;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::service::command::List;
 use crate::service::tasks::TaskFlags;

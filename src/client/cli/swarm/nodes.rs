@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use orc_base::Result;
-use orc_client::cluster::{SELF, find_nodes, local_node, stranded_volume_warnings};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::cluster::{SELF, find_nodes, local_node, stranded_volume_warnings};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::swarm::{Availability, Node, NodeSpec};
-use orc_spec::flags::{env, filter};
-use orc_ui::format::Format;
-use orc_ui::{out, views};
+use orc_notation::flags::{env, filter};
+use orc_terminal::format::Format;
+use orc_terminal::{out, views};
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};
@@ -110,7 +110,7 @@ impl List {
         format.print(views::node::COLUMNS, &rows)?;
         for node in nodes.iter().filter(|_| format == Format::Table) {
             for (_, message) in views::node::problems(node) {
-                out::warning(&orc_ui::escape::line(&format!(
+                out::warning(&orc_terminal::escape::line(&format!(
                     "node {}: {message}",
                     node.name
                 )));

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use orc_base::{Error, Result, units};
-use orc_client::cluster::local_node;
-use orc_client::exit::{OK, Outcome, or_interrupted};
-use orc_client::provision::{self, Binaries, NewNode};
+use orc_commands::cluster::local_node;
+use orc_commands::exit::{OK, Outcome, or_interrupted};
+use orc_commands::provision::{self, Binaries, NewNode};
 use orc_host::swarm::find;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::session::Session;
 use crate::swarm::Role;

@@ -9,11 +9,11 @@ use clap::Args;
 use futures_util::{Stream, StreamExt as _};
 use orc_base::fs::{Durability, write_atomic};
 use orc_base::{Context as _, Kind, Result, id, os};
-use orc_client::archive;
-use orc_client::exit::{OK, Outcome};
-use orc_client::input::read_file;
+use orc_commands::archive;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input::read_file;
 use orc_host::swarm::{InitSpec, Membership, QuorumReport};
-use orc_ui::{out, prompt};
+use orc_terminal::{out, prompt};
 
 use crate::session::Session;
 use crate::swarm::parse_advertise_addr;

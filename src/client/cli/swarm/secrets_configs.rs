@@ -2,12 +2,12 @@
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
 use orc_host::container::Content;
 use orc_host::swarm::{SourceKind, SourceSpec, find};
-use orc_spec::flags::{env, filter};
-use orc_ui::{out, views};
+use orc_notation::flags::{env, filter};
+use orc_terminal::{out, views};
 
 use crate::batch::for_each;
 use crate::format_flags::{FormatFlags, Listing};

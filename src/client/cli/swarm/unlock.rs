@@ -4,11 +4,11 @@ use std::io::IsTerminal;
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome};
-use orc_client::input;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::input;
 use orc_host::swarm::{LocalState, Membership, Rotate};
-use orc_spec::flags::env;
-use orc_ui::{out, terminal};
+use orc_notation::flags::env;
+use orc_terminal::{out, terminal};
 
 use crate::session::Session;
 

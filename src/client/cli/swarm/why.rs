@@ -2,10 +2,10 @@
 
 use clap::Args;
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_compose::load::load;
-use orc_project::containers::diagnosis::{Report, explain};
-use orc_ui::{escape, out};
+use orc_deploy::containers::diagnosis::{Report, explain};
+use orc_terminal::{escape, out};
 
 use crate::kube::flags::ClusterFlags;
 use crate::project::ProjectFlags;
@@ -74,7 +74,7 @@ impl Why {
         };
         let cluster = self.cluster.connect(session).await?.ok_or_else(missing)?;
         let namespace = self.namespace.as_ref().unwrap_or(&cluster.namespace);
-        orc_cluster::why::explain_placement(
+        orc_controllers::why::explain_placement(
             &*cluster.objects,
             name,
             namespace,

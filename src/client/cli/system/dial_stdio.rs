@@ -1,8 +1,8 @@
 //! `orc system dial-stdio`: the remote end of an `ssh://` connection, which runs on the daemon's host.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
-use orc_docker::tunnel;
+use orc_commands::exit::{OK, Outcome};
+use orc_docker_api::tunnel;
 
 use crate::session::Session;
 

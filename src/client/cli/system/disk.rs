@@ -1,12 +1,12 @@
 //! `system df` and `system check`: disk usage and storage integrity.
 
 use clap::Args;
-use orc_client::exit::{Failure, OK, Outcome};
+use orc_commands::exit::{Failure, OK, Outcome};
 use orc_host::container::ContainerFilter;
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, UsageQuery};
-use orc_ui::format::Format;
-use orc_ui::views::{self, disk_usage};
-use orc_ui::{escape, out};
+use orc_terminal::format::Format;
+use orc_terminal::views::{self, disk_usage};
+use orc_terminal::{escape, out};
 
 use crate::session::Session;
 

@@ -3,13 +3,13 @@
 
 use clap::Args;
 use orc_base::{Error, Kind, Result};
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_client::ufw;
-use orc_docker::health::Health as _;
+use orc_commands::exit::{Failure, OK, Outcome};
+use orc_commands::ufw;
+use orc_docker_api::health::Health as _;
 use orc_host::swarm::LocalState;
 use orc_host::system::doctor::{Check, Status};
-use orc_ui::views::info::lost_address_warning;
-use orc_ui::{escape, out};
+use orc_terminal::views::info::lost_address_warning;
+use orc_terminal::{escape, out};
 
 use crate::session::Session;
 

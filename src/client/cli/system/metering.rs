@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Time};
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_host::telemetry::Telemetry as _;
-use orc_spec::flags::time;
-use orc_ui::format::{Format, Row};
-use orc_ui::out;
+use orc_notation::flags::time;
+use orc_terminal::format::{Format, Row};
+use orc_terminal::out;
 
 use crate::format_flags::FormatFlags;
 use crate::session::Session;

@@ -5,12 +5,12 @@
 
 use clap::Args;
 use orc_base::{Error, Result, units};
-use orc_client::exit::{OK, Outcome};
-use orc_client::{prune, settings};
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::{prune, settings};
 use orc_host::storage::CachePrune;
 use orc_host::storage::unused::{PruneKind, PruneRequest};
-use orc_spec::flags::filter;
-use orc_ui::{out, prompt};
+use orc_notation::flags::filter;
+use orc_terminal::{out, prompt};
 
 use crate::session::Session;
 

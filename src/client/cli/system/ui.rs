@@ -1,10 +1,10 @@
 //! `orc ui`: serves the web dashboard until interrupted.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome, or_interrupted};
-use orc_client::remote::address::Address;
+use orc_commands::exit::{OK, Outcome, or_interrupted};
+use orc_commands::remote::address::Address;
 use orc_dashboard::{Dashboard, Options};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::session::Session;
 

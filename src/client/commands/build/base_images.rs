@@ -6,8 +6,8 @@ use orc_dockerfile::plan::options::PlanOptions;
 use orc_dockerfile::plan::planner;
 use orc_dockerfile::syntax::ast::Dockerfile;
 use orc_host::image::build::{BuildSpec, ContextSource, DockerfileSource};
+use orc_notation::flags::build as parse;
 use orc_registry::oci::platform::Platform;
-use orc_spec::flags::build as parse;
 
 const MAX_DOCKERFILE_BYTES: u64 = 1 << 20;
 

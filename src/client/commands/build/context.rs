@@ -9,8 +9,8 @@ use futures_util::{StreamExt, stream};
 use orc_base::{Context, Error, Kind, Result, fs, os};
 use orc_host::image::build::{ContextSource, DockerfileSource};
 use orc_host::stream::{Bytes, Stream};
-use orc_spec::flags::mount::absolute;
-use orc_spec::git::is_remote_context;
+use orc_notation::flags::mount::absolute;
+use orc_notation::git::is_remote_context;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::archive;

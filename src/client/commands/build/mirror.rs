@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use orc_archive::local::NamedPath;
 use orc_base::{Time, os};
-use orc_docker::storage::{MAX_MIRROR_ENTRIES, MirrorUpdate};
+use orc_docker_api::storage::{MAX_MIRROR_ENTRIES, MirrorUpdate};
 
 /// Timestamps are coarse, so a file that changed this recently could change again and keep them.
 const RACY_WINDOW: Duration = Duration::from_secs(2);

@@ -7,8 +7,8 @@ use orc_base::{Context, Result};
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, IMAGE_VIEW_LABEL, NetworkMode};
 use orc_host::stream::{Bytes, Stream};
-use orc_spec::flags::build::{Destination, Output};
-use orc_ui::progress::Mode;
+use orc_notation::flags::build::{Destination, Output};
+use orc_terminal::progress::Mode;
 
 use crate::archive::save;
 use crate::image;

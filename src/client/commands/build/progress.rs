@@ -4,8 +4,8 @@ use futures_util::StreamExt;
 use orc_base::Result;
 use orc_host::Host;
 use orc_host::image::build::{BuildEvent, BuildRequest};
-use orc_ui::build::BuildDisplay;
-use orc_ui::progress::{Mode, TICK_INTERVAL};
+use orc_terminal::build::BuildDisplay;
+use orc_terminal::progress::{Mode, TICK_INTERVAL};
 
 pub struct BuildSummary {
     /// The image ID; `None` for a check.

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Context, Error, Result, fs, os};
 use orc_host::image::build::{MAX_SECRET_BYTES, Secret, SshAgent};
-use orc_spec::flags::build::{self as parse, SecretSource};
-use orc_spec::flags::mount::absolute;
+use orc_notation::flags::build::{self as parse, SecretSource};
+use orc_notation::flags::mount::absolute;
 
 /// Reads the value of one `--secret`.
 pub fn read_secret(text: &str, directory: &Path) -> Result<Secret> {

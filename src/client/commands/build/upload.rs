@@ -13,8 +13,8 @@ use orc_archive::local::{self, NamedPath};
 use orc_archive::pipe::blocking;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Context, Error, Kind, Name, Result, fs, os, text};
-use orc_docker::Client;
-use orc_docker::storage::{StagingDirectory, Storage};
+use orc_docker_api::Client;
+use orc_docker_api::storage::{StagingDirectory, Storage};
 use orc_dockerfile::MAX_DOCKERFILE_BYTES;
 use orc_dockerfile::syntax::ignore::{self, Ignore};
 use orc_host::image::build::{
@@ -114,7 +114,7 @@ impl Transfer {
 
     /// Updates the daemon's mirror of a context, and returns its path.
     async fn mirror(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
-        let key = orc_spec::digest::Digest::of(
+        let key = orc_notation::digest::Digest::of(
             format!("{path:?} {:?}", Vec::from_iter(ignore.patterns())).as_bytes(),
         );
         let root = path.to_owned();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Error, Result};
 use orc_host::swarm::{JoinTokenSpec, Membership, Node};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::provision::binary::Binaries;
 use crate::provision::target_host::{HostFacts, TargetHost, labels, wait_until_ready};

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use orc_base::{Context, Error, Result};
+use orc_notation::digest::Digest;
 use orc_registry::download::download;
-use orc_spec::digest::Digest;
 
 const CHECKSUMS: &str = "SHA256SUMS";
 const MAX_CHECKSUMS_BYTES: u64 = 1 << 20;

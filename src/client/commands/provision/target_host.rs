@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::{Membership, Node, NodeState};
-use orc_ui::escape;
+use orc_terminal::escape;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

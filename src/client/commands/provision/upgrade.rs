@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::{Membership, Node, NodeState};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::provision::binary::Binaries;
 use crate::provision::target_host::{HostFacts, SSH_LABELS, TargetHost, wait_until_ready};

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use orc_base::fs::{self, Durability};
 use orc_base::{Context as _, Error, Kind, Result};
+use orc_notation::digest::Digest;
 use orc_registry::credentials::config_file::{self, ClientConfig};
-use orc_spec::digest::Digest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -248,7 +248,7 @@ fn check_name(name: &str) -> Result<()> {
 
 #[test]
 fn reads_a_stored_group() {
-    let stored = include_str!("../../../tests/fixtures/optional-members/context-group.json");
+    let stored = include_str!("../../../../tests/fixtures/optional-members/context-group.json");
     let group: Context = serde_json::from_str(stored).unwrap();
     assert_eq!(group.members(), ["eu", "us"]);
 }

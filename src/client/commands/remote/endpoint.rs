@@ -1,7 +1,7 @@
 //! Connects to a daemon by its address.
 
 use orc_base::Result;
-use orc_docker::Client;
+use orc_docker_api::Client;
 
 use crate::remote::address::Address;
 use crate::remote::ssh::Ssh;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orc_base::{Context, Error, Result, os};
-use orc_docker::client::Dial;
-use orc_docker::tunnel::{Tunnel, relay};
+use orc_docker_api::client::Dial;
+use orc_docker_api::tunnel::{Tunnel, relay};
 use orc_host::container::sandbox::Connection;
-use orc_ui::out;
+use orc_terminal::out;
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orc_base::{Context, Error, Kind, Result};
-use orc_docker::client::Dial;
+use orc_docker_api::client::Dial;
 use orc_host::container::sandbox::Connection;
+use orc_terminal::out;
 use orc_tls::{Identity, Trust};
-use orc_ui::out;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

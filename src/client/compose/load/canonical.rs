@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Kind, Result, spelling, units, words};
-use orc_spec::git::is_remote_context;
+use orc_notation::git::is_remote_context;
 
 use crate::load::context::LoadContext;
 use crate::load::extensions;

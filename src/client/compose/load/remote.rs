@@ -9,8 +9,8 @@ use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
 use orc_base::{Error, Result};
-pub use orc_spec::git::Repository;
-use orc_spec::git::{is_git_context, redact};
+pub use orc_notation::git::Repository;
+use orc_notation::git::{is_git_context, redact};
 
 /// Longer addresses are rejected.
 const MAX_ADDRESS_BYTES: usize = 2_048;

@@ -9,7 +9,7 @@
 use std::path::Path;
 
 use orc_base::Result;
-use orc_spec::git::is_remote_context;
+use orc_notation::git::is_remote_context;
 
 use crate::load::diagnostics::Diagnostics;
 use crate::load::files::{self, Files, resolve_symlinks};

@@ -316,7 +316,7 @@ fn check_devices(report: &mut Report, node: &Node, field_path: &FieldPath<'_>) {
     let items = node.get("devices").and_then(Node::list).unwrap_or_default();
     for (index, item) in items.iter().enumerate() {
         let source = item.get("source").and_then(Node::text).unwrap_or_default();
-        if !source.starts_with('/') && !orc_spec::cdi::is_qualified_name(source) {
+        if !source.starts_with('/') && !orc_notation::cdi::is_qualified_name(source) {
             report.unsupported(
                 item,
                 &field_path.index(index),

@@ -133,13 +133,13 @@ fn check_service(
     diagnostics: &mut Diagnostics,
 ) -> Result<()> {
     check_string(node, "restart", field_path, diagnostics, |text| {
-        orc_spec::restart::parse(text).map(drop)
+        orc_notation::restart::parse(text).map(drop)
     })?;
     check_string(node, "container_name", field_path, diagnostics, |name| {
         name.parse::<Name>().map(drop)
     })?;
     check_items(node, "expose", field_path, diagnostics, |text| {
-        orc_spec::port::parse_exposed(text).map(drop)
+        orc_notation::port::parse_exposed(text).map(drop)
     })?;
     check_items(node, "tmpfs", field_path, diagnostics, |text| {
         notation::tmpfs(text).map(drop)

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_host::image::build::{BuildSpec, ContextSource, DockerfileSource, Secret, SshAgent};
-use orc_spec::git::is_remote_context;
+use orc_notation::git::is_remote_context;
 
 use crate::image_build::{ImageBuild, Overrides};
 use crate::load::files::join;

@@ -2,7 +2,7 @@
 
 use orc_host::container::Device;
 use orc_host::container::device_request::DeviceRequest;
-use orc_spec::cdi::is_qualified_name;
+use orc_notation::cdi::is_qualified_name;
 
 use crate::model::service::{self as model, Service};
 

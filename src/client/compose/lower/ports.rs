@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orc_base::Result;
 use orc_host::network::{Port, PortBinding, Protocol};
-use orc_spec::port;
+use orc_notation::port;
 
 use crate::model::service::Service;
 

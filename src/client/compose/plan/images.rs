@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
-use orc_spec::reference;
+use orc_notation::reference;
 
 use crate::image_build::Overrides;
 use crate::model::Project;

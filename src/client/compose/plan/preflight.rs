@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use orc_base::{Error, Result};
-use orc_spec::port::host_ports;
+use orc_notation::port::host_ports;
 
 use crate::model::service::Service;
 use crate::model::{Finding, Project, Severity, Subject};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use orc_base::{Error, Result};
 use orc_host::image::Image;
 use orc_host::swarm::{FailureAction, allowed_failures};
-use orc_spec::port::host_ports;
+use orc_notation::port::host_ports;
 
 use crate::model::Project;
 use crate::model::service::{Healthcheck, Service};

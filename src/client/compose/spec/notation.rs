@@ -90,7 +90,7 @@ pub(crate) fn tmpfs(line: &str) -> Result<Mount> {
             "`{target}` is not an absolute path"
         )));
     }
-    orc_spec::mount::tmpfs(target, options)
+    orc_notation::mount::tmpfs(target, options)
 }
 
 pub(crate) fn ipv4(text: &str) -> Result<Ipv4Addr> {

@@ -7,7 +7,7 @@ pub(crate) mod mounts;
 pub(crate) mod ports;
 
 use orc_base::Result;
-use orc_spec::git::is_remote_context;
+use orc_notation::git::is_remote_context;
 
 use crate::spec::{PathResolver, is_extension};
 use crate::yaml::node::{FieldPath, Map, Node, Value};

@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn revision_records_relative_binds() {
-        let stored = include_str!("../../../tests/fixtures/optional-members/revision.json");
+        let stored = include_str!("../../../../tests/fixtures/optional-members/revision.json");
         let mut revision: Revision = serde_json::from_str(stored).unwrap();
         for expected in ["/srv/shared", "/srv/shop/absolute"] {
             let project = revision.project("shop", &BTreeMap::new(), &Observed::default());

@@ -12,7 +12,7 @@ use orc_host::ingress::RoutedService;
 use orc_host::network::Network;
 use orc_host::swarm::slot_volumes::ANONYMOUS;
 use orc_host::volume::Volume;
-use orc_spec::reference;
+use orc_notation::reference;
 
 use crate::model::Project;
 use crate::model::service::{Condition, Dependency, Service};

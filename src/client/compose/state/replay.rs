@@ -147,7 +147,8 @@ mod tests {
     use super::*;
 
     fn replay(text: &str) -> Result<Project> {
-        let stored = include_str!("../../../tests/fixtures/optional-members/revision-author.json");
+        let stored =
+            include_str!("../../../../tests/fixtures/optional-members/revision-author.json");
         let revision = Revision {
             text: text.to_owned(),
             ..serde_json::from_str(stored).unwrap()

@@ -205,7 +205,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
 )]
 fn reference_page_is_up_to_date() {
     let generated = page();
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/compose.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/compose.md");
     if std::env::var_os("BLESS").is_some() {
         std::fs::write(&file, &generated).expect("write the page");
     }

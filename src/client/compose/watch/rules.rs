@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_host::exec::ExecSpec;
-use orc_spec::git::is_remote_context;
+use orc_notation::git::is_remote_context;
 
 use crate::load::files::join;
 use crate::model::Project;

@@ -15,8 +15,8 @@ use orc_host::Host;
 use orc_host::container::{Container, State};
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::{LogLine, LogOptions, Stream};
-use orc_ui::out;
-use orc_ui::prefix::Prefixes;
+use orc_terminal::out;
+use orc_terminal::prefix::Prefixes;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

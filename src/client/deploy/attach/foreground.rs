@@ -9,17 +9,17 @@ use std::time::Duration;
 
 use orc_base::os::{Signal, SignalKind, signal};
 use orc_base::{Result, Time};
-use orc_client::ufw;
+use orc_commands::ufw;
 use orc_compose::converge::NoopObserver;
 use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up};
 use orc_compose::state::labels;
 use orc_compose::state::observe::Observed;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
-use orc_ui::color::Ansi;
-use orc_ui::prefix::Prefixes;
-use orc_ui::progress::{Mode, Progress};
-use orc_ui::{escape, out};
+use orc_terminal::color::Ansi;
+use orc_terminal::prefix::Prefixes;
+use orc_terminal::progress::{Mode, Progress};
+use orc_terminal::{escape, out};
 
 use crate::attach::follow::{Exited, LogFollower, ServiceSelection};
 use crate::attach::hook_output::HookOutput;

@@ -5,8 +5,8 @@ use std::sync::{Mutex, PoisonError};
 use orc_base::clock::{Clock, SystemClock};
 use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_compose::plan::Plan;
-use orc_ui::out;
-use orc_ui::prefix::Prefixes;
+use orc_terminal::out;
+use orc_terminal::prefix::Prefixes;
 
 use crate::containers::names;
 

@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use orc_base::{Kind, Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::stream::{LogLine, LogOptions, Stream};
-use orc_ui::out;
-use orc_ui::prefix::Prefixes;
+use orc_terminal::out;
+use orc_terminal::prefix::Prefixes;
 
 use crate::attach::follow::{LogFollower, ServiceSelection};
 use crate::containers;

@@ -4,8 +4,8 @@
 //! GUI shortcuts, `v` and `o`, print the equivalent command.
 
 use orc_base::Result;
-use orc_ui::terminal::{self, CbreakMode};
-use orc_ui::{footer, out};
+use orc_terminal::terminal::{self, CbreakMode};
+use orc_terminal::{footer, out};
 use tokio::io::{AsyncReadExt, Stdin};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use orc_compose::load::files::join;
 use orc_compose::output::render;
 use orc_host::backup::{ProjectDefinition, ProjectFile};
 use orc_host::stream::{Bytes, Stream};
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::protection::definition::PRIVATE_DIR;
 

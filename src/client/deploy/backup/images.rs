@@ -7,7 +7,7 @@ use orc_base::{Context, Result};
 use orc_compose::model::Project;
 use orc_host::Host;
 use orc_host::backup::ItemKind;
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::backup::session::Session;
 use crate::connection::Connection;

@@ -15,7 +15,7 @@ use orc_kube::{
     DeleteOptions, ListOptions, Object, Objects, Patch, Propagation, Reason, Scope, Target,
     WriteOptions,
 };
-use orc_ui::out;
+use orc_terminal::out;
 use serde_json::{Value, json};
 
 use crate::backup::clone::{members_mut, remove};
@@ -398,7 +398,7 @@ fn title(object: &Value) -> String {
     format!(
         "{}/{}",
         text(object, "/kind").to_lowercase(),
-        orc_ui::escape::line(text(object, "/metadata/name"))
+        orc_terminal::escape::line(text(object, "/metadata/name"))
     )
 }
 

@@ -23,7 +23,7 @@ use orc_host::swarm::Node;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
-use orc_ui::{escape, out};
+use orc_terminal::{escape, out};
 
 use crate::backup::directory::ProjectDirectory;
 use crate::backup::images;

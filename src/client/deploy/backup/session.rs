@@ -9,7 +9,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::backup::{Backups, Event, Manifest, Origin};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::{Availability, Node, NodeState};
-use orc_ui::{escape, out, terminal};
+use orc_terminal::{escape, out, terminal};
 
 /// Without a terminal, progress is a line this often.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use orc_base::Result;
 use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_host::image as host;
 use orc_host::stream::Stream;
-use orc_ui::progress::{Progress, TICK_INTERVAL};
+use orc_terminal::progress::{Progress, TICK_INTERVAL};
 
 /// One operation.
 pub struct Task<'a> {

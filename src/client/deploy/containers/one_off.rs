@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use orc_client::exit::{Failure, OK, Outcome};
-use orc_client::stdio::StdioOptions;
-use orc_client::{attach, container};
+use orc_commands::exit::{Failure, OK, Outcome};
+use orc_commands::stdio::StdioOptions;
+use orc_commands::{attach, container};
 use orc_compose::converge::NoopObserver;
 use orc_compose::one_off::{RunOptions, one_off};
 use orc_compose::plan::PullPolicy;
 use orc_compose::state::labels;
 use orc_host::event::EventFilter;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 

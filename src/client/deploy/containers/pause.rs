@@ -2,8 +2,8 @@
 
 use orc_base::Result;
 use orc_host::container::{ContainerFilter, State};
-use orc_ui::out;
-use orc_ui::progress::Progress;
+use orc_terminal::out;
+use orc_terminal::progress::Progress;
 
 use crate::containers;
 use crate::containers::actions::{self, Task};

@@ -4,7 +4,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use orc_base::{Error, Result};
 use orc_host::container::{Container, ContainerFilter, State, WaitFor};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::containers;
 use crate::containers::names;

@@ -8,7 +8,7 @@ use orc_host::Host;
 use orc_host::container::Container;
 use orc_host::container::stop::StopOptions;
 use orc_host::ingress::{CanaryState, replacement};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::containers::names;
 

@@ -5,8 +5,8 @@
 
 use orc_base::os;
 use orc_compose::plan::Plan;
-use orc_ui::progress::Mode;
-use orc_ui::{escape, out, terminal};
+use orc_terminal::progress::Mode;
+use orc_terminal::{escape, out, terminal};
 
 /// The prefix of docker compose's progress lines in a dry run.
 const PREFIX: &str = " DRY-RUN MODE - ";

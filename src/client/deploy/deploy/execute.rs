@@ -21,10 +21,10 @@ use orc_host::event::{Event, EventFilter};
 use orc_host::stream::{LogOptions, Stream};
 use orc_host::swarm::Services;
 use orc_host::volume::Volume;
-use orc_ui::prefix::Prefixes;
-use orc_ui::progress::{Progress, TICK_INTERVAL};
-use orc_ui::prompt;
-use orc_ui::{out, terminal};
+use orc_terminal::prefix::Prefixes;
+use orc_terminal::progress::{Progress, TICK_INTERVAL};
+use orc_terminal::prompt;
+use orc_terminal::{out, terminal};
 
 use crate::connection::Connection;
 use crate::deploy::dry_run;

@@ -3,7 +3,7 @@
 use futures_util::TryStreamExt;
 use orc_base::{Error, Kind, Result};
 use orc_host::stream::Stream;
-use orc_ui::out;
+use orc_terminal::out;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

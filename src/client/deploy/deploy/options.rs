@@ -1,7 +1,7 @@
 //! How plans are executed and displayed.
 
-use orc_ui::color::Ansi;
-use orc_ui::progress::Mode;
+use orc_terminal::color::Ansi;
+use orc_terminal::progress::Mode;
 
 /// The settings that all operations on a project share.
 #[derive(Debug, Clone, Copy)]

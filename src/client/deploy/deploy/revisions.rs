@@ -6,7 +6,7 @@
 use orc_base::{Context, Kind, Result};
 use orc_compose::state::history::{History, Revision};
 use orc_compose::state::observe::Observed;
-use orc_ui::out;
+use orc_terminal::out;
 use serde_json::Value;
 
 use crate::deploy::execute::ProjectContext;

@@ -7,7 +7,7 @@ use orc_compose::state::history::Revision;
 use orc_compose::state::observe::Observed;
 use orc_compose::state::replay;
 use orc_host::ingress::replacement;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;

@@ -1,7 +1,7 @@
 //! `up`: converges, records a revision, and rolls back failed updates.
 
 use orc_base::Result;
-use orc_client::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
+use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_compose::plan::{Goal, Recreate, Up};
 use orc_compose::state::observe::Observed;
 

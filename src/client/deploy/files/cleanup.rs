@@ -9,7 +9,7 @@ use orc_compose::state::labels;
 use orc_host::swarm::Service;
 use orc_host::swarm::volumes::{VolumeState, local_volume};
 use orc_host::volume::project_files::{FILE_VOLUME, required_images};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::revisions;

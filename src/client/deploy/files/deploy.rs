@@ -9,7 +9,7 @@ use orc_compose::plan::Up;
 use orc_compose::watch::rule::Rule;
 use orc_host::swarm::LocalState;
 use orc_host::volume::project_files::AttachRequest;
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::files::cleanup::move_to_local_node;

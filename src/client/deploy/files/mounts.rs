@@ -8,7 +8,7 @@ use orc_compose::model::Project;
 use orc_compose::model::service::{ImageOptions, Service, ServiceVolume, VolumeOptions};
 use orc_compose::state::labels;
 use orc_host::volume::project_files::CONTENT_DIR;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 /// The source that is mounted in place of a path.
 #[derive(Debug, Clone)]

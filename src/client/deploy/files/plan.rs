@@ -15,7 +15,7 @@ use orc_host::swarm::volumes::{PER_NODE, local_volume};
 use orc_host::volume::project_files::{
     PathKind, SEED_LABEL, is_cluster_image, is_project_volume, mounted_image,
 };
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::connection::Connection;
 use crate::files::mounts::{self, MountSource, Replacement, Replacements};

@@ -13,7 +13,7 @@ use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::swarm::{LocalState, Membership};
 use orc_host::volume::project_files::{AttachRequest, CONTENT_DIR, copy_tag};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::connection::Connection;
 

@@ -109,7 +109,7 @@ pub(crate) async fn remove_entries(
 mod tests {
     #[test]
     fn decodes_stored_format() {
-        let record = include_str!("../../../tests/fixtures/handover-1/shop.json");
+        let record = include_str!("../../../../tests/fixtures/handover-1/shop.json");
         let replicas = super::decode(record.lines().next().unwrap().parse().unwrap()).unwrap();
         assert_eq!(replicas["shop_db"][0].number, 1);
         assert_eq!(replicas["shop_db"][0].volumes["/data"].len(), 64);

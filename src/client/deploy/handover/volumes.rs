@@ -8,7 +8,7 @@ use orc_compose::stack::volumes::{VolumeContext, assign, cluster_replicas, host_
 use orc_compose::state::replicas::{Replicas, merge};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{STACK, ServiceMode, ServiceSpec};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::files::transfer::move_volume;

@@ -7,7 +7,7 @@ use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::output::pins::{self, ImageLocation};
 use orc_host::Host;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 /// Returns each image of a project with its digest, in docker compose's format:
 /// `docker.io/library/busybox:1@sha256:…`. Each distinct image is looked up once.

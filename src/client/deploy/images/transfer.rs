@@ -8,7 +8,7 @@ use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_compose::model::Project;
 use orc_compose::plan::{Action, Plan};
 use orc_host::Host;
-use orc_ui::progress::Progress;
+use orc_terminal::progress::Progress;
 
 use crate::containers::actions::{self, Task};
 use crate::deploy::execute::ProjectContext;

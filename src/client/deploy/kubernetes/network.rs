@@ -35,7 +35,7 @@ impl Ports {
         for text in &service.expose {
             // orc's own network has no SCTP, so its parser knows only TCP and UDP.
             let sctp = text.strip_suffix("/sctp");
-            for port in orc_spec::port::parse_exposed(sctp.unwrap_or(text))? {
+            for port in orc_notation::port::parse_exposed(sctp.unwrap_or(text))? {
                 let protocol = sctp.map_or(port.protocol.to_string(), |_| "sctp".into());
                 ports.container.insert((port.number, protocol), None);
             }

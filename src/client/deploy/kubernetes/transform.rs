@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use orc_base::{Context, Error, Result, os};
-use orc_client::copy::CopyOptions;
-use orc_client::exit::{OK, Outcome};
-use orc_client::stdio::StdioOptions;
-use orc_client::{attach, container};
+use orc_commands::copy::CopyOptions;
+use orc_commands::exit::{OK, Outcome};
+use orc_commands::stdio::StdioOptions;
+use orc_commands::{attach, container};
 use orc_compose::model::Project;
 use orc_compose::output::render::{Format, document, render};
 use orc_compose::plan::PullPolicy;
@@ -21,8 +21,8 @@ use orc_compose::stack::contents::Contents;
 use orc_host::Host;
 use orc_host::container::{ContainerSpec, Content, Mount, Submounts};
 use orc_host::image::Image;
-use orc_spec::flags::copy::Location;
-use orc_ui::out;
+use orc_notation::flags::copy::Location;
+use orc_terminal::out;
 use serde_json::{Value, json};
 
 use crate::connection::Connection;

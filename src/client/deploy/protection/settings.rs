@@ -10,7 +10,7 @@ use orc_compose::output::render::{self, Format};
 use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
 use orc_host::swarm::standby::StandbyRequest;
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
-use orc_ui::out;
+use orc_terminal::out;
 use serde_json::Value;
 
 use crate::deploy::execute::ProjectContext;

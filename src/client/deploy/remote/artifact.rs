@@ -14,8 +14,8 @@ use orc_base::{Context, Error, Result, os};
 use orc_compose::load::remote::Fetched;
 use orc_host::Host;
 use orc_host::image::registry::Artifact;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::remote::cache::Cache;
 

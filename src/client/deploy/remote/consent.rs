@@ -8,9 +8,9 @@
 use orc_base::fs::{Durability, write_atomic};
 use orc_base::{Error, Result};
 use orc_compose::model::{Project, RemoteInfo};
-use orc_spec::digest::Digest;
-use orc_ui::prompt;
-use orc_ui::{escape, out, terminal};
+use orc_notation::digest::Digest;
+use orc_terminal::prompt;
+use orc_terminal::{escape, out, terminal};
 
 use crate::remote::endpoint::Endpoint;
 

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_docker::Client;
+use orc_docker_api::Client;
 
 use crate::remote::cache::Cache;
 

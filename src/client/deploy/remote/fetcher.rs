@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use orc_base::os::{SignalKind, signal};
 use orc_base::{Context, Error, Result};
 use orc_compose::load::remote::{Address, Fetched, RemoteFetcher};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::remote::endpoint::Endpoint;
 use crate::remote::{artifact, git};

@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result, server};
-use orc_docker::Client;
-use orc_docker::forward::{Destination, Ports, PublishedPort, splice};
-use orc_ui::{escape, out};
+use orc_docker_api::Client;
+use orc_docker_api::forward::{Destination, Ports, PublishedPort, splice};
+use orc_terminal::{escape, out};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 

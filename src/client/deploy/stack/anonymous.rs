@@ -14,7 +14,7 @@ use orc_compose::state::replicas::{Replica, Replicas};
 use orc_host::Host;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::{Service, ServiceMode, ServiceSpec, TaskState, slot_volumes};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::stack::volumes::prepare;

@@ -7,9 +7,9 @@ use orc_base::{Error, Result};
 use orc_compose::converge::{Observer, OperationEvent, Phase};
 use orc_compose::stack::wait::{self, Until};
 use orc_host::swarm::{Service, Services, Task, TaskState, UpdateState};
-use orc_ui::color::Ansi;
-use orc_ui::out;
-use orc_ui::progress::{Mode, Progress, TICK_INTERVAL};
+use orc_terminal::color::Ansi;
+use orc_terminal::out;
+use orc_terminal::progress::{Mode, Progress, TICK_INTERVAL};
 use tokio::time::Instant;
 
 /// How long the tasks must keep running, unless the service sets its own monitor period.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_host::Host;
 use orc_host::image::Credentials;
-use orc_ui::out;
+use orc_terminal::out;
 
 /// The time allowed for the anonymous lookup that shows an image to be public.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);

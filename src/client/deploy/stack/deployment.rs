@@ -13,8 +13,8 @@ use orc_compose::stack::pins;
 use orc_compose::stack::wait::{Until, wait_for_services};
 use orc_host::swarm::volumes::PrepareRequest;
 use orc_host::swarm::{LocalState, Service, ServiceSpec};
-use orc_ui::out;
-use orc_ui::progress::Progress;
+use orc_terminal::out;
+use orc_terminal::progress::Progress;
 
 use crate::connection::Connection;
 use crate::deploy::execute::{ProjectContext, with_ticks};
@@ -87,7 +87,7 @@ pub async fn deploy_stack(
     let deployed = deployed?;
     routes::check_updates(&*services, &deployed, &running).await?;
     routes::wait(&*context.host, &deployed).await?;
-    orc_client::ufw::warn(&*context.host, None).await;
+    orc_commands::ufw::warn(&*context.host, None).await;
     Ok(())
 }
 

@@ -13,8 +13,8 @@ use orc_compose::model::service::Service;
 use orc_host::Host;
 use orc_host::image::Image;
 use orc_host::swarm::{STACK_IMAGE, Service as SwarmService};
-use orc_spec::reference::Reference;
-use orc_ui::out;
+use orc_notation::reference::Reference;
+use orc_terminal::out;
 
 /// The number of image ID digits in a build's unique tag.
 const TAG_ID_DIGITS: usize = 12;

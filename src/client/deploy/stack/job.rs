@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use orc_base::{Error, Result};
-use orc_client::attach::{self, AttachOptions};
-use orc_client::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
+use orc_commands::attach::{self, AttachOptions};
+use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{Recreate, Up};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::release::plan_job;
 use orc_host::stream::Begin;
 use orc_host::swarm::{Services, Task, TaskState};
-use orc_ui::out;
+use orc_terminal::out;
 use tokio::time::Instant;
 
 use crate::containers::one_off::slug;

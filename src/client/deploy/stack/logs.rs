@@ -9,8 +9,8 @@ use orc_compose::state::deployed::Deployed;
 use orc_compose::state::task_containers;
 use orc_host::stream::LogOptions;
 use orc_host::swarm::LogTarget;
-use orc_ui::out;
-use orc_ui::prefix::Prefixes;
+use orc_terminal::out;
+use orc_terminal::prefix::Prefixes;
 
 use crate::containers;
 use crate::containers::names;

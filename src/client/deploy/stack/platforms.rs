@@ -17,10 +17,10 @@ use orc_host::image::Image;
 use orc_host::image::platform::{self, runs_on};
 use orc_host::swarm::{Availability, Node, Service as SwarmService, TaskSpec};
 use orc_host::volume::project_files::is_cluster_image;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 use orc_swarm::lower::placement::node_matches;
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;

@@ -8,7 +8,7 @@ use orc_base::Result;
 use orc_compose::state::deployed::Deployed;
 use orc_host::swarm::{Membership, NodeState, ServiceSpec, TaskState};
 use orc_host::volume::project_files::required_images;
-use orc_ui::out;
+use orc_terminal::out;
 
 const MAX_CONCURRENT_REQUESTS: usize = 64;
 /// The release then starts anyway, and the transfers continue.

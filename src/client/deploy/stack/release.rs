@@ -19,8 +19,8 @@ use orc_host::swarm::{LocalState, ServiceSpec};
 use orc_host::volume::project_files::copy_tag;
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Objects, Scope};
-use orc_spec::reference;
-use orc_ui::out;
+use orc_notation::reference;
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::files;
@@ -392,7 +392,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> 
             &Vec::from_iter(specs().map(|item| item.spec.clone())),
         )
         .await?;
-        orc_client::ufw::warn(&*context.host, None).await;
+        orc_commands::ufw::warn(&*context.host, None).await;
     }
     Ok(())
 }

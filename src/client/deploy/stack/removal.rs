@@ -8,7 +8,7 @@ use orc_compose::stack::deploy::{self, remove, stack_of};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, Service, Services};
-use orc_ui::progress::Progress;
+use orc_terminal::progress::Progress;
 use tokio::time::Instant;
 
 use crate::deploy::execute::ProjectContext;

@@ -8,7 +8,7 @@ use orc_host::ingress::settings::ROUTE;
 use orc_host::ingress::{CertificateState, RouteStatus};
 use orc_host::swarm::{Service, ServiceSpec, Services, UpdateState};
 use orc_swarm::names::NamespacedName;
-use orc_ui::out;
+use orc_terminal::out;
 use tokio::time::Instant;
 
 use crate::routes::belongs_to;

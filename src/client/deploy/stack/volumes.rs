@@ -13,7 +13,7 @@ use orc_compose::state::replicas::Replicas;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::volumes::{ClusterVolume, PrepareRequest, VolumeState, local_volume};
 use orc_host::swarm::{Membership, ServiceSpec};
-use orc_ui::out;
+use orc_terminal::out;
 
 use crate::files::transfer::move_volume;
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_client::exit::Outcome;
+use orc_commands::exit::Outcome;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::Up;
 use orc_compose::state::observe::Observed;

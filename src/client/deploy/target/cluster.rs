@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use orc_base::{Error, Result};
-use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_compose::converge::cluster::Cluster;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{self, Goal, Plan, Up};
@@ -17,8 +17,8 @@ use orc_host::stream::{LogOptions, Stream};
 use orc_host::swarm::claims::CLAIM_DRIVER;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::{LOCAL, Volume};
-use orc_ui::out;
-use orc_ui::prefix::Prefixes;
+use orc_terminal::out;
+use orc_terminal::prefix::Prefixes;
 
 use crate::attach::foreground;
 use crate::containers::names;

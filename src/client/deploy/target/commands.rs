@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use orc_base::Error;
-use orc_client::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{Down, Goal, Up};

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_client::exit::{Failure, INTERRUPTED, Outcome, exit_code};
-use orc_client::ufw;
+use orc_commands::exit::{Failure, INTERRUPTED, Outcome, exit_code};
+use orc_commands::ufw;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{self, Goal, Plan, Up};
 use orc_compose::state::labels;
@@ -14,7 +14,7 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::event::{Event, EventFilter};
 use orc_host::stream::{LogOptions, Stream};
 use orc_host::volume::Volume;
-use orc_ui::prefix::Prefixes;
+use orc_terminal::prefix::Prefixes;
 
 use crate::attach::foreground::{Exit, Foreground};
 use crate::attach::logs;

@@ -6,8 +6,8 @@ use orc_compose::stack::deploy::stack_of;
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::{labels, task_containers};
 use orc_host::container::{Container, ContainerFilter};
-use orc_ui::out;
-use orc_ui::progress::Mode;
+use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use orc_base::Result;
 use orc_compose::model::Project;
 use orc_host::stream::Stream;
-use orc_ui::progress::Mode;
+use orc_terminal::progress::Mode;
 
 use crate::deploy::options::RunOptions;
 

@@ -19,8 +19,8 @@ use orc_compose::watch::rules::rules;
 use orc_host::Host;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Output;
-use orc_ui::prefix::Prefixes;
-use orc_ui::{escape, out};
+use orc_terminal::prefix::Prefixes;
+use orc_terminal::{escape, out};
 
 use crate::deploy::execute::ProjectContext;
 use crate::watch::backend::{Backend, Replica};

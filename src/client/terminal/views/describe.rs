@@ -8,7 +8,7 @@ use orc_host::container::{Container, Health, HealthStatus, MountKind, State};
 use orc_host::image::Image;
 use orc_host::network::{Network, Port, PublishedPort};
 use orc_host::volume::Volume;
-use orc_spec::reference::{self, Reference};
+use orc_notation::reference::{self, Reference};
 
 use crate::format::{Column, Row};
 use crate::table::{Table, truncate};

@@ -59,7 +59,7 @@ fn the_manual_lists_the_unsupported_fields() {
     );
     let manual = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../docs/guides/kubernetes.md"
+        "/../../../docs/guides/kubernetes.md"
     ))
     .unwrap();
     assert!(manual.contains(&table), "{table}");
@@ -86,7 +86,7 @@ fn words_of_tests(path: &std::path::Path, words: &mut BTreeSet<String>) {
 #[test]
 fn every_field_is_tested_or_unsupported() {
     let mut words = BTreeSet::new();
-    for directory in ["../cluster", "../../tests/e2e"] {
+    for directory in ["../controllers", "../../../tests/e2e"] {
         words_of_tests(directory.as_ref(), &mut words);
     }
     let mut pending = vec![

@@ -448,7 +448,7 @@ async fn a_backup_without_lineages_accepts_certificates_issued_after_the_join() 
 #[tokio::test]
 async fn reads_recorded_removals() {
     let fixture = Fixture::new().await;
-    let text = include_str!("../../../tests/fixtures/removed-nodes-1/removed.json");
+    let text = include_str!("../../../../tests/fixtures/removed-nodes-1/removed.json");
     let serials: Vec<String> = serde_json::from_str(text).unwrap();
     fixture.write(put("removed", "", &serials)).await;
     for serial in serials {

@@ -11,7 +11,10 @@ use orc_kube::{Object, Objects as _, Patch, Result, Scope, Target, WriteOptions,
 use orc_store::{Limits, MemoryStore};
 use serde_json::{Value, json};
 
-const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/compat/kubernetes");
+const DIRECTORY: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../../tests/compat/kubernetes"
+);
 const VOLATILE: [&str; 5] = [
     "controller-uid",
     "/nodePort",

@@ -309,7 +309,7 @@ fn oldest_namespace_owns_host_unless_shared() {
 
 #[test]
 fn stored_and_inherited_host_owners_are_kept() {
-    let stored = include_str!("../../../tests/fixtures/optional-members/host-owners.json");
+    let stored = include_str!("../../../../tests/fixtures/optional-members/host-owners.json");
     let objects = ingresses("a x.test,b x.test,a y.test,b y.test,c y.test");
     let found = compile_with_record(&objects, Some(&serde_json::from_str(stored).unwrap()));
     assert_eq!(served_hosts(&found), "b x.test,a y.test,b y.test");

@@ -15,7 +15,7 @@ use crate::volume::restore::CONFLICTS;
 /// After a restore, `pvc-1` was on both n1 and n2, and a pod from the backup waits on n1.
 #[test]
 fn conflict_persists_until_pod_leaves_removed_copy() {
-    let stored = include_str!("../../../tests/fixtures/optional-members/restored-volume.json");
+    let stored = include_str!("../../../../tests/fixtures/optional-members/restored-volume.json");
     let mut volume = stored.parse::<serde_json::Value>().unwrap()["volume"].take();
     volume["spec"]["claimRef"] = json!({ "namespace": "default", "name": "data" });
     let claim = json!({

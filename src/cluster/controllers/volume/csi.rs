@@ -5,7 +5,7 @@ use k8s_openapi::api::storage::v1::{CSIDriverSpec, CSINodeDriver, StorageClass};
 use k8s_openapi::apimachinery::pkg::api::resource;
 use orc_kube::volume_keys::{LOCAL_PROVISIONER, SERVICE_VOLUMES};
 use orc_kube::{Quantity, selector};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::cache::Cache;
 use crate::object::ResourceExt;

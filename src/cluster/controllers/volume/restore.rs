@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn successor_needs_single_new_copy_and_all_reports() {
-        let stored = include_str!("../../../tests/fixtures/optional-members/restored-volume.json");
+        let stored =
+            include_str!("../../../../tests/fixtures/optional-members/restored-volume.json");
         let stored: serde_json::Value = stored.parse().unwrap();
         let conflicts = stored["node"]["metadata"]["annotations"][CONFLICTS].as_str();
         assert_eq!(

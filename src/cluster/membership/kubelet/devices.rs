@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Result};
-use orc_cluster::agent::DeviceShare;
+use orc_controllers::agent::DeviceShare;
 use orc_engine::Engine;
 use orc_host::Sandboxes as _;
 use orc_host::container::device_request::DeviceRequest;

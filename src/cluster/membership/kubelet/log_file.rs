@@ -103,7 +103,7 @@ impl LogFile {
             write!(
                 bytes,
                 "{} {stream} {tag} ",
-                orc_docker::rfc3339_nano_fixed(line.time)
+                orc_docker_api::rfc3339_nano_fixed(line.time)
             )?;
             bytes.extend_from_slice(text);
             bytes.push(b'\n');

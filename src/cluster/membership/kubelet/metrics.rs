@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use orc_base::Result;
-use orc_cluster::agent::PodSnapshot;
+use orc_controllers::agent::PodSnapshot;
 use orc_host::container::stats::ContainerStats;
 use orc_kube::json::text;
 

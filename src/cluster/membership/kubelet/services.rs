@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_cluster::agent::{DeviceShare, NodeServices};
+use orc_controllers::agent::{DeviceShare, NodeServices};
 use orc_engine::Engine;
 use orc_host::container::ContainerSpec;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use orc_base::task::blocking;
 use orc_base::{Clock, Result, Time};
-use orc_cluster::agent::{Agent, PodSnapshot, VolumeLocation};
+use orc_controllers::agent::{Agent, PodSnapshot, VolumeLocation};
 use orc_engine::Engine;
 use orc_host::Volumes as _;
 use orc_host::container::stats::{ContainerStats, Stats};

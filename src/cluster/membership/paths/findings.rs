@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use orc_docker::health::ProbeResult;
+use orc_docker_api::health::ProbeResult;
 
 /// The number of peers that a node probes per round, in rotation. Also the limit on tracked failures from or
 /// to one node.

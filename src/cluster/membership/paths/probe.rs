@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use orc_base::{Error, Result};
-use orc_docker::health::{ProbeResult, ProbeTarget};
+use orc_docker_api::health::{ProbeResult, ProbeTarget};
 use orc_engine::Engine;
 use orc_host::network::cluster::ClusterNetwork;
 use orc_net::cluster::overlay::Transport;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use orc_base::{Result, Time};
-use orc_cluster::control::node::NODE_LEASE_NAMESPACE;
-use orc_docker::Client;
-use orc_docker::health::{Health as _, ProbeTarget};
+use orc_controllers::control::node::NODE_LEASE_NAMESPACE;
+use orc_docker_api::Client;
+use orc_docker_api::health::{Health as _, ProbeTarget};
 use orc_host::Networks as _;
 use orc_host::network::MTU;
 use orc_host::network::cluster::POD_NETWORK;

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use orc_apiserver::server::session::{Handler, Session};
 use orc_base::{Clock, Result};
-use orc_cluster::swarm::{Swarm, Tenant};
-use orc_docker::Client;
-use orc_docker::server::listen::{Options, serve_scoped};
+use orc_controllers::swarm::{Swarm, Tenant};
+use orc_docker_api::Client;
+use orc_docker_api::server::listen::{Options, serve_scoped};
 use orc_kube::Objects;
 use orc_kube::streams::Connection;
 

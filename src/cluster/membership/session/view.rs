@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use orc_apiserver::server::session::Session;
 use orc_base::Result;
-use orc_cluster::swarm::Swarm;
-use orc_docker::Client;
+use orc_controllers::swarm::Swarm;
+use orc_docker_api::Client;
 use orc_kube::{ObjectKind, Target};
 
 #[derive(Clone)]
@@ -31,7 +31,7 @@ macro_rules! restricted {
         #[async_trait::async_trait]
         impl $trait for ScopedDaemon {
             $(async fn $name(&self, $(_: $argument),*) -> Result<$output> {
-                Err(orc_docker::server::scoped::denied())
+                Err(orc_docker_api::server::scoped::denied())
             })*
             $($allowed)*
         }

@@ -123,7 +123,7 @@ fn errors_name_the_field() {
 
 #[test]
 fn reads_a_stored_app() {
-    let text = include_str!("../../../tests/fixtures/optional-members/marathon-app.json");
+    let text = include_str!("../../../../tests/fixtures/optional-members/marathon-app.json");
     let stored = StoredApp::new(Object::from_value(text.parse().unwrap()).unwrap()).unwrap();
     let instances = Vec::from_iter(stored.revisions().map(|revision| revision.app.instances));
     assert_eq!(instances, [2, 1]);

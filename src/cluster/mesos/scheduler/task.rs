@@ -270,7 +270,7 @@ fn random_uuid() -> String {
 
 #[test]
 fn reads_a_stored_framework_and_its_task() {
-    let text = include_str!("../../../tests/fixtures/optional-members/mesos-framework.json");
+    let text = include_str!("../../../../tests/fixtures/optional-members/mesos-framework.json");
     let stored: [Value; 2] = serde_json::from_str(text).unwrap();
     let [owner, pod] = stored.map(|value| Object::from_value(value).unwrap());
     let task = Task::from_pod(&pod).unwrap();

@@ -22,7 +22,7 @@ use crate::raft::types::{
     Address, Command, Entry, LogId, Membership, Outcome, Proposal, SnapshotMeta, Vote,
 };
 
-const RECORDED: &str = include_str!("../../../tests/fixtures/82b3be8/raft-messages.hex");
+const RECORDED: &str = include_str!("../../../../tests/fixtures/82b3be8/raft-messages.hex");
 
 fn key() -> Key {
     Key::new("/key").unwrap()

@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn stored_templates_round_trip() {
-        let mounts = include_str!("../../../tests/fixtures/optional-members/slot-volumes.txt");
+        let mounts = include_str!("../../../../tests/fixtures/optional-members/slot-volumes.txt");
         for line in mounts.lines() {
             let [key, volume, template] = line.splitn(3, ' ').collect::<Vec<_>>()[..] else {
                 panic!("{line}");

@@ -10,7 +10,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::container::system_mounts::SystemMounts;
 use orc_host::container::{ContainerSpec, Device, LogConfig, NetworkMode, RestartPolicy};
 use orc_host::network::{EndpointSpec, Port};
-use orc_spec::flags::limits::{self, Security};
+use orc_notation::flags::limits::{self, Security};
 use serde_json::Value;
 
 use crate::convert::mapping::{Field, decode, encode, field, mapping};
@@ -359,7 +359,7 @@ fn mounts(host: &HostConfig, spec: &mut ContainerSpec, warnings: &mut Vec<String
     for text in &host.binds {
         spec.security_modules
             .relabel
-            .extend(orc_spec::mount::relabel(text));
+            .extend(orc_notation::mount::relabel(text));
         match mount::parse_bind(text)? {
             Bind::Mount(mount) => spec
                 .mounts
@@ -378,7 +378,7 @@ fn mounts(host: &HostConfig, spec: &mut ContainerSpec, warnings: &mut Vec<String
         .map(|text| mount::parse_volumes_from(text))
         .collect::<Result<_>>()?;
     for (target, options) in &host.tmpfs.0 {
-        let tmpfs = orc_spec::mount::tmpfs(target, options);
+        let tmpfs = orc_notation::mount::tmpfs(target, options);
         spec.mounts
             .push(tmpfs.context(|| format!("`HostConfig.Tmpfs` at `{target}`"))?);
     }
@@ -467,7 +467,7 @@ pub(crate) fn restart_from_wire(policy: &wire::RestartPolicy) -> Result<RestartP
     })?;
     let name = &policy.name;
     // The `on-failure:3` notation is not valid here: the count has its own member.
-    match orc_spec::restart::parse(name)
+    match orc_notation::restart::parse(name)
         .ok()
         .filter(|_| !name.contains(':'))
     {

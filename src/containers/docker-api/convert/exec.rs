@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use orc_base::{Error, Result};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::stream::TerminalSize;
-use orc_spec::flags::detach::DetachKeys;
+use orc_notation::flags::detach::DetachKeys;
 
 use crate::convert::mapping::{decode, encode, mapping};
 use crate::wire::exec as wire;

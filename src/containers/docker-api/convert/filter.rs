@@ -12,7 +12,7 @@ pub(crate) use orc_host::label::Label;
 #[cfg(feature = "server")]
 pub(crate) use orc_host::label::has_labels;
 use orc_host::network::Port;
-use orc_spec::name_filter::{self, NameFilter};
+use orc_notation::name_filter::{self, NameFilter};
 use serde::Deserialize;
 
 use crate::convert::time;
@@ -289,7 +289,7 @@ fn check_status(status: &str) -> Result<()> {
 fn ports(texts: &[String]) -> Result<BTreeSet<Port>> {
     let mut ports = BTreeSet::new();
     for text in texts {
-        ports.extend(orc_spec::port::parse_exposed(text)?);
+        ports.extend(orc_notation::port::parse_exposed(text)?);
     }
     Ok(ports)
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use orc_base::{Context, Error, Result};
 use orc_host::container::{Mount, MountKind, MountPoint, Submounts, VolumesFrom};
 use orc_host::volume::{LOCAL, plugin_name};
-use orc_spec::mount::VolumeSpec;
+use orc_notation::mount::VolumeSpec;
 
 use crate::convert::mapping::{signed, unsigned};
 use crate::convert::resources;
@@ -267,7 +267,7 @@ pub(crate) fn volumes_from_to_wire(from: &VolumesFrom) -> String {
 
 /// The inverse of [`volumes_from_to_wire`]. Docker's other modes have no effect on Linux without SELinux.
 pub(crate) fn parse_volumes_from(text: &str) -> Result<VolumesFrom> {
-    orc_spec::mount::volumes_from(text)
+    orc_notation::mount::volumes_from(text)
         .context(|| format!("`HostConfig.VolumesFrom`: invalid value `{text}`"))
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use orc_base::{Context, Error, Result};
 use orc_host::network::{Port, PortBinding, PublishedPort};
-use orc_spec::port::host_ports;
+use orc_notation::port::host_ports;
 
 use crate::wire::host_config as wire;
 use crate::wire::json::Ordered;

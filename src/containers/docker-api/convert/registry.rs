@@ -6,7 +6,7 @@ use orc_base::{Error, Result};
 use orc_host::image::Credentials;
 use orc_host::image::registry::RemoteManifest;
 use orc_host::system::proxy::Proxies;
-use orc_spec::reference::{DEFAULT_REGISTRY, registry_host};
+use orc_notation::reference::{DEFAULT_REGISTRY, registry_host};
 
 use crate::convert::image;
 use crate::wire;

@@ -10,7 +10,7 @@ use orc_base::Result;
 use orc_host::swarm::ServiceSpec;
 use serde_json::{Value, from_value, to_value};
 
-use orc_spec::reference::familiar;
+use orc_notation::reference::familiar;
 
 /// Applies to `current` what changed between `served`, its Docker view, and `received`.
 pub(crate) fn apply(

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use orc_base::{Error, Result};
 use orc_host::container::archive::{CommitSpec, PathStat, WriteOptions};
-use orc_spec::reference::familiar;
+use orc_notation::reference::familiar;
 
 use crate::convert::archive::{self, PATH_STAT};
 use crate::server::call::Call;

@@ -2,7 +2,7 @@
 
 use hyper::StatusCode;
 use orc_base::Result;
-use orc_spec::flags::detach::DetachKeys;
+use orc_notation::flags::detach::DetachKeys;
 
 use crate::convert::exec;
 use crate::server::call::Call;

@@ -21,7 +21,7 @@ use hyper::{StatusCode, body::Body as _};
 use hyper_util::rt::TokioIo;
 use orc_base::{Error, Result};
 use orc_host::stream::Stream;
-use orc_spec::flags::detach::{DetachKeys, ScanResult};
+use orc_notation::flags::detach::{DetachKeys, ScanResult};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 

@@ -5,7 +5,7 @@ use orc_base::{Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::image::Image;
 use orc_host::storage::{DiskUsage, UsageQuery};
-use orc_spec::{glob, reference};
+use orc_notation::{glob, reference};
 
 use crate::convert::filter::{self, Filters, Label};
 use crate::convert::{image, platform};

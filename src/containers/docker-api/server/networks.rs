@@ -5,7 +5,7 @@ use orc_base::{Error, Kind, Result};
 use orc_host::network::cluster::is_encrypted;
 use orc_host::network::{EndpointSpec, Network};
 use orc_host::swarm;
-use orc_spec::name_filter::NameFilter;
+use orc_notation::name_filter::NameFilter;
 
 use crate::convert::filter::{self, Filters, Label};
 use crate::convert::{endpoint, network};

@@ -5,7 +5,7 @@ use futures_util::{StreamExt, stream as streams};
 use orc_base::{Error, Result};
 use orc_host::container::{Container, State};
 use orc_host::stream::{Attached, Begin, Chunk, LogLine, LogOptions, Output, Stream};
-use orc_spec::flags::detach::DetachKeys;
+use orc_notation::flags::detach::DetachKeys;
 
 use crate::convert::time;
 use crate::server::call::Call;
@@ -20,7 +20,8 @@ pub(crate) async fn logs(call: Call) -> Result<Reply> {
     let options = log_options(&call)?;
     let mut lines = call.host.logs(&container.id, &options).await?;
     if call.query.flag("details") {
-        let details = orc_spec::log_options::details(&container, &call.host.info().await?.name)?;
+        let details =
+            orc_notation::log_options::details(&container, &call.host.info().await?.name)?;
         lines = Box::pin(lines.map(move |line| {
             line.map(|line| LogLine {
                 bytes: [details.as_bytes(), &line.bytes].concat().into(),

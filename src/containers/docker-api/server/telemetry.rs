@@ -5,7 +5,7 @@ use orc_base::{Result, Time};
 use orc_host::container::origin::Selector;
 use orc_host::stream::Stream;
 use orc_host::telemetry::LogQuery;
-use orc_spec::flags::time;
+use orc_notation::flags::time;
 use serde::Serialize;
 
 use crate::server::call::Call;

@@ -8,7 +8,7 @@ use orc_base::{Error, Result};
 use orc_host::Host;
 use orc_host::image::{Credentials, ImportSource, ImportTar, Progress};
 use orc_host::stream::Stream;
-use orc_spec::reference::familiar;
+use orc_notation::reference::familiar;
 
 use crate::convert::image::auth_from_header;
 use crate::convert::progress::{self, Style};

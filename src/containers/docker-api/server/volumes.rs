@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use orc_base::Result;
 use orc_host::container::ContainerFilter;
 use orc_host::volume::Volume;
-use orc_spec::name_filter::NameFilter;
+use orc_notation::name_filter::NameFilter;
 
 use crate::convert::filter::{self, Filters, Label};
 use crate::convert::volume;

@@ -1,6 +1,6 @@
 //! Requests and responses of the previous release, with their `Orc*` members, decode without loss.
 
-#[path = "../../../tests/fixtures/mod.rs"]
+#[path = "../../../../tests/fixtures/mod.rs"]
 mod fixtures;
 
 use fixtures::assert_round_trip;

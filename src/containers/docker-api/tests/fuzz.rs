@@ -1,8 +1,8 @@
 //! Property tests: arbitrary untrusted input never makes a parser panic.
 
 use bytes::BytesMut;
-use orc_spec::glob;
-use orc_spec::name_filter::NameFilter;
+use orc_notation::glob;
+use orc_notation::name_filter::NameFilter;
 use proptest::prelude::*;
 use tokio_util::codec::Decoder;
 
@@ -45,7 +45,7 @@ proptest! {
         let _ = time::parse_parameter("t", &text, Default::default());
         let _ = auth_from_header(&text);
         let _ = parse_bind(&text);
-        let _ = orc_spec::mount::tmpfs("/t", &text);
+        let _ = orc_notation::mount::tmpfs("/t", &text);
         let _ = glob::matches(&text, &other);
         let _ = NameFilter::new(&[&text]).map(|filter| filter.matches(&other));
         let _ = split_version(&text);

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures_util::stream;
 use orc_base::{Error, Result};
-use orc_build::request::{Events, Request};
-use orc_build::source::contexts::ContextArchive;
+use orc_builder::request::{Events, Request};
+use orc_builder::source::contexts::ContextArchive;
 use orc_host::event::Subject;
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_host::stream::{Output, Stream};

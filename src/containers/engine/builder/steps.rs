@@ -11,7 +11,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orc_base::fs;
 use orc_base::{Error, Kind, Result};
-use orc_build::runner::{RunStep, StepMount, StepOutput, StepRunner};
+use orc_builder::runner::{RunStep, StepMount, StepOutput, StepRunner};
 use orc_dockerfile::graph::Network;
 use orc_host::container::{ContainerSpec, NetworkMode, Resources, Ulimit};
 use orc_host::image::ImageConfig;

@@ -6,8 +6,8 @@ use std::path::Path;
 use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::container::{ContainerSpec, Mount, MountKind, MountPoint, Submounts};
 use orc_host::volume::{VolumeSpec, plugin_name};
+use orc_notation::digest::Digest;
 use orc_runtime::spec::{self, Propagation};
-use orc_spec::digest::Digest;
 
 use crate::config::api_socket;
 use crate::config::effective::{EffectiveConfig, mount_target};

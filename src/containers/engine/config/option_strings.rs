@@ -1,8 +1,8 @@
 //! Parses mount propagation modes and tmpfs options. An unknown option is an error that names it.
 
 use orc_base::{Error, Result};
+use orc_notation::mount::{PROPAGATIONS, TmpfsOptions};
 use orc_runtime::spec::{Mount, Propagation};
-use orc_spec::mount::{PROPAGATIONS, TmpfsOptions};
 
 /// Parses Docker's propagation modes. Non-recursive modes are treated as recursive.
 pub(crate) fn parse_propagation(mode: Option<&str>) -> Result<Propagation> {

@@ -12,8 +12,8 @@ use orc_image::archive::commit::CommitOptions;
 use orc_image::pack::changes;
 use orc_image::pack::mount_stubs::MountStubs;
 use orc_image::store::snapshot::Snapshot;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::config::effective::command_line;
 use crate::config::etc_files::FILES;

@@ -119,7 +119,7 @@ fn path(core: &Core, container: &ContainerHandle) -> PathBuf {
 fn reads_format_1() {
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/fixtures/schedule-1/schedule.json"
+        "/../../../tests/fixtures/schedule-1/schedule.json"
     );
     let record: Record = FORMAT.read(path.as_ref(), MAX_BYTES).unwrap().unwrap();
     assert_eq!(

@@ -12,10 +12,10 @@ use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::{NamespaceMode, NetworkMode, RESERVED_ADDRESSES_LABEL};
 use orc_net::model::{AttachRequest, EndpointSpec, Sandbox};
+use orc_notation::digest::Digest;
 use orc_runtime::isolation::capability;
 use orc_runtime::process::gate::Gate;
 use orc_runtime::spec::{ContainerSpec, Mount, Namespace, Namespaces, Rootfs};
-use orc_spec::digest::Digest;
 
 use crate::config::api_socket::DOCKER_SOCKET;
 use crate::config::effective::mount_target;

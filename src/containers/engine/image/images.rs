@@ -15,8 +15,8 @@ use orc_host::stream::{Bytes, Stream};
 use orc_image::archive::import::ImportOptions;
 use orc_image::image::Image;
 use orc_image::transfer::pull::PullOptions;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 use tokio::sync::mpsc;
 use tokio_util::io::StreamReader;
 
@@ -138,7 +138,7 @@ pub(crate) fn load(core: &Arc<Core>, tar: Stream<Bytes>) -> Stream<Progress> {
 pub(crate) async fn save(
     core: &Arc<Core>,
     names: &[String],
-    omitted: &[orc_spec::digest::Digest],
+    omitted: &[orc_notation::digest::Digest],
 ) -> Result<Stream<Bytes>> {
     // Validate before the first byte is sent, while an error can still set the HTTP status.
     let archive = core.images.prepare_save(names).await?.without(omitted);

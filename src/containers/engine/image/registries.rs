@@ -10,8 +10,8 @@ use orc_host::image::registry::{
 };
 use orc_host::stream::Stream;
 use orc_image::serve::options::ServeOptions;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::core::Core;
 use crate::image::images::container_using_image;

@@ -12,11 +12,11 @@ use orc_base::{Context, Error, Id, Name, Result, fs};
 use orc_host::container::isolation::UserNamespace;
 use orc_host::container::sandbox::{Connection, Destination, DnsPolicy, Sandbox, SandboxSpec};
 use orc_net::model::{self, AttachRequest};
+use orc_notation::digest::Digest;
 use orc_runtime::isolation::sandbox::{
     Sandbox as RuntimeSandbox, SandboxSpec as RuntimeSandboxSpec,
 };
 use orc_runtime::spec::{Namespace, Namespaces};
-use orc_spec::digest::Digest;
 use tokio::net::TcpStream;
 
 use crate::config::etc_files::{self, Params};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use orc_base::{Context, Error, Id, Result, units};
 use orc_host::container::{Container, LogConfig};
+use orc_notation::log_options;
 use orc_runtime::spec::{Collector, Endpoint, Protocol, SyslogFormat, Tls};
-use orc_spec::log_options;
 
 pub(crate) const SYSLOG_OPTIONS: &str = "syslog-address syslog-facility syslog-format \
     syslog-tls-ca-cert syslog-tls-cert syslog-tls-key syslog-tls-skip-verify";

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 
 use orc_base::{Error, Result};
 use orc_host::container::{Container, LogConfig};
+use orc_notation::log_options::{DRIVERS, attributes};
 use orc_runtime::log::MAX_FILES;
 use orc_runtime::spec::{JsonLogSpec, LogSpec};
-use orc_spec::log_options::{DRIVERS, attributes};
 
 use crate::stdio::log_collector::{self, DriverOptions};
 

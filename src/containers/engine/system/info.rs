@@ -5,7 +5,7 @@ use std::path::Path;
 use orc_host::container::{NamespaceMode, NetworkMode};
 use orc_host::system::Info;
 use orc_host::system::doctor::Status;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::config::translate::HostLimits;
 use crate::container::lifecycle::Phase;

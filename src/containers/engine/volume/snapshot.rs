@@ -13,8 +13,8 @@ use orc_base::{Context, Error, Kind, Result};
 use orc_host::container::Mount;
 use orc_host::volume::snapshot::{SnapshotInfo, SnapshotRequest, Source};
 use orc_linux::root::{Root, fd_path};
+use orc_notation::digest::Digest;
 use orc_snapshot::{Capture, Tree};
-use orc_spec::digest::Digest;
 use rustix::fs::{FileType, Mode, OFlags};
 
 use crate::container::handle::ContainerHandle;

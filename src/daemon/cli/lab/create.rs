@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use clap::Args;
 use orc_base::{Name, Result};
-use orc_client::exit::{OK, Outcome, or_interrupted};
+use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_lab::handle::Lab;
 use orc_lab::record::{LabStore, Registries};
 use orc_lab::topology::Topology;
 use orc_lab::{join, kind, target};
-use orc_ui::out;
+use orc_terminal::out;
 
 use orc_cli::session::Session;
 

@@ -4,7 +4,7 @@ use std::process::ExitStatus;
 
 use clap::Args;
 use orc_base::{Error, Kind};
-use orc_client::exit::{COMMAND_NOT_FOUND, NOT_EXECUTABLE, OrExit, Outcome, exit_code};
+use orc_commands::exit::{COMMAND_NOT_FOUND, NOT_EXECUTABLE, OrExit, Outcome, exit_code};
 use orc_lab::exec::NodeCommand;
 use orc_lab::record::LabStore;
 

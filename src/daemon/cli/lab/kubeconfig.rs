@@ -1,10 +1,10 @@
 //! `orc lab kubeconfig`: prints the kubeconfig of a lab's cluster.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::kubeconfig;
 use orc_lab::record::LabStore;
-use orc_ui::out;
+use orc_terminal::out;
 
 /// Print the kubeconfig of the lab's cluster
 #[derive(Debug, Args)]

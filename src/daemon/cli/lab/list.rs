@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::node::NodeRuntime;
 use orc_lab::record::{LabRecord, LabStore, Node};
 use orc_lab::target;
-use orc_ui::format::{Column, Row};
-use orc_ui::out;
+use orc_terminal::format::{Column, Row};
+use orc_terminal::out;
 
 use orc_cli::format_flags::FormatFlags;
 

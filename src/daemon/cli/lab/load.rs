@@ -1,11 +1,11 @@
 //! `orc lab load`: copies images from the host to lab nodes without a registry.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::load::load_images;
 use orc_lab::node::PowerState;
 use orc_lab::record::{LabStore, Node};
-use orc_ui::out;
+use orc_terminal::out;
 
 use orc_cli::session::Session;
 

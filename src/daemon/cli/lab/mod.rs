@@ -11,9 +11,9 @@ mod remove;
 
 use clap::{Args, Subcommand};
 use orc_base::Error;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::record::LabStore;
-use orc_ui::out;
+use orc_terminal::out;
 
 use orc_cli::session::Session;
 

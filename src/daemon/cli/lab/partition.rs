@@ -1,7 +1,7 @@
 //! `orc lab partition` and `heal`: create and remove network partitions between nodes.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::partition::{heal, partition};
 use orc_lab::record::LabStore;
 

@@ -3,11 +3,11 @@
 //! Each command prints the names of the nodes whose state it changed.
 
 use clap::Args;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::handle::open;
 use orc_lab::node::PowerState;
 use orc_lab::record::LabStore;
-use orc_ui::out;
+use orc_terminal::out;
 
 /// Kill nodes, simulating a power failure
 ///

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use orc_base::Result;
-use orc_client::exit::{OK, Outcome};
+use orc_commands::exit::{OK, Outcome};
 use orc_lab::handle::Lab;
 use orc_lab::record::{LabRecord, LabStore};
 use orc_lab::target;
-use orc_ui::out;
+use orc_terminal::out;
 
 /// Remove labs and all their data
 #[derive(Debug, Args)]

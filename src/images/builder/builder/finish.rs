@@ -13,10 +13,10 @@ use orc_image::image::Image;
 use orc_image::store::Commit;
 use orc_image::store::cache_records::CacheRecord;
 use orc_image::store::index::StoredIndex;
+use orc_notation::digest::Digest;
 use orc_registry::oci::config::ConfigFile;
 use orc_registry::oci::manifest::Descriptor;
 use orc_registry::oci::platform::{self, Platform};
-use orc_spec::digest::Digest;
 
 use crate::cache::remote::{CACHE_LABEL, ExportedRecord, encode_label};
 use crate::cache::step_cache::StepResult;

@@ -11,8 +11,8 @@ use orc_base::{Context, Error, Result, Time};
 use orc_image::pack::blob;
 use orc_image::pack::layer::{PackOptions, RootAttrs};
 use orc_image::store::Ingest;
+use orc_notation::digest::Digest;
 use orc_registry::oci::manifest::Descriptor;
-use orc_spec::digest::Digest;
 
 /// The blobs of one build's layers, by diff id.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use std::os::unix::ffi::OsStrExt;
 
-use orc_spec::digest::{Digest, Hasher};
+use orc_notation::digest::{Digest, Hasher};
 
 /// Bump this when the same instruction starts to produce a different result.
 const VERSION: &str = "orc build 1";

@@ -23,13 +23,13 @@ use orc_image::transfer::push::{self, Push};
 use orc_image::transfer::relay::LayerProgress;
 use orc_image::transfer::resolve;
 use orc_image::unpack::unpacker;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 use orc_registry::client::http::HttpClient;
 use orc_registry::client::session::{Access, Session};
 use orc_registry::oci::config::ConfigFile;
 use orc_registry::oci::manifest::{Descriptor, Manifest};
 use orc_registry::oci::platform::Platform;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
 
 use crate::source::layout::{self, Layout};
 

@@ -17,8 +17,8 @@ use orc_image::pack::blob::{LayerBlob, blob_and_layer};
 use orc_image::pack::layer::{Fill, PackOptions, RootAttrs, layer};
 use orc_image::store::cache_records::CacheRecord;
 use orc_image::transfer::flight::Flight;
+use orc_notation::digest::{Digest, Hasher};
 use orc_registry::oci::manifest::Descriptor;
-use orc_spec::digest::{Digest, Hasher};
 
 use crate::executor::shared::BuildState;
 use crate::rootfs::layer_chain::LayerChain;

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use orc_archive::linux::metadata;
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Context, Error, Result};
-use orc_spec::digest::{Digest, Hasher};
+use orc_notation::digest::{Digest, Hasher};
 use rustix::fs::OFlags;
 
 use crate::cache::key::KeyHasher;

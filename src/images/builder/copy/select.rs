@@ -12,7 +12,7 @@
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Kind, Result};
-use orc_spec::glob::Glob;
+use orc_notation::glob::Glob;
 
 use crate::copy::CopySource;
 use crate::executor::cancel::CancelToken;

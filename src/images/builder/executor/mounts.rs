@@ -20,7 +20,7 @@ use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Result, fs};
 use orc_image::store::cache_mount::CacheMount;
 use orc_linux::root::Root;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
 use crate::copy::select::Selector;

@@ -13,9 +13,9 @@ use orc_image::store::layers::Layers;
 use orc_image::store::{Ingest, Store};
 use orc_image::transfer::flight::Flights;
 use orc_linux::root::Root;
+use orc_notation::digest::Digest;
 use orc_registry::client::http::HttpClient;
 use orc_registry::oci::platform::Platform;
-use orc_spec::digest::Digest;
 
 use crate::cache::blobs::{Blobs, PackSettings};
 use crate::cache::remote::RemoteCache;

@@ -13,7 +13,7 @@ use orc_base::{Context, Error, Result};
 use orc_host::image::build::{BuildEvent, StepState};
 use orc_image::unpack::build_input;
 use orc_linux::root::Root;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
 use crate::cache::step_cache::{StepContext, StepResult, UpperDir};

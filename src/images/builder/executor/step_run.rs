@@ -10,7 +10,7 @@ use orc_base::{Context, Error, Id, Result};
 use orc_host::image::build::{BuildEvent, StepState};
 use orc_host::stream::Output;
 use orc_image::store::snapshot::Snapshot;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::cache::step_cache::{StepContext, StepResult, UpperDir};
 use crate::executor::mounts::{self, Mounts};

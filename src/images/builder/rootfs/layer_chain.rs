@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::cache::key::KeyHasher;
 use orc_image::store::layers::Layers;

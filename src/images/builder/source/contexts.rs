@@ -67,7 +67,7 @@ pub(crate) async fn open(
             let root = session::fetch_files(shared, name, &[".dockerignore"]).await?;
             Ok(OpenedContext::Directory(root))
         }
-        ContextSource::Remote(url) if orc_spec::git::is_git_context(url) => {
+        ContextSource::Remote(url) if orc_notation::git::is_git_context(url) => {
             let keep = shared
                 .request
                 .spec

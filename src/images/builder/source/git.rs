@@ -14,8 +14,8 @@ use tokio::process::Command;
 use orc_base::{Context, Error, Kind, Result, fs};
 use orc_host::system::proxy::Proxies;
 use orc_linux::root::Root;
+use orc_notation::git::Repository;
 use orc_registry::fetch::redact_url;
-use orc_spec::git::Repository;
 
 use crate::executor::shared::BuildState;
 use crate::source::session;

@@ -14,12 +14,12 @@ use orc_image::archive::layout::{
 };
 use orc_image::store::content::Content;
 use orc_linux::root::Root;
+use orc_notation::digest::Digest;
 use orc_registry::oci::config::{ConfigFile, MAX_CONFIG_BYTES};
 use orc_registry::oci::manifest::{
     Descriptor, Document, MAX_DOCUMENT_BYTES, Manifest, OCI_INDEX as INDEX_TYPE, resolve,
 };
 use orc_registry::oci::platform::Platform;
-use orc_spec::digest::Digest;
 
 use crate::source::regular_file;
 

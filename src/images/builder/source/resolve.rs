@@ -15,11 +15,11 @@ use orc_host::image::build::{BuildEvent, BuildStep, StepState};
 use orc_host::progress::ProgressSink;
 use orc_image::transfer::pull::{self, PullOptions};
 use orc_image::unpack::unpacker;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 use orc_registry::oci::config::ConfigFile;
 use orc_registry::oci::manifest::{self, Descriptor, MAX_DOCUMENT_BYTES, Manifest};
 use orc_registry::oci::platform::Platform;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
 
 use crate::executor::Sources;
 use crate::executor::shared::BuildState;

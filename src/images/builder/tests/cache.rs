@@ -116,7 +116,7 @@ async fn registry_cache_round_trips() {
         .await
         .unwrap();
     let name = format!("{registry}/app/image:1");
-    let tag = orc_spec::reference::Reference::parse(&name).unwrap();
+    let tag = orc_notation::reference::Reference::parse(&name).unwrap();
     let mut options = fixture.spec(DOCKERFILE);
     options.tags = vec![name.clone()];
     options.cache_to = vec![

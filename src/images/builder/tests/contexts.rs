@@ -224,10 +224,10 @@ async fn add_url_sets_mode_and_mtime_and_verifies_checksum() {
         .join(layer)
         .join("fs/y");
     assert_eq!(std::fs::metadata(file).unwrap().mtime(), 784_111_777);
-    let sum = orc_spec::digest::Digest::of(b"download");
+    let sum = orc_notation::digest::Digest::of(b"download");
     let matching = format!("FROM base\nADD --checksum={sum} {url}/n /y");
     fixture.build(&matching).await.unwrap();
-    let other = orc_spec::digest::Digest::of(b"other");
+    let other = orc_notation::digest::Digest::of(b"other");
     let mismatching = format!("FROM base\nADD --checksum={other} {url}/n /y");
     let error = fixture.build(&mismatching).await.unwrap_err().to_string();
     assert!(error.contains("digest mismatch"), "{error}");

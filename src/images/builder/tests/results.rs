@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use orc_host::image::build::ContextSource;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use super::support::{new_fixture, open_store};
 use orc_hostile::builder::tar_builder;
@@ -127,7 +127,7 @@ fn base_archive(out: &mut Vec<u8>, layer: &[u8]) {
     let config = ConfigFile {
         architecture: orc_registry::oci::platform::Platform::host().architecture,
         os: "linux".into(),
-        diff_ids: vec![orc_spec::digest::Digest::of(layer)],
+        diff_ids: vec![orc_notation::digest::Digest::of(layer)],
         ..ConfigFile::default()
     };
     let manifest = r#"[{"Config":"config.json","RepoTags":["base:1"],"Layers":["layer.tar"]}]"#;

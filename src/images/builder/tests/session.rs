@@ -8,8 +8,8 @@ use orc_base::Result;
 use orc_host::image::Credentials;
 use orc_host::image::build::{BuildSpec, ContextSource, DockerfileSource};
 use orc_host::image::build_session::{BuildResult, BuildSession, FileFilter, TransferProgress};
+use orc_notation::reference::Reference;
 use orc_registry::oci::platform::Platform;
-use orc_spec::reference::Reference;
 
 use super::support::{Fixture, new_fixture};
 use crate::executor::shared::lock;

@@ -14,8 +14,8 @@ use orc_image::archive::import::ImportOptions;
 use orc_image::image::Image;
 use orc_image::images::Images;
 use orc_linux::root::Root;
+use orc_notation::reference::Reference;
 use orc_registry::client::config::RegistryConfig;
-use orc_spec::reference::Reference;
 
 use crate::builder::Builder;
 use crate::executor::shared::lock;

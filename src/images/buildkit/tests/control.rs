@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::HeaderMap;
 use orc_base::clock::SystemClock;
 use orc_base::{Kind, Result};
-use orc_docker::buildkit::{BuildKit, BuildProgress};
+use orc_docker_api::buildkit::{BuildKit, BuildProgress};
 use orc_host::Images;
 use orc_host::fake::FakeHost;
 use orc_host::image::build::{BuildRequest, BuildSpec, ContextSource, DockerfileSource};

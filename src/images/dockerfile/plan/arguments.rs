@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Result, spelling};
+use orc_notation::reference::Reference;
 use orc_registry::oci::platform::Platform;
-use orc_spec::reference::Reference;
 
 use crate::plan::findings::Findings;
 use crate::plan::options::PlanOptions;

@@ -1,9 +1,9 @@
 //! Plans `COPY` and `ADD` instructions.
 
 use orc_base::{Error, Result};
-use orc_spec::digest::Digest;
-use orc_spec::git::is_git_source;
-use orc_spec::glob::Glob;
+use orc_notation::digest::Digest;
+use orc_notation::git::is_git_source;
+use orc_notation::glob::Glob;
 
 use crate::chmod::Chmod;
 use crate::graph::{Copy, CopyFrom, InlineFile, Op, Source};

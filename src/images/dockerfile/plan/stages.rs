@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result, spelling};
+use orc_notation::reference::Reference;
 use orc_registry::oci::platform::Platform;
-use orc_spec::reference::Reference;
 
 use crate::graph::{Bases, Source};
 use crate::plan::arguments::{self, Globals};
@@ -443,7 +443,7 @@ fn mount_origin(raw: &RawMount) -> Option<Option<&str>> {
 
 /// Whether an `ADD` source is a URL or a Git repository.
 pub(crate) fn is_remote(source: &str) -> bool {
-    is_url(source) || orc_spec::git::is_git_source(source)
+    is_url(source) || orc_notation::git::is_git_source(source)
 }
 
 fn is_url(source: &str) -> bool {

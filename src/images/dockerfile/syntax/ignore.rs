@@ -5,7 +5,7 @@
 //! and use `/` as the separator.
 
 use orc_base::{Context, Error, Result};
-use orc_spec::glob::Glob;
+use orc_notation::glob::Glob;
 
 use crate::syntax::paths;
 

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use orc_base::{Error, Result, spelling, units};
-use orc_spec::mount::Sharing;
+use orc_notation::mount::Sharing;
 
 /// The `type` option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

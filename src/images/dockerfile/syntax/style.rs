@@ -59,7 +59,7 @@ fn locations(dockerfile: &Dockerfile) -> impl Iterator<Item = &Location> {
 /// Whether the value of a `syntax` directive names Docker's own frontend, on any registry or mirror.
 pub(crate) fn is_dockerfile_frontend(syntax: &str) -> bool {
     let reference = syntax.split_whitespace().next().unwrap_or_default();
-    let (name, _, _) = orc_spec::reference::split(reference);
+    let (name, _, _) = orc_notation::reference::split(reference);
     let mut components = name.rsplit('/');
     matches!(
         (components.next(), components.next()),

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use orc_base::{Context, Error, Result, Time};
 use orc_host::image::{History, ImageConfig};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::pack::blob::{self, LayerBlob};

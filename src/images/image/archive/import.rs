@@ -4,8 +4,8 @@ use std::io::Read;
 
 use orc_base::{Context, Result, Time};
 use orc_host::image::{History, ImageConfig};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::archive::layer_import;
 use crate::image::Image;

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use orc_base::{Context, Error, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::pack::compress::compress;
 use crate::store::Ingest;

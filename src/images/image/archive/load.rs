@@ -9,8 +9,8 @@ use std::io::{Read, Write};
 
 use orc_base::{Context, Error, Result};
 use orc_host::image::Progress;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::archive::layout::{
     DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, IndexAnnotations, OCI_INDEX, OCI_LAYOUT,

@@ -10,8 +10,8 @@ use std::io::{self, Read, Write};
 use tokio::io::AsyncWrite;
 
 use orc_base::{Context, Error, Kind, Result};
-use orc_spec::digest::{Digest, Hasher};
-use orc_spec::reference::Reference;
+use orc_notation::digest::{Digest, Hasher};
+use orc_notation::reference::Reference;
 
 use crate::archive::layout::{
     self, DOCKER_MANIFEST, DOCKER_REPOSITORIES, DockerImage, Index, IndexEntry, OCI_INDEX,

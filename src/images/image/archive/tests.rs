@@ -10,8 +10,8 @@ use serde_json::json;
 use orc_base::fs::Durability;
 use orc_base::{Kind, Result};
 use orc_host::image::{ImageConfig, Progress};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::archive::import::ImportOptions;
 use crate::archive::load::LoadedImage;

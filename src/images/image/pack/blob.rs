@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use bytes::{Buf, Bytes};
 
 use orc_base::{Context, Error, Kind, Result};
-use orc_spec::digest::{Digest, Hasher};
+use orc_notation::digest::{Digest, Hasher};
 
 use crate::pack::compress::compress;
 use crate::pack::layer::{self, Fill, PackOptions, PackStats};

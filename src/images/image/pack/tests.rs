@@ -12,7 +12,7 @@ use std::process::Command;
 use rustix::fs::XattrFlags;
 
 use orc_base::{Kind, Time};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::pack::blob::blob;
 use crate::pack::changes::changes;

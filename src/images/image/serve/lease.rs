@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::{Ingest, Store};
 

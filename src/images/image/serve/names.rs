@@ -10,7 +10,7 @@
 //! A client that uses this registry as a mirror names the upstream registry (`?ns=docker.io`, as containerd
 //! and orc do). Then only that exact name is looked up, including any port.
 
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::serve::error::RegistryError;
 

@@ -14,7 +14,7 @@ use rustls::{RootCertStore, ServerConfig};
 
 use orc_base::{Context, Error, Result};
 use orc_host::image::registry::ServeTls;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 /// Returns a container that uses the image with the given ID, if any.
 pub type InUse = Arc<dyn Fn(&Digest) -> Option<String> + Send + Sync>;

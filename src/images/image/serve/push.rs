@@ -5,8 +5,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use hyper::StatusCode;
 
 use orc_base::{Context, Kind};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::serve::error::RegistryError;
 use crate::serve::lease::Lease;

@@ -3,8 +3,8 @@
 //! Names, digests and upload IDs are validated here, so that no part of a URL is ever used as a filesystem
 //! path (CVE-2017-11468, CVE-2024-3727).
 
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::serve::error::RegistryError;
 use crate::serve::names::LOCAL_DOMAIN;

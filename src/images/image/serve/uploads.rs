@@ -17,7 +17,7 @@ use tokio::sync::{Mutex as AsyncMutex, MutexGuard as AsyncGuard, mpsc};
 use tokio::time::{Instant, timeout};
 
 use orc_base::{Error, id};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::serve::error::RegistryError;
 use crate::store::content::Content;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use orc_base::Result;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::store::index::StoredIndex;
 use crate::store::{GcMode, Ingest, Store, lock};

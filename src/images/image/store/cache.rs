@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use orc_base::clock::SystemClock;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Context, Error, Kind, Result};
-use orc_spec::digest::Digest;
-use orc_spec::mount::Sharing;
+use orc_notation::digest::Digest;
+use orc_notation::mount::Sharing;
 
 use crate::store::cache_mount::CacheMount;
 use crate::store::cache_records::{

@@ -12,11 +12,11 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use orc_spec::mount::Sharing;
+use orc_notation::mount::Sharing;
 use tokio::sync::Notify;
 
 use orc_base::{Context, Error, Kind, Result, fs, id};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use orc_archive::linux::removal;
 

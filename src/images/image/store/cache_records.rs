@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::format::Format;
 use orc_base::{Error, Result, Time};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use orc_registry::oci::manifest::Descriptor;
 

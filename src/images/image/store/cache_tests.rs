@@ -3,7 +3,7 @@
 use super::tests::{Fixture, unused};
 use super::*;
 use crate::store::cache_records::{CacheKind, CachePrune, CacheRecord, CachedBlob};
-use orc_spec::mount::Sharing;
+use orc_notation::mount::Sharing;
 
 fn key(text: &str) -> Digest {
     Digest::of(text.as_bytes())

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::{Error, Kind, Result};
 use orc_host::image::Removal;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::store::index::StoredIndex;

@@ -15,7 +15,7 @@ use orc_base::clock::SystemClock;
 use orc_base::{Clock, Error, Kind, Result};
 use orc_host::storage::CheckOutcome::{Removed, Repaired, Unresolved};
 use orc_host::storage::{CheckFinding, CheckOptions, CheckOutcome, CheckReport};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::catalog::{BlobRef, ImageContents, Role};
 use crate::store::compare;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result, Time, fs};
-use orc_spec::digest::{Algorithm, Digest};
+use orc_notation::digest::{Algorithm, Digest};
 
 use crate::store::partial::{Incoming, Partial};
 use crate::transfer::flight::{Flight, Flights};

@@ -4,7 +4,7 @@ use std::io::BufReader;
 
 use orc_archive::stream::StreamMonitor;
 use orc_base::{Error, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::Store;
 

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use orc_base::Result;
 use orc_host::storage::{CacheUsage, DiskUsage, ImageUsage};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::cache_records::CacheEntry;
 use crate::store::usage::Usage;

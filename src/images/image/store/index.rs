@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use orc_base::Result;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::archive::layout::{Index, IndexEntry};
 use crate::store::content::Content;

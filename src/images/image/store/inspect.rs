@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 
 use orc_base::{Result, Time, fs};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::catalog::{ImageContents, Role};
 use crate::store::{GcMode, Ingest, PARTIAL_DOWNLOAD_TTL, Store, lock};

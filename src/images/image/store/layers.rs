@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use orc_base::format::Format;
 use orc_base::{Context, Error, Kind, Result, Time, fs, id};
 use orc_linux::overlay::opaque_xattr;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::pack::adopt;
 use crate::pack::layer::{PackStats, RootAttrs};

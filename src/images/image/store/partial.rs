@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 
 use orc_base::{Context, Error, Result, fs, id};
-use orc_spec::digest::{Digest, Hasher};
+use orc_notation::digest::{Digest, Hasher};
 
 const INCOMING: &str = ".incoming-";
 /// How many bytes are hashed at once of what was here before.

@@ -4,7 +4,7 @@
 //! but the IDs by which containers refer to their images are preserved.
 
 use orc_base::Result;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::catalog::{Catalog, NewImage};
 use crate::store::content::Content;

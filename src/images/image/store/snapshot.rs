@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Mode, OFlags};
 
 use orc_base::{Context, Error, Id, Kind, Result, fs, id};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::layers::Layers;
 use crate::store::usage::Usage;

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::image::Credentials;
 use orc_host::image::registry::{Artifact, ArtifactLayer, PulledArtifact, RemoteManifest};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::transfer::push::Pushed;
 use orc_registry::client::documents::FetchedManifest;

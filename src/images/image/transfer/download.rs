@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use orc_base::{Error, Kind, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::Ingest;
 use crate::store::content::Content;

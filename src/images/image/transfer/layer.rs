@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Semaphore;
 
 use orc_base::{Error, Kind, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::Ingest;
 use crate::store::layers::StagedLayer;

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Result};
 use orc_host::image::{Credentials, Progress};
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::store::{Commit, Ingest, Store};

@@ -14,8 +14,8 @@ use tokio::task::JoinSet;
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::image::{Credentials, Progress};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::store::content::Content;
 use crate::transfer::relay::{self, LayerProgress};

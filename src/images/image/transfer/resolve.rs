@@ -6,8 +6,8 @@
 use bytes::Bytes;
 
 use orc_base::{Context, Error, Result};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::store::Store;
 use crate::store::content::Content;

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
 use orc_base::{Context, Error, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::Ingest;
 use crate::store::layers::StagedLayer;

@@ -8,7 +8,7 @@ use reqwest::{Method, StatusCode};
 use tokio::time::{Instant, timeout};
 
 use orc_base::{Context, Error, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::client::config::Limits;
 use crate::client::errors::Operation;

@@ -13,7 +13,7 @@ use reqwest::Url;
 
 use orc_base::{Error, Result};
 use orc_host::system::proxy::Proxies;
-use orc_spec::reference::{DEFAULT_REGISTRY, Reference};
+use orc_notation::reference::{DEFAULT_REGISTRY, Reference};
 
 /// Settings for all registries.
 #[derive(Debug, Clone, Default)]

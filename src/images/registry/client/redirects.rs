@@ -8,7 +8,7 @@
 use reqwest::Url;
 
 use orc_base::{Error, Result};
-use orc_spec::reference::DEFAULT_REGISTRY;
+use orc_notation::reference::DEFAULT_REGISTRY;
 
 use crate::client::address::{AddressScope, ip_literal, is_loopback, origin, url_scope};
 use crate::client::config::{HostConfig, Mirror, RegistryConfig};

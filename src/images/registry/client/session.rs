@@ -24,7 +24,7 @@ use tokio::sync::Mutex;
 
 use orc_base::{Error, Kind, Result, id};
 use orc_host::image::Credentials;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::client::address::origin;
 use crate::client::auth::{Auth, AuthTarget};

@@ -6,7 +6,7 @@ use reqwest::header::{HeaderMap, LINK};
 use serde::Deserialize;
 
 use orc_base::{Context, Error, Result};
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::client::errors::Operation;
 use crate::client::http::RequestSpec;

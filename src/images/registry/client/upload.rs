@@ -14,7 +14,7 @@ use reqwest::header::{CONTENT_RANGE, CONTENT_TYPE, HeaderValue, LOCATION, RANGE}
 use reqwest::{Method, StatusCode, Url};
 
 use orc_base::{Error, Kind, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::client::errors::Operation;
 use crate::client::http::{self, Payload, RegistryResponse, RequestSpec};

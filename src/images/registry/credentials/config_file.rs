@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use orc_base::fs::Durability;
 use orc_base::{Context, Error, Kind, Result, fs, os};
 use orc_host::image::Credentials;
-use orc_spec::reference::DEFAULT_REGISTRY;
+use orc_notation::reference::DEFAULT_REGISTRY;
 
 use crate::credentials::helper;
 use crate::credentials::helper_path::Helper;
@@ -374,7 +374,7 @@ fn same_registry(key: &str, registry: &str) -> bool {
 
 /// Normalizes a key to a registry host. Keys may be hosts or URLs, and Docker Hub has several aliases.
 fn normalize_registry(key: &str) -> String {
-    orc_spec::reference::registry_host(&key.to_ascii_lowercase()).to_owned()
+    orc_notation::reference::registry_host(&key.to_ascii_lowercase()).to_owned()
 }
 
 /// The server URL passed to helpers, also used as the key of a new entry.

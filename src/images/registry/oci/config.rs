@@ -7,7 +7,7 @@
 
 use orc_base::{Error, Result, Time};
 use orc_host::image::{Healthcheck, History, ImageConfig};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::oci::go_json::{self, Duplicates};
 use crate::oci::platform::Platform;
@@ -138,7 +138,7 @@ mod wire {
 
     use super::{ConfigFile, Healthcheck, History, ImageConfig};
     use crate::oci::go_json::string_or_array;
-    use orc_spec::digest::Digest;
+    use orc_notation::digest::Digest;
 
     type Set = Option<BTreeMap<String, Empty>>;
 

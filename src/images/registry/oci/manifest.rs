@@ -9,7 +9,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use orc_base::{Error, Result};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::oci::config::MAX_CONFIG_BYTES;
 use crate::oci::go_json::{self, Duplicates};

@@ -118,7 +118,7 @@ fn old_days_are_downsampled_and_then_expire() {
 
 #[test]
 fn reads_format_1_and_preserves_newer_formats() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/usage-1");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures/usage-1");
     let ledger = Ledger::open(fixture);
     assert_eq!(total(&ledger, 0, 5 * SECONDS_PER_DAY), (36 + 6, 7200 + 120));
 

@@ -310,7 +310,7 @@ mod tests {
     async fn reads_format_1() {
         let fixture = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../../tests/fixtures/task-logs-1"
+            "/../../../tests/fixtures/task-logs-1"
         );
         assert_eq!(
             texts(&Archive::open(fixture.into()), &[], NOW).await,

@@ -197,7 +197,7 @@ fn reads_optional_fields_of_cluster_routes() {
 
 #[test]
 fn reads_the_network_policies_of_cluster_routes() {
-    let stored = include_str!("../../../tests/fixtures/optional-members/route-policies.json");
+    let stored = include_str!("../../../../tests/fixtures/optional-members/route-policies.json");
     let policies: orc_host::ingress::policies::RoutePolicies =
         serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&policies).unwrap(), stored.trim_end());
@@ -211,14 +211,14 @@ fn reads_the_network_policies_of_cluster_routes() {
 
 #[test]
 fn reads_the_hosts_that_were_shared_with_the_cluster() {
-    let stored = include_str!("../../../tests/fixtures/optional-members/inherited-hosts.json");
+    let stored = include_str!("../../../../tests/fixtures/optional-members/inherited-hosts.json");
     let records: Records = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&records).unwrap(), stored.trim_end());
 }
 
 #[test]
 fn reads_the_federation_of_cluster_routes() {
-    let stored = include_str!("../../../tests/fixtures/optional-members/federation.json");
+    let stored = include_str!("../../../../tests/fixtures/optional-members/federation.json");
     let table: orc_host::ingress::table::RouteTable = serde_json::from_str(stored).unwrap();
     assert!(table.routes[0].policy.failover);
     assert!(stored.contains(&serde_json::to_string(&table.federation).unwrap()));

@@ -1,7 +1,7 @@
 //! The short syntax of mounts and devices: `[source:]target[:options]`.
 
 use orc_base::Result;
-use orc_spec::mount::PROPAGATIONS;
+use orc_notation::mount::PROPAGATIONS;
 
 use crate::spec::short::parse_int;
 use crate::spec::{PathResolver, is_windows_absolute};

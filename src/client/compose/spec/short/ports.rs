@@ -1,7 +1,7 @@
 //! The short syntax of published ports: `[address:]published:target[/protocol]`, with ranges on either side.
 
 use orc_base::{Error, Result};
-use orc_spec::port::{self, PortSpec};
+use orc_notation::port::{self, PortSpec};
 
 use crate::spec::{PathResolver, scalar_or_empty};
 use crate::yaml::node::{FieldPath, Map, Node, Value};

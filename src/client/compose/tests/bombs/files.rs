@@ -1,5 +1,5 @@
 //! Projects that are small on disk but would exhaust memory or never finish loading.
-//! `src/compose/tests/bombs.rs` loads them; `tests/e2e/bombs.rs` runs the binary on them and measures its
+//! `src/client/compose/tests/bombs.rs` loads them; `tests/e2e/bombs.rs` runs the binary on them and measures its
 //! resource use.
 
 use std::fmt::Write as _;

@@ -5,7 +5,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orc_host::image::Credentials;
-use orc_spec::reference::{registry_host, resolve_registry};
+use orc_notation::reference::{registry_host, resolve_registry};
 use serde_json::Value;
 
 use crate::agent::translate::inputs::SourceData;
@@ -44,7 +44,7 @@ fn matches_registry(pattern: &str, registry: &str) -> bool {
             && globs
                 .iter()
                 .zip(labels)
-                .all(|(glob, label)| orc_spec::glob::matches(glob, label))
+                .all(|(glob, label)| orc_notation::glob::matches(glob, label))
 }
 
 fn parse_auth(auth: &Value) -> Option<Credentials> {

@@ -118,7 +118,7 @@ mod tests {
     fn format_1_is_read() {
         let file = concat!(
             env!("CARGO_MANIFEST_DIR"),
-            "/../../tests/fixtures/cluster-images-1/cluster-images.json"
+            "/../../../tests/fixtures/cluster-images-1/cluster-images.json"
         );
         let ledger = ImageLedger::open(Some(file.into()));
         let entry = ledger.lock().images.values().next().cloned().unwrap();

@@ -6,7 +6,7 @@
 use orc_base::{Error, Result};
 use orc_host::image::Image;
 use orc_host::volume::project_files::is_cluster_image;
-use orc_spec::reference::normalize;
+use orc_notation::reference::normalize;
 
 /// Where an image may come from.
 #[derive(Debug, Clone, PartialEq, Eq)]

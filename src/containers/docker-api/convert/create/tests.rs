@@ -181,7 +181,9 @@ fn full_spec() -> ContainerSpec {
             target: "/dev/f".into(),
             permissions: "rw".into(),
         }],
-        device_requests: vec![orc_spec::flags::gpus::request("device=0,driver=nvidia").unwrap()],
+        device_requests: vec![
+            orc_notation::flags::gpus::request("device=0,driver=nvidia").unwrap(),
+        ],
         runtime: Some("nvidia".into()),
         device_rules: vec!["c 188:* rwm".into()],
         api_socket: true,

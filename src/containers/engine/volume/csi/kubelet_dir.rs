@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use orc_base::dirs::{Dirs, RUN_ROOT};
 use orc_base::{Context, Result, fs};
 use orc_host::volume::csi::{Mode, Publication};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
 use crate::volume::backing::is_mounted;
@@ -146,7 +146,7 @@ mod tests {
     /// Another path would leave the volumes of running pods mounted after an upgrade.
     #[test]
     fn a_stored_volume_keeps_its_paths() {
-        let stored = include_str!("../../../../tests/fixtures/optional-members/csi-volume.json");
+        let stored = include_str!("../../../../../tests/fixtures/optional-members/csi-volume.json");
         let record: crate::state::records::VolumeRecord = serde_json::from_str(stored).unwrap();
         let publication = Publication::from_options(&record.volume.options).unwrap();
         assert_eq!(target_path(&publication), record.volume.mountpoint);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::transfer::tests::scripted::{Reply, Request};
 use orc_hostile::builder::{gzip, tar_builder};

@@ -3,7 +3,7 @@
 
 use orc_base::{Error, Kind, Result};
 use orc_host::image::Credentials;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::transfer::tests::fixture::Fixture;

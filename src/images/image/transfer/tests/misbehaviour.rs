@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use orc_base::Kind;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

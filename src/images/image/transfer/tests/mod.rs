@@ -28,8 +28,8 @@ use std::time::Duration;
 use orc_base::fs::Durability;
 use orc_base::{Error, Result};
 use orc_host::image::{Credentials, Progress};
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::store::Store;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use orc_base::{Kind, Result};
 use orc_host::image::Credentials;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::image::Image;
 use crate::transfer::push::Pushed;

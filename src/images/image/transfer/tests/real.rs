@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use orc_base::Kind;
 use orc_host::image::Credentials;
-use orc_spec::reference::Reference;
+use orc_notation::reference::Reference;
 
 use crate::transfer::pull::PullOptions;
 use crate::transfer::tests::fixture::Fixture;

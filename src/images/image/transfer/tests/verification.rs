@@ -2,7 +2,7 @@
 
 use orc_base::Kind;
 use orc_host::image::Progress;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 use serde_json::{Value, json};
 
 use crate::transfer::pull::PullOptions;

@@ -1,7 +1,7 @@
 //! Malformed image configs in otherwise valid images, through both pull and load.
 
 use orc_base::Result;
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::unpack::tests::readers::{Harness, load_docker_with_config, pull_with_config};
 use orc_hostile::builder::tar_builder;

@@ -5,13 +5,16 @@ use std::path::Path;
 
 use orc_archive::stream::StreamMonitor;
 use orc_hostile::builder::{TarBuilder, tar_builder};
-use orc_spec::digest::Digest;
+use orc_notation::digest::Digest;
 
 use crate::store::compare::diff_trees;
 use crate::store::layer_mounts::LayerFormat;
 use crate::store::layers::Layers;
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/layer-2");
+const FIXTURE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../../tests/fixtures/layer-2"
+);
 
 /// A store that uses images. `None`, with the test reported as skipped, if this host cannot mount them.
 pub(super) fn store(directory: &Path) -> Option<Layers> {

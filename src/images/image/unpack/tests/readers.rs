@@ -14,8 +14,8 @@ use orc_hostile::model::WhiteoutMode;
 use orc_hostile::registry::Registry;
 use orc_hostile::sentinel::Sentinel;
 use orc_linux::root::Root;
-use orc_spec::digest::Digest;
-use orc_spec::reference::Reference;
+use orc_notation::digest::Digest;
+use orc_notation::reference::Reference;
 
 use crate::archive::import::ImportOptions;
 use crate::image::Image;
