@@ -3,7 +3,8 @@
 #
 #   packaging/build.sh TARGET [PROFILE]
 #
-# TARGET is a Rust target triple, or `client` for the client-only build for this host. PROFILE defaults to release.
+# TARGET is a Rust target triple, or `client` for the client-only build for this host. PROFILE is dev, release
+# (the default) or lto.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -23,9 +24,11 @@ binary=orc
 case $target in
 x86_64-unknown-linux-gnu | aarch64-unknown-linux-gnu)
     # Only the final link is static, so the dependencies are those of an ordinary build.
-    # Other profiles link dynamically: without LTO, arm64 has more GOT entries than the static glibc can address.
+    # Without fat LTO, arm64 has more GOT entries than the static glibc can address, and links dynamically.
     command=(rustc)
-    [ "$profile" != release ] || linker=(-- -C target-feature=+crt-static)
+    case $target/$profile in
+    */lto | x86_64-*/release) linker=(-- -C target-feature=+crt-static) ;;
+    esac
     [ "$target" = "$host" ] || export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$target")_LINKER=${target/-unknown/}-gcc"
     ;;
 client)
@@ -51,8 +54,7 @@ directory=${CARGO_TARGET_DIR:-target}
 if [ "$1" != "$host" ]; then
     command+=(--target "$target")
     directory+=/$target
-    [ -d "$(rustc --print target-libdir --target "$target")" ] || rustup target add "$target" >&2 ||
-        die "Rust's standard library for $target is missing, and \`rustup target add $target\` failed: install it for $(rustc --version)"
+    tools/make/require.sh "target:$target"
 fi
 
 "$cargo" "${command[@]}" --locked --profile "$profile" --package orc --bin orc "${linker[@]}" >&2

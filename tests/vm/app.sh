@@ -62,7 +62,7 @@ vm user 'orc login --username ann --password-stdin registry.test' <<<"$password"
 step "orc up"
 in_project 'orc up -d --wait' 2>&1 | tee "$work/up.log"
 if readelf --program-headers "$ORC" | grep INTERP >/dev/null; then
-    step "skipped: the check for NSS modules, because $ORC is linked dynamically"
+    step "SKIPPED the check for NSS modules: $ORC is linked dynamically"
 else
     daemon=$(vm root 'systemctl show --value --property MainPID orc')
     expect '' vm root "sed -n /libnss/p /proc/$daemon/maps"
