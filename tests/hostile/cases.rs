@@ -25,6 +25,7 @@ use crate::file_tree::FileTree;
 use crate::model::{self, WhiteoutMode};
 
 pub use links::all_link_cases;
+pub use order::redirected_directories;
 
 /// A single archive, or the layers of one image.
 #[derive(Debug, Clone)]

@@ -7,6 +7,40 @@ pub(super) fn cases() -> Vec<Case> {
     [replacements(), orders()].concat()
 }
 
+/// A directory's mtime is set last, when the path of its entry may lead elsewhere.
+pub fn redirected_directories() -> Vec<Case> {
+    let other = || Entry::directory("other/d").mtime(11);
+    let entry = || Entry::directory("e/d").mtime(12);
+    let link = |target| Entry::symlink("e", target);
+    vec![
+        Case::single_layer(
+            "directory through a symlink that then changes",
+            vec![
+                other(),
+                Entry::directory("real"),
+                link("real"),
+                entry(),
+                link("other"),
+            ],
+        ),
+        Case::single_layer(
+            "directory whose parent becomes a symlink",
+            vec![
+                other(),
+                Entry::directory("z/d").mtime(12),
+                entry(),
+                link("other"),
+                Entry::symlink("z", "other"),
+            ],
+        ),
+        Case::single_layer(
+            "directory over the symlink that leads to it",
+            vec![link("."), Entry::directory("e/e").mtime(12)],
+        ),
+        super::random(519, 2),
+    ]
+}
+
 fn kinds(name: &str) -> Vec<(&'static str, Vec<Entry>)> {
     vec![
         ("file", vec![Entry::file(name, "x").mode(0o600).mtime(11)]),

@@ -7,16 +7,17 @@
 //! but a directory that replaces a directory keeps the contents. Whiteouts are converted to the overlayfs
 //! format. Nothing is synced here: the caller syncs the whole layer before making it visible.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, XattrFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, XattrFlags};
 use rustix::io::Errno;
 
 use orc_base::{Context, Error, Result, Time};
@@ -40,6 +41,7 @@ use crate::stream::StreamMonitor;
 const IMPLIED_MODE: u32 = 0o755;
 /// A character device 0:0 hides a name in the lower layers (Documentation/filesystems/overlayfs.rst).
 const WHITEOUT_DEVICE: u64 = 0;
+const PATH_MAX: usize = 4096;
 
 /// Options for extracting plain files, as opposed to a layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -79,6 +81,17 @@ impl ExtractOptions {
     }
 }
 
+/// The attributes of a directory that are set after the last entry.
+#[derive(Debug)]
+struct Deferred {
+    /// Every write into the directory changes it.
+    mtime: Time,
+    /// The mode of a read-only directory, which an unprivileged user must keep writable.
+    mode: Option<Mode>,
+    /// The files of the archive must not inherit it.
+    default_acl: Option<Vec<u8>>,
+}
+
 /// Writes entries into one directory tree.
 #[derive(Debug)]
 pub struct Unpacker {
@@ -89,13 +102,9 @@ pub struct Unpacker {
     parents: ParentCache,
     /// The default attributes of new files. `None` if other processes may change the tree concurrently.
     defaults: Option<CreationDefaults>,
-    /// Directory timestamps are set at the end, after the last write into them.
-    deferred_times: Vec<(PathBuf, Time)>,
-    /// The modes of read-only directories, which an unprivileged user must keep writable until the end.
-    deferred_modes: Vec<(PathBuf, Mode)>,
-    /// Also set at the end, so that the files of the archive do not inherit them.
-    default_acls: Vec<(PathBuf, Vec<u8>)>,
-    /// The memory used by `deferred_times` and `default_acls`.
+    /// By [`Self::real_path`], because a later entry may replace a symlink in an entry's own path.
+    deferred: BTreeMap<PathBuf, Deferred>,
+    /// The size of the names, times and ACLs in `deferred`.
     deferred_bytes: usize,
     holes: Arc<AtomicU64>,
     has_aufs_links: bool,
@@ -145,9 +154,7 @@ impl Unpacker {
             limits,
             parents: ParentCache::default(),
             defaults,
-            deferred_times: Vec::new(),
-            deferred_modes: Vec::new(),
-            default_acls: Vec::new(),
+            deferred: BTreeMap::new(),
             deferred_bytes: 0,
             holes: Arc::default(),
             has_aufs_links: false,
@@ -244,8 +251,13 @@ impl Unpacker {
         if self.has_aufs_links {
             self.remove_existing(Path::new(path::AUFS_LINKS))?;
         }
-        for (path, acl) in &self.default_acls {
-            if let Ok(directory) = self.open_directory(path) {
+        // Children first, because a parent's mode may deny access to them.
+        for (path, deferred) in self.deferred.iter().rev() {
+            // Another process may have removed it.
+            let Ok(directory) = self.open_directory(path) else {
+                continue;
+            };
+            if let Some(acl) = &deferred.default_acl {
                 attributes::set_xattr(directory.as_fd(), attributes::DEFAULT_ACL, acl).context(
                     || {
                         format!(
@@ -255,18 +267,10 @@ impl Unpacker {
                     },
                 )?;
             }
-        }
-        // In archive order, so that the later of two entries for a directory wins.
-        for (path, mtime) in &self.deferred_times {
-            // Skip directories that a later entry has replaced.
-            if let Ok(directory) = self.open_directory(path) {
-                rustix::fs::futimens(&directory, &attributes::times(*mtime))
-                    .context(|| format!("set timestamps of {}", path.display()))?;
-            }
-        }
-        for (path, mode) in self.deferred_modes.iter().rev() {
-            if let Ok(directory) = self.open_directory(path) {
-                rustix::fs::fchmod(&directory, *mode)
+            rustix::fs::futimens(&directory, &attributes::times(deferred.mtime))
+                .context(|| format!("set timestamps of {}", path.display()))?;
+            if let Some(mode) = deferred.mode {
+                rustix::fs::fchmod(&directory, mode)
                     .context(|| format!("set permissions of {}", path.display()))?;
             }
         }
@@ -473,7 +477,36 @@ impl Unpacker {
         let (parent, name) = self.root.parent_of(path)?;
         // Cached directories may be inside the tree that is removed.
         self.parents.clear();
+        if existing(&parent, name)? == Some(Existing::Directory) {
+            let removed = self.real_path(path);
+            while let Some((path, _)) = self.deferred.range::<PathBuf, _>(&removed..).next()
+                && path.starts_with(&removed)
+            {
+                self.deferred.remove(&path.clone());
+            }
+        }
         removal::remove_at(parent.as_fd(), name)
+    }
+
+    /// `path` relative to the root, with the symlinks among its parents resolved if the result fits `PATH_MAX`.
+    fn real_path(&self, path: &Path) -> PathBuf {
+        let parent = path.parent().unwrap_or(path);
+        let (flags, resolve) = (
+            OFlags::PATH | OFlags::CLOEXEC,
+            ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS,
+        );
+        let resolved = match rustix::fs::openat2(&self.root, parent, flags, Mode::empty(), resolve)
+        {
+            Err(Errno::LOOP) => self.root.canonical(parent).ok(),
+            _ => None,
+        };
+        let resolved = resolved
+            .map(|parent| parent.join(path.file_name().unwrap_or_default()))
+            .filter(|path| path.as_os_str().len() < PATH_MAX);
+        let parts = resolved.as_deref().unwrap_or(path).components();
+        parts
+            .filter(|part| !matches!(part, Component::RootDir | Component::CurDir))
+            .collect()
     }
 
     fn create_file(
@@ -498,6 +531,7 @@ impl Unpacker {
         entry: &Entry,
         (mode, fixups): (Mode, Fixups),
     ) -> Result<()> {
+        let real_path = self.real_path(path);
         let create = || rustix::fs::mkdirat(parent, name, mode | Mode::RWXU);
         let mut fixups = Fixups {
             mode: fixups.mode || !mode.contains(Mode::RWXU),
@@ -521,7 +555,7 @@ impl Unpacker {
             },
             other => other?,
         }
-        self.set_directory_attributes(path, entry, fixups)
+        self.set_directory_attributes(&real_path, entry, fixups)
     }
 
     fn set_directory_attributes(
@@ -530,13 +564,21 @@ impl Unpacker {
         entry: &Entry,
         fixups: Fixups,
     ) -> Result<()> {
+        let mut deferred = Deferred {
+            mtime: entry.mtime,
+            mode: None,
+            default_acl: self
+                .deferred
+                .remove(path)
+                .and_then(|earlier| earlier.default_acl),
+        };
         if fixups != Fixups::NONE || !entry.xattrs.is_empty() {
             let directory = self.open_directory(path)?;
             attributes::apply_owner_and_mode(directory.as_fd(), entry, fixups)?;
             let mode = attributes::mode(entry);
             if !mode.contains(Mode::RWXU) && !rustix::process::geteuid().is_root() {
                 rustix::fs::fchmod(&directory, mode | Mode::RWXU)?;
-                self.deferred_modes.push((path.to_owned(), mode));
+                deferred.mode = Some(mode);
             }
             if self.exact {
                 attributes::restore_xattrs(
@@ -551,12 +593,12 @@ impl Unpacker {
         self.deferred_bytes += path.as_os_str().len() + size_of::<(PathBuf, Time)>();
         for (name, acl) in &entry.xattrs {
             if name == attributes::DEFAULT_ACL {
-                self.deferred_bytes += path.as_os_str().len() + acl.len();
-                self.default_acls.push((path.to_owned(), acl.clone()));
+                self.deferred_bytes += acl.len();
+                deferred.default_acl = Some(acl.clone());
             }
         }
         self.limits.check_directory_names(self.deferred_bytes)?;
-        self.deferred_times.push((path.to_owned(), entry.mtime));
+        self.deferred.insert(path.to_owned(), deferred);
         Ok(())
     }
 

@@ -109,6 +109,8 @@ impl Unpacker {
         }
         match &entry.kind {
             EntryKind::Directory => {
+                // A later entry may replace a symlink in the path.
+                let path = self.root.canonicalize(&path).unwrap_or(path);
                 self.directory_bytes += path.as_os_str().len() + size_of::<(PathBuf, u32, Time)>();
                 self.directories.push((path, entry.mode, entry.mtime));
                 self.limits.check_directory_names(self.directory_bytes)

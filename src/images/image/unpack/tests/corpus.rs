@@ -194,6 +194,19 @@ fn corpus_via_erofs() {
 }
 
 #[test]
+fn redirected_directories_keep_their_mtime() {
+    let (harness, cases) = (Harness::on_disk(), cases::redirected_directories());
+    for name in [
+        "layer",
+        "EROFS layer",
+        "files into a tree",
+        "files of a build",
+    ] {
+        run_cases(&harness, reader_by_name(name), &cases);
+    }
+}
+
+#[test]
 fn corpus_via_pull() {
     run_sample("pull");
 }
