@@ -37,6 +37,7 @@ use crate::container::start::retry;
 use crate::container::stop::stop_keeping_policy;
 use crate::container::{dependencies, rejoin, scheduled_run};
 use crate::core::{Core, DeferredAction, blocking, run_to_completion};
+use crate::image::conversion;
 use crate::image::pulls::PullTimes;
 use crate::network::networks::Networks;
 use crate::network::{cluster, connect, overlays};
@@ -255,6 +256,7 @@ impl Engine {
         recover(&core).await?;
         overlays::publish(&core).await?;
         cluster::restore(&core).await;
+        core.spawn("layer conversion", conversion::run(core.clone()));
         core.spawn(
             "engine loop",
             run_deferred_actions(core.clone(), deferred_rx),

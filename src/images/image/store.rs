@@ -27,6 +27,8 @@ pub mod check;
 pub(crate) mod compare;
 pub mod content;
 mod convert;
+#[cfg(test)]
+mod convert_tests;
 pub mod disk_usage;
 pub mod index;
 pub mod init_files;
@@ -177,7 +179,7 @@ impl Store {
             ingests: Mutex::default(),
         }));
         store.recover()?;
-        if let Err(error) = store.convert_layers() {
+        if let Err(error) = store.convert_unmountable_layers() {
             tracing::warn!(%error, "cannot unpack some EROFS layers into directories");
         }
         Ok(store)

@@ -13,7 +13,7 @@ use crate::core::{Core, blocking};
 use crate::state::records::ContainerRecord;
 
 /// The IDs of the images that a container runs or mounts.
-fn images_used_by(record: &ContainerRecord) -> Vec<String> {
+pub(crate) fn images_used_by(record: &ContainerRecord) -> Vec<String> {
     let mounted = record.mounts.iter().filter_map(|mount| match mount {
         Mount::Image { image, .. } => Some(image.clone()),
         _ => None,

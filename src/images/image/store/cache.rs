@@ -284,7 +284,7 @@ impl Store {
         Ok(true)
     }
 
-    fn cache_entries(&self) -> Vec<CacheEntry> {
+    pub(super) fn cache_entries(&self) -> Vec<CacheEntry> {
         self.entries(&lock(&self.0.cache))
     }
 

@@ -1,54 +1,160 @@
-//! Turns EROFS layers into directories, when the configuration or the kernel no longer allows them.
+//! Turns EROFS layers into directories, unless the configuration asks for images.
+//!
+//! First the layer's blob is unpacked beside the image, and new users get that directory. Otherwise a service
+//! whose containers overlap or restart at once would never leave the image. The image is removed when its last
+//! user has gone. The files are the only state, so a conversion resumes after a crash.
 
+use std::collections::HashSet;
 use std::io::BufReader;
+use std::os::unix::fs::MetadataExt;
+use std::time::{Duration, UNIX_EPOCH};
 
+use orc_archive::linux::erofs;
 use orc_archive::stream::StreamMonitor;
-use orc_base::{Error, Result};
+use orc_base::{Context, Error, Result, Time};
+use orc_host::system::Pressure;
 use orc_notation::digest::Digest;
 
-use crate::store::Store;
+use crate::store::{Store, lock};
+
+/// The space that a conversion leaves free, in multiples of the threshold of disk pressure.
+const HEADROOM: u64 = 2;
+/// The same for a layer in use, which keeps both forms for an unknown time.
+const HEADROOM_IN_USE: u64 = 5;
+
+/// Lists the IDs of the images that containers have mounted, each with the time of the mount.
+type Users<'a> = &'a dyn Fn() -> Vec<(Digest, Time)>;
 
 impl Store {
-    /// A layer that cannot be converted stays as it is.
-    pub(super) fn convert_layers(&self) -> Result<()> {
-        let layers = self.layers();
-        let (_, mut pending) = self.gc_roots();
-        pending.retain(|diff_id| layers.is_image(diff_id));
-        if pending.is_empty() || layers.uses_images() {
-            return Ok(());
-        }
-        tracing::info!("unpacking {} EROFS layers into directories", pending.len());
+    /// Advances every conversion, and returns whether all are complete. A layer that fails stays usable.
+    pub fn convert_layers(&self, users: Users<'_>) -> Result<bool> {
         let mut errors = Vec::new();
-        for image in self.image_contents() {
-            for (layer, blob) in image
-                .manifests
-                .values()
-                .flat_map(|blobs| image.layers.iter().zip(blobs))
-            {
-                pending.remove(&layer.diff_id);
-                if layers.is_image(&layer.diff_id) {
-                    errors.extend(self.convert_layer(&layer.diff_id, blob).err());
+        let mut used = self.layers_used_as_images(users);
+        for diff_id in self.unconverted_layers()? {
+            let mut convert = || {
+                if self.layers().is_image(&diff_id) {
+                    self.unpack_beside_image(&diff_id, used.contains(&diff_id))?;
+                    used = self.layers_used_as_images(users);
                 }
-            }
+                // A build keeps the paths of layers until its ingest ends. The lock also excludes a sweep.
+                let ingests = lock(&self.0.ingests);
+                if ingests.running == 0
+                    && !used.contains(&diff_id)
+                    && self.layers().path(&diff_id).is_dir()
+                {
+                    self.layers().remove_image(&diff_id)?;
+                }
+                Ok::<_, Error>(())
+            };
+            errors.extend(
+                convert()
+                    .context(|| format!("layer {}", diff_id.short()))
+                    .err(),
+            );
+            lock(&self.0.layer_sizes).remove(&diff_id);
         }
-        // The rest belongs only to the build cache, where a layer need not have a blob.
-        let records = self.cache_list()?.into_iter().map(|entry| entry.record);
-        let records = records.filter(|record| {
-            record
-                .layer
-                .as_ref()
-                .is_some_and(|layer| pending.contains(layer))
-        });
-        self.cache_remove(&Vec::from_iter(records.map(|record| record.key)))?;
-        Error::all(errors)
+        Error::all(errors)?;
+        Ok(self.unconverted_layers()?.is_empty())
     }
 
-    fn convert_layer(&self, diff_id: &Digest, blob: &Digest) -> Result<()> {
-        let source = BufReader::new(self.content().open_blob(blob)?);
-        let staged =
+    /// After a boot into a kernel without EROFS, containers cannot start until their layers are converted.
+    pub(super) fn convert_unmountable_layers(&self) -> Result<()> {
+        if !self.unconverted_layers()?.is_empty() && !self.layers().can_mount_images() {
+            self.convert_layers(&Vec::new)?;
+        }
+        Ok(())
+    }
+
+    fn unconverted_layers(&self) -> Result<Vec<Digest>> {
+        let layers = self.layers();
+        let all = layers.list()?.into_iter();
+        Ok(all
+            .filter_map(|hex| Digest::parse(&format!("sha256:{hex}")).ok())
+            .filter(|diff_id| layers.image_path(diff_id).is_file())
+            .filter(|diff_id| !(layers.is_image(diff_id) && layers.uses_images()))
+            .collect())
+    }
+
+    /// The layers that were mounted before they had a directory. A clock step can make this miss one, which is
+    /// harmless: an overlay keeps a removed image open.
+    fn layers_used_as_images(&self, users: Users<'_>) -> HashSet<Digest> {
+        let had_directory = |diff_id: &Digest, time: Time| {
             self.layers()
-                .unpack_staged(diff_id, source, &StreamMonitor::default(), &mut |_| ())?;
+                .path(diff_id)
+                .metadata()
+                .is_ok_and(|directory| {
+                    let renamed = Duration::new(
+                        directory.ctime().unsigned_abs(),
+                        directory.ctime_nsec() as u32,
+                    );
+                    Time::from(UNIX_EPOCH + renamed) < time
+                })
+        };
+        // Only the earliest user of each image matters.
+        let mut users = users();
+        users.sort();
+        users.dedup_by(|later, earlier| later.0 == earlier.0);
+        let layers = users.into_iter().flat_map(|(image, since)| {
+            let layers = self.diff_ids(&image).into_iter().flatten();
+            layers.filter(move |diff_id| !had_directory(diff_id, since))
+        });
+        layers.collect()
+    }
+
+    fn unpack_beside_image(&self, diff_id: &Digest, is_used: bool) -> Result<()> {
+        let is_used = is_used || lock(&self.0.ingests).running > 0;
+        let ingest = self.begin_ingest();
+        ingest.mark_finished();
+        let images = self.image_contents();
+        let blob = images
+            .iter()
+            .flat_map(|image| {
+                image
+                    .manifests
+                    .values()
+                    .flat_map(|blobs| image.layers.iter().zip(blobs))
+            })
+            .filter_map(|(layer, blob)| (layer.diff_id == *diff_id).then_some(blob))
+            .max_by_key(|blob| self.content().contains(blob));
+        let Some(blob) = blob else {
+            // It belongs only to the build cache, where a layer need not have a blob.
+            let mut entries = self.cache_entries();
+            entries.retain(|entry| !entry.in_use && entry.record.layer.as_ref() == Some(diff_id));
+            let keys = Vec::from_iter(entries.into_iter().map(|entry| entry.record.key));
+            return self.cache_remove(&keys).map(drop);
+        };
+        self.check_space(diff_id, if is_used { HEADROOM_IN_USE } else { HEADROOM })?;
+        let (layers, source) = (
+            self.layers(),
+            BufReader::new(self.content().open_blob(blob)?),
+        );
+        let staged =
+            layers.unpack_staged(diff_id, source, &StreamMonitor::default(), &mut |_| ())?;
         self.sync()?;
-        self.layers().replace(staged)
+        std::fs::rename(staged.tree()?, layers.path(diff_id))?;
+        tracing::info!(layer = %diff_id, "unpacked an EROFS layer into a directory");
+        Ok(())
+    }
+
+    fn check_space(&self, diff_id: &Digest, headroom: u64) -> Result<()> {
+        let image = std::fs::File::open(self.layers().image_path(diff_id))?;
+        let (disk, inodes) = (rustix::fs::fstatvfs(&image)?, erofs::inode_count(&image)?);
+        // Each file wastes up to a block. ZFS reports its record size, but stores small files in less.
+        let bytes = inodes
+            .saturating_mul(disk.f_frsize.min(4096))
+            .saturating_add(
+                image.metadata()?.len()
+                    + headroom * Pressure::min_disk_bytes(disk.f_blocks * disk.f_frsize),
+            );
+        let inodes = inodes.saturating_add(disk.f_files / 10);
+        // Btrfs has no limit on inodes, and reports none.
+        if disk.f_bavail * disk.f_frsize < bytes || disk.f_files > 0 && disk.f_favail < inodes {
+            return Err(Error::exhausted(format!(
+                "{} needs {} MiB and {inodes} inodes free: make room, for example with `orc image prune`",
+                self.0.directory.display(),
+                bytes.div_ceil(1 << 20)
+            )));
+        }
+        Ok(())
     }
 }

@@ -14,7 +14,6 @@ use orc_archive::limits::Limits;
 use orc_archive::linux::erofs::{ImageWriter, LAYER_DIRECTORY};
 use orc_archive::stream::StreamMonitor;
 use orc_base::{Context, Error, Result, fs};
-use orc_linux::{kernel, userns};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags};
 
@@ -23,17 +22,13 @@ pub(super) const MOUNT_POINT: &str = "mnt";
 /// Every mount slows the start of a container, so unused ones are removed. This is far longer than any caller
 /// takes from asking for a layer to opening it.
 const MAX_IDLE: Duration = Duration::from_secs(3600);
-/// Earlier kernels read the image with the credentials of the process that faults, which its AppArmor profile
-/// may deny.
-const MIN_KERNEL: (u32, u32) = (6, 16);
 
 /// How layers with many files are stored: `layer-format` in the daemon configuration.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LayerFormat {
-    #[default]
-    Auto,
     /// Wherever the kernel can mount an image.
     Erofs,
+    #[default]
     Directory,
 }
 
@@ -42,10 +37,9 @@ impl FromStr for LayerFormat {
 
     fn from_str(text: &str) -> Result<Self> {
         match text {
-            "auto" => Ok(Self::Auto),
             "erofs" => Ok(Self::Erofs),
-            "directory" => Ok(Self::Directory),
-            _ => Err(Error::invalid("expected auto, erofs or directory")),
+            "directory" | "auto" => Ok(Self::Directory),
+            _ => Err(Error::invalid("expected directory, erofs or auto")),
         }
     }
 }
@@ -54,8 +48,6 @@ impl LayerFormat {
     /// Whether new layers can be images. May create the layer `scratch`, which the caller removes.
     pub(super) fn uses_images(self, scratch: &Path) -> bool {
         match self {
-            // The files of an image have no SELinux labels.
-            Self::Auto => kernel::version() >= MIN_KERNEL && !Path::new("/sys/fs/selinux/enforce").exists() && !userns::in_user_namespace() && probe(scratch).is_ok(),
             Self::Erofs => probe(scratch).inspect_err(|error| tracing::warn!(%error, "this host does not support `layer-format: erofs`; storing layers as directories")).is_ok(),
             Self::Directory => false,
         }
@@ -64,7 +56,7 @@ impl LayerFormat {
 
 /// Mounting a file depends on the kernel's configuration and on the file system of the data root. Support for
 /// xattrs is optional too, and without it, opaque directories and file capabilities would be ignored.
-fn probe(layer: &Path) -> Result<()> {
+pub(super) fn probe(layer: &Path) -> Result<()> {
     fs::create_dir_all(&layer.join(MOUNT_POINT), 0o700)?;
     ImageWriter::create(
         &layer.join(IMAGE),
@@ -83,15 +75,29 @@ fn probe(layer: &Path) -> Result<()> {
 pub(super) struct LayerMounts(Mutex<HashMap<PathBuf, Instant>>);
 
 impl LayerMounts {
-    /// Returns the files of the image in the directory `layer`.
+    /// Returns the files of the layer in the directory `layer`, and mounts it if it is an image.
     pub(super) fn get(&self, layer: &Path) -> Result<PathBuf> {
         let mut used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Checked under the lock, so that `was_used_within` misses no caller that got the image.
+        if !is_image(layer) {
+            return Ok(layer.join("fs"));
+        }
         used.insert(layer.to_owned(), Instant::now());
         for (idle, _) in used.extract_if(|_, used| used.elapsed() > MAX_IDLE) {
             unmount(&idle)?;
         }
         mount(layer)
     }
+
+    pub(super) fn was_used_within(&self, layer: &Path, period: Duration) -> bool {
+        let used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        used.get(layer).is_some_and(|used| used.elapsed() < period)
+    }
+}
+
+/// During a conversion, a layer has both forms, and new users get the directory.
+pub(super) fn is_image(layer: &Path) -> bool {
+    has_image(layer) && !layer.join("fs").is_dir()
 }
 
 pub(super) fn has_image(layer: &Path) -> bool {

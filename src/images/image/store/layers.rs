@@ -14,6 +14,7 @@
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
@@ -45,6 +46,8 @@ const DIRECTORY_FORMAT: Format = Format {
 };
 /// Creating fewer files than this takes too little time to be worth a mount.
 const MIN_IMAGE_ENTRIES: u64 = 1000;
+/// The time that a caller without a container or an ingest has to open the path from [`Layers::tree`].
+const OPEN_GRACE: Duration = Duration::from_secs(10);
 const STAGING_PREFIX: &str = ".new-";
 const TRASH_PREFIX: &str = ".gone-";
 const MAX_METADATA_BYTES: u64 = 4096;
@@ -124,11 +127,37 @@ impl Layers {
     }
 
     pub fn contains(&self, diff_id: &Digest) -> bool {
-        self.path(diff_id).is_dir() || self.is_image(diff_id)
+        // In this order, a concurrent conversion cannot hide the layer.
+        self.is_image(diff_id) || self.path(diff_id).is_dir()
     }
 
     pub(crate) fn is_image(&self, diff_id: &Digest) -> bool {
-        layer_mounts::has_image(&self.directory.join(diff_id.hex()))
+        layer_mounts::is_image(&self.directory.join(diff_id.hex()))
+    }
+
+    pub(super) fn image_path(&self, diff_id: &Digest) -> PathBuf {
+        self.directory.join(diff_id.hex()).join(IMAGE)
+    }
+
+    pub(super) fn can_mount_images(&self) -> bool {
+        layer_mounts::probe(&StagingDir(self.unique_path(STAGING_PREFIX)).0).is_ok()
+    }
+
+    /// Removes the image of a layer that also has a directory, unless a caller may be about to open it.
+    pub(super) fn remove_image(&self, diff_id: &Digest) -> Result<()> {
+        let layer = self.directory.join(diff_id.hex());
+        if self.mounts.was_used_within(&layer, OPEN_GRACE) {
+            return Ok(());
+        }
+        // This also syncs the entry of the directory. The image goes last, because it marks unfinished work.
+        DIRECTORY_FORMAT.write(
+            &layer.join("facts.json"),
+            &self.metadata(diff_id)?,
+            fs::Durability::Synced,
+        )?;
+        layer_mounts::unmount(&layer)?;
+        removal::remove_tree(&layer.join(MOUNT_POINT))?;
+        fs::remove_file(&layer.join(IMAGE))
     }
 
     /// Whether new layers with many files become EROFS images.
@@ -141,9 +170,6 @@ impl Layers {
 
     /// The directory to use as an overlayfs lower layer. Mounts the layer if it is an image.
     pub fn tree(&self, diff_id: &Digest) -> Result<PathBuf> {
-        if !self.is_image(diff_id) {
-            return Ok(self.path(diff_id));
-        }
         self.mounts
             .get(&self.directory.join(diff_id.hex()))
             .map_err(|error| Error::internal(format!("{error}: run `orc system check --repair`")))
@@ -161,10 +187,7 @@ impl Layers {
         }
         let stage = StagingDir(self.unique_path(STAGING_PREFIX));
         fs::create_dir_all(&stage.0.join(MOUNT_POINT), 0o700)?;
-        std::fs::hard_link(
-            self.directory.join(diff_id.hex()).join(IMAGE),
-            stage.0.join(IMAGE),
-        )?;
+        std::fs::hard_link(self.image_path(diff_id), stage.0.join(IMAGE))?;
         read(&layer_mounts::mount(&stage.0)?)
     }
 

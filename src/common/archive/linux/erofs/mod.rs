@@ -12,4 +12,4 @@ mod tree;
 mod writer;
 
 pub use tree::LAYER_DIRECTORY;
-pub use writer::ImageWriter;
+pub use writer::{ImageWriter, inode_count};

@@ -25,6 +25,13 @@ const MAX_METADATA_BYTES: usize = 48 << 20;
 /// The estimated memory of one name, without its text.
 const BYTES_PER_NAME: usize = 256;
 
+/// Reads `inos` from the superblock of a finished image.
+pub fn inode_count(image: &File) -> Result<u64> {
+    let mut count = [0; 8];
+    image.read_exact_at(&mut count, SUPERBLOCK_OFFSET + 16)?;
+    Ok(u64::from_le_bytes(count))
+}
+
 /// An image under construction.
 pub struct ImageWriter<'a> {
     out: BufWriter<File>,
