@@ -46,6 +46,7 @@ pub async fn task_container(
     membership: &dyn Membership,
     project: Option<&str>,
     name: &str,
+    replicas_only: bool,
 ) -> Result<Option<String>> {
     let services = membership.services().await?;
     let all_services = match services.list_services().await {
@@ -65,8 +66,9 @@ pub async fn task_container(
         let stack = spec.labels.get(STACK);
         let key = stack.and_then(|stack| service.strip_prefix(stack)?.strip_prefix('_'));
         let matches = [
-            project.is_some_and(|project| *service == format!("{project}_{name}")),
-            name == service,
+            !replicas_only
+                && project.is_some_and(|project| *service == format!("{project}_{name}")),
+            !replicas_only && name == service,
             name == format!("{service}.{slot}") || name == format!("{service}.{slot}.{}", task.id),
             stack
                 .zip(key)

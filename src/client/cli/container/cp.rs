@@ -1,11 +1,11 @@
 //! `cp`: copies files between this host and a container.
 
 use clap::Args;
-use orc_commands::cluster::task_container;
 use orc_commands::copy::CopyOptions;
 use orc_commands::exit::{OK, Outcome};
 use orc_notation::flags::copy;
 
+use crate::container::targets;
 use crate::session::Session;
 
 /// Copy files between a container and the local filesystem
@@ -52,7 +52,7 @@ impl Cp {
             if let copy::Location::Container { name, .. } = location
                 && host.inspect_container(name).await.is_err()
                 && session.is_manager().await
-                && let Some(id) = task_container(&*session.membership().await?, None, name).await?
+                && let Some(id) = targets::find_task(session, None, name).await?
             {
                 *name = id;
             }

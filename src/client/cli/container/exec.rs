@@ -2,14 +2,14 @@
 
 use clap::Args;
 use orc_base::{Error, Kind};
-use orc_commands::cluster::task_container;
 use orc_commands::exit::Outcome;
 use orc_commands::settings;
 use orc_commands::{attach, input};
-use orc_deploy::containers::{self, Target};
+use orc_deploy::containers::Target;
 use orc_host::exec::ExecSpec;
 use orc_terminal::terminal;
 
+use crate::container::targets;
 use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;
 
@@ -63,7 +63,7 @@ impl Exec {
         let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let host = session.host().await?;
         let flags = ProjectFlags::from(self.project);
-        let target = containers::find(&*host, name, || flags.load_or_name(&[])).await;
+        let target = targets::find(session, &*host, name, || flags.load_or_name(&[])).await;
         let (id, is_service) = match target {
             Ok(target) => {
                 let is_service = matches!(target, Target::Service(_));
@@ -71,9 +71,8 @@ impl Exec {
             }
             Err(error) if error.kind() == Kind::NotFound => {
                 let project = flags.load_or_name(&[]).ok().map(|project| project.name);
-                let task =
-                    task_container(&*session.membership().await?, project.as_deref(), name).await?;
-                (task.ok_or(error)?, true)
+                let task = targets::find_task(session, project.as_deref(), name).await?;
+                (task.ok_or(error)?, !session.endpoint.client.as_docker)
             }
             Err(error) => return Err(error.into()),
         };

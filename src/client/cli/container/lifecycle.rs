@@ -123,7 +123,7 @@ impl Rm {
     /// With `-f`, a missing container is not an error.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
-        let mut names = self.targets.resolve(&*host).await;
+        let mut names = self.targets.resolve(session, &*host).await;
         if self.force {
             names.retain(|name| {
                 !name

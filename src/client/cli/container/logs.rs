@@ -5,7 +5,7 @@ use clap::Args;
 use futures_util::StreamExt;
 use orc_base::{Error, Kind, Time};
 use orc_commands::exit::{OK, Outcome};
-use orc_deploy::containers::{self, Target};
+use orc_deploy::containers::Target;
 use orc_host::Host;
 use orc_host::container::origin::Selector;
 use orc_host::telemetry::Telemetry as _;
@@ -14,6 +14,7 @@ use orc_terminal::prefix::{self, Prefixes};
 
 use crate::compose::logs as project_logs;
 use crate::container::log_flags::LogFlags;
+use crate::container::targets;
 use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;
 
@@ -62,6 +63,7 @@ impl Logs {
             query.selector.name.clone(),
         );
         let mut prefixes = Prefixes::new(project.ansi.stdout(), false, self.logs.timestamps);
+        let as_docker = session.endpoint.client.as_docker;
         let mut not_found = None;
         if !self.all && query.selector.namespace.is_empty() {
             if session.endpoint.client.kubeconfig().is_some() && query.pattern.is_empty() {
@@ -71,11 +73,14 @@ impl Logs {
                 }) {
                     return show(&*host, &task.id, &self.logs, "", session.now()).await;
                 }
+                if as_docker {
+                    return Err(Error::not_found(format!("No such container: {name}")).into());
+                }
                 return project_logs::Logs::for_service(self.logs, name)
                     .run(session, &project)
                     .await;
             }
-            match containers::find(&*host, &name, || project.load_or_name(&[])).await {
+            match targets::find(session, &*host, &name, || project.load_or_name(&[])).await {
                 Ok(Target::Container(container)) if query.pattern.is_empty() => {
                     let mut details = String::new();
                     if self.details {
@@ -100,6 +105,9 @@ impl Logs {
                 }
                 Ok(Target::Service(_)) => query.selector.project = project.load_or_name(&[])?.name,
                 Err(error) if error.kind() == Kind::NotFound && session.is_manager().await => {
+                    if as_docker && targets::find_task(session, None, &name).await?.is_none() {
+                        return Err(error.into());
+                    }
                     not_found = Some(error);
                 }
                 Err(error) => return Err(error.into()),

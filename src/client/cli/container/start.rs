@@ -37,7 +37,7 @@ impl Start {
                 .await;
         }
         let host = session.host().await?;
-        let mut names = self.targets.resolve(&*host).await.into_iter();
+        let mut names = self.targets.resolve(session, &*host).await.into_iter();
         let (Some(name), None) = (names.next(), names.next()) else {
             return Err(Error::invalid("cannot attach to multiple containers at once").into());
         };
