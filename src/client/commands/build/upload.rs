@@ -37,19 +37,34 @@ pub fn build(
             leases: Vec::new(),
             exports: Vec::new(),
         };
-        // A daemon of release 0.1.0 has no staging directories and uses all paths in place.
-        if transfer.client.is_remote()
-            || !transfer
-                .client
-                .directory_identity(Path::new("/"))
-                .await
-                .is_err_and(|error| error.kind() == Kind::Unsupported)
-        {
-            transfer.prepare(&mut request.spec).await?;
+        // The daemon's age is checked only after a failure, which saves a round trip.
+        let mut spec = request.spec.clone();
+        match transfer.prepare(&mut spec).await {
+            Ok(()) => request.spec = spec,
+            Err(error) if !lacks_staging(&transfer.client).await => return Err(error),
+            Err(_) if transfer.client.is_remote() => attach_context(&mut request)?,
+            Err(_) => {}
         }
         let events = transfer.client.send_build(request).await?;
         Ok(transfer.export_when_built(events))
     })
+}
+
+/// A daemon of release 0.1.0 has no staging directories, and uses all paths in place.
+async fn lacks_staging(client: &Client) -> bool {
+    let probe = client.directory_identity(Path::new("/")).await;
+    probe.is_err_and(|error| error.kind() == Kind::Unsupported)
+}
+
+/// Sends the main context as the request's archive.
+fn attach_context(request: &mut BuildRequest) -> Result<()> {
+    if let ContextSource::Directory { path, .. } = &request.spec.context {
+        let ignore = read_ignore(path, Some(&mut request.spec.dockerfile))?;
+        let entries = included_entries(path, &ignore)?.into_iter();
+        request.archive = Some(local::pack_files(entries.map(|entry| entry.file).collect()));
+        request.spec.context = ContextSource::Archive;
+    }
+    Ok(())
 }
 
 struct Transfer {
@@ -124,8 +139,9 @@ impl Transfer {
         );
         let entries = entries?;
         match opened {
-            // A daemon of an earlier release.
-            Err(error) if error.kind() == Kind::Unsupported => {}
+            // A daemon of release 0.2.0.
+            Err(error)
+                if error.kind() == Kind::Unsupported && !lacks_staging(&self.client).await => {}
             lease => {
                 let staged = self.hold(lease?).await?;
                 if let Some((update, files)) = mirror::difference(&entries, &staged.versions) {
