@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orc_base::{Error, Result};
+use orc_base::{Context, Error, Kind, Result};
 use orc_compose::stack::volumes::{cluster_replicas, host_replicas};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::observe;
@@ -118,7 +118,7 @@ impl<'a> ProjectState<'a> {
                 }
             }
         }
-        self.add_images(manifest).await
+        self.add_images(manifest, reporter).await
     }
 
     async fn left_out(&self, mount: &Mount) -> Result<Option<String>> {
@@ -301,6 +301,7 @@ impl<'a> ProjectState<'a> {
         Ok(exists.then(|| (String::new(), Source::Path(on_disk.clone()))))
     }
 
+    /// `None` only if every ready node answers that it lacks the image.
     async fn find_image(&self, name: &str) -> Result<Option<(String, Image)>> {
         let mut nodes = vec![String::new()];
         if self.project.cluster {
@@ -314,27 +315,31 @@ impl<'a> ProjectState<'a> {
                     .map(|node| node.name),
             );
         }
+        let mut result = Ok(None);
         for node in nodes {
-            if let Ok(image) = self
-                .daemon
-                .membership
-                .node_daemon(&node)
-                .await?
-                .inspect_image(name)
-                .await
-            {
-                return Ok(Some((node, image)));
+            let daemon = self.daemon.membership.node_daemon(&node).await?;
+            match daemon.inspect_image(name).await {
+                Ok(image) => return Ok(Some((node, image))),
+                Err(error) if error.kind() == Kind::NotFound => {}
+                Err(error) if node.is_empty() => result = Err(error),
+                Err(error) => result = Err(error.within(format!("node {node}"))),
             }
         }
-        Ok(None)
+        result.context(|| format!("look up image {name}"))
     }
 
-    async fn add_images(&self, manifest: &mut Manifest) -> Result<()> {
+    async fn add_images(&self, manifest: &mut Manifest, reporter: &Reporter) -> Result<()> {
         let mut local: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
         for (service, name) in &self.project.images {
             let name = self.specs.get(service).map_or(name, |spec| &spec.image);
             let is_built = !self.project.compose["services"][service]["build"].is_null();
-            match self.find_image(name).await? {
+            // The digest of a pulled image is all that a backup needs, so no node has to answer.
+            let found = if name.contains('@') && !is_built {
+                None
+            } else {
+                self.find_image(name).await?
+            };
+            match found {
                 Some((node, image)) if is_built || image.digests.is_empty() => {
                     local
                         .entry(image.id)
@@ -355,6 +360,9 @@ impl<'a> ProjectState<'a> {
                         "no available node has the image of service {service}"
                     )));
                 }
+                None if self.specs.contains_key(service) => reporter.warn(format!(
+                    "service {service}: image {name} is not copied, because no available node has it"
+                )),
                 None => {}
             }
         }
