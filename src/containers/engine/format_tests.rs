@@ -1,14 +1,11 @@
 //! Checks that the records written by the previous release decode without loss.
 
-#[path = "../../../tests/fixtures/mod.rs"]
-mod fixtures;
-
 use std::collections::BTreeMap;
 
-use fixtures::assert_round_trip;
 use orc_base::Time;
 use orc_host::network::cluster::ClusterNetwork;
 
+use crate::fixtures::assert_round_trip;
 use crate::state::records::{
     ContainerRecord, NetworkRecord, SandboxRecord, StateRecord, VolumeRecord,
 };

@@ -12,6 +12,9 @@ mod container;
 mod core;
 mod engine;
 #[cfg(test)]
+#[path = "../../../tests/fixtures/mod.rs"]
+mod fixtures;
+#[cfg(test)]
 mod format_tests;
 mod host;
 mod image;

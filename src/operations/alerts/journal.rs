@@ -126,6 +126,7 @@ mod tests {
 
     #[test]
     fn continues_a_stored_journal() {
+        crate::fixtures::assert_round_trip::<Journal>("records/alerts.json");
         let stored = include_str!("../../../tests/fixtures/alerts-1/alerts.json");
         let journal = &mut serde_json::from_str(stored).unwrap();
         assert_eq!(

@@ -12,6 +12,9 @@
 
 mod cluster;
 mod data;
+#[cfg(test)]
+#[path = "../../../tests/fixtures/mod.rs"]
+mod fixtures;
 mod host;
 mod journal;
 mod notifier;

@@ -11,6 +11,9 @@
 //! ```
 
 pub mod cadvisor;
+#[cfg(test)]
+#[path = "../../../tests/fixtures/mod.rs"]
+mod fixtures;
 mod ledger;
 pub mod logs;
 pub mod machine;

@@ -48,7 +48,7 @@ fn released_responses_decode() {
 
 #[test]
 fn released_volume_calls_decode() {
-    assert_round_trip::<PrepareRequest>("../d4f267e2/api/volumes-prepare.json");
-    assert_round_trip::<PrepareResponse>("../d4f267e2/api/volumes-prepared.json");
-    assert_round_trip::<Vec<ClusterVolume>>("../d4f267e2/api/cluster-volumes.json");
+    assert_round_trip::<PrepareRequest>("api/volumes-prepare.json");
+    assert_round_trip::<PrepareResponse>("api/volumes-prepared.json");
+    assert_round_trip::<Vec<ClusterVolume>>("api/cluster-volumes.json");
 }

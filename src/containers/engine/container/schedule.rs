@@ -117,6 +117,7 @@ fn path(core: &Core, container: &ContainerHandle) -> PathBuf {
 
 #[test]
 fn reads_format_1() {
+    crate::fixtures::assert_round_trip::<Record>("records/schedule.json");
     let path = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../../../tests/fixtures/schedule-1/schedule.json"

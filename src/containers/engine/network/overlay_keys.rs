@@ -118,6 +118,7 @@ mod tests {
     /// The fixture has Alice's key of RFC 7748, section 6.1.
     #[test]
     fn reads_format_1() {
+        crate::fixtures::assert_round_trip::<Keys>("records/wireguard.json");
         let fixture = "/../../../tests/fixtures/wireguard-1/wireguard.json";
         let keys = OverlayKeys(format!("{}{fixture}", env!("CARGO_MANIFEST_DIR")).into());
         let alice = "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo="

@@ -118,6 +118,8 @@ fn old_days_are_downsampled_and_then_expire() {
 
 #[test]
 fn reads_format_1_and_preserves_newer_formats() {
+    crate::fixtures::assert_round_trip::<Checkpoint>("records/usage.json");
+    crate::fixtures::assert_round_trip::<Record>("records/usage-minutes.json");
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures/usage-1");
     let ledger = Ledger::open(fixture);
     assert_eq!(total(&ledger, 0, 5 * SECONDS_PER_DAY), (36 + 6, 7200 + 120));

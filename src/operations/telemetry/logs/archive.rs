@@ -308,6 +308,7 @@ mod tests {
 
     #[tokio::test]
     async fn reads_format_1() {
+        crate::fixtures::assert_round_trip::<Tail>("records/task-log.json");
         let fixture = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../../../tests/fixtures/task-logs-1"
