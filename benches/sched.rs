@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
-use orc_controllers::sched::{Assignments, PodInfo, decide};
+use orc_scheduler::{Assignments, PodInfo, decide};
 use serde_json::{Value, json};
 
 use crate::measure::report_metric;

@@ -15,19 +15,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("grpc", &["base"]),
     ("host", &["base"]),
     ("identity", &["base"]),
-    ("spec", &["base", "host"]),
-    ("archive", &["base", "host", "linux", "spec"]),
+    ("notation", &["base", "host"]),
+    ("archive", &["base", "host", "linux", "notation"]),
     ("snapshot", &["archive", "base", "linux"]),
-    ("registry", &["base", "host", "spec", "tls"]),
-    ("dockerfile", &["base", "host", "registry", "spec"]),
+    ("registry", &["base", "host", "notation", "tls"]),
+    ("dockerfile", &["base", "host", "notation", "registry"]),
     (
         "image",
         &[
-            "archive", "base", "host", "linux", "registry", "spec", "tls",
+            "archive", "base", "host", "linux", "notation", "registry", "tls",
         ],
     ),
     (
-        "build",
+        "builder",
         &[
             "archive",
             "base",
@@ -35,18 +35,18 @@ const LAYERS: &[(&str, &[&str])] = &[
             "host",
             "image",
             "linux",
+            "notation",
             "registry",
-            "spec",
         ],
     ),
-    ("runtime", &["base", "tls", "linux", "host"]),
-    ("net", &["base", "linux", "host"]),
+    ("runtime", &["base", "host", "linux", "tls"]),
+    ("net", &["base", "host", "linux"]),
     (
         "engine",
         &[
             "archive",
             "base",
-            "build",
+            "builder",
             "dockerfile",
             "grpc",
             "host",
@@ -54,59 +54,133 @@ const LAYERS: &[(&str, &[&str])] = &[
             "image",
             "linux",
             "net",
+            "notation",
             "registry",
             "runtime",
             "snapshot",
-            "spec",
         ],
     ),
-    ("telemetry", &["base", "host", "net", "engine"]),
-    ("proxy", &["base", "tls", "host"]),
-    ("ingress", &["base", "identity", "tls", "host", "proxy"]),
-    ("docker", &["base", "host", "spec"]),
+    ("telemetry", &["base", "engine", "host", "net"]),
+    ("proxy", &["base", "host", "tls"]),
+    ("ingress", &["base", "host", "identity", "proxy", "tls"]),
+    ("docker-api", &["base", "host", "notation"]),
     (
         "buildkit",
         &[
-            "archive", "base", "docker", "grpc", "host", "image", "linux", "registry", "spec",
+            "archive",
+            "base",
+            "docker-api",
+            "grpc",
+            "host",
+            "image",
+            "linux",
+            "notation",
+            "registry",
         ],
     ),
-    ("compose", &["base", "identity", "host", "spec"]),
+    ("compose", &["base", "host", "identity", "notation"]),
     ("store", &["base"]),
     ("kube", &["base", "identity"]),
-    ("swarm", &["base", "identity", "host", "kube"]),
-    ("mesos", &["base", "kube", "swarm"]),
+    ("swarm", &["base", "host", "identity", "kube"]),
+    ("marathon", &["kube", "swarm"]),
+    ("mesos", &["base", "kube", "marathon", "swarm"]),
     (
         "apiserver",
-        &["base", "host", "swarm", "identity", "tls", "store", "kube"],
+        &["base", "host", "identity", "kube", "store", "swarm", "tls"],
     ),
+    ("reconcile", &["base", "host", "kube", "notation", "swarm"]),
+    ("scheduler", &["base", "host", "kube", "reconcile", "swarm"]),
+    ("swarm-api", &["base", "host", "kube", "reconcile", "swarm"]),
     (
-        "cluster",
+        "volumes",
         &[
-            "base", "identity", "tls", "host", "spec", "kube", "swarm", "ingress", "grpc",
+            "base",
+            "host",
+            "kube",
+            "notation",
+            "reconcile",
+            "scheduler",
+            "swarm",
+            "swarm-api",
         ],
     ),
     (
-        "node",
+        "controllers",
+        &[
+            "base",
+            "host",
+            "kube",
+            "reconcile",
+            "scheduler",
+            "swarm",
+            "swarm-api",
+        ],
+    ),
+    (
+        "kubelet",
         &[
             "base",
             "grpc",
-            "identity",
             "host",
-            "net",
-            "engine",
-            "docker",
-            "store",
+            "identity",
             "kube",
-            "apiserver",
+            "notation",
+            "reconcile",
+            "scheduler",
             "swarm",
-            "cluster",
-            "mesos",
-            "telemetry",
+            "swarm-api",
+            "tls",
+            "volumes",
         ],
     ),
     (
-        "attention",
-        &["base", "tls", "compose", "docker", "host", "kube", "swarm"],
+        "ingress-controller",
+        &[
+            "base",
+            "controllers",
+            "host",
+            "identity",
+            "ingress",
+            "kube",
+            "reconcile",
+            "swarm",
+        ],
+    ),
+    (
+        "membership",
+        &[
+            "apiserver",
+            "base",
+            "controllers",
+            "docker-api",
+            "engine",
+            "grpc",
+            "host",
+            "identity",
+            "ingress-controller",
+            "kube",
+            "kubelet",
+            "mesos",
+            "net",
+            "reconcile",
+            "store",
+            "swarm",
+            "swarm-api",
+            "telemetry",
+            "volumes",
+        ],
+    ),
+    (
+        "alerts",
+        &[
+            "base",
+            "compose",
+            "docker-api",
+            "host",
+            "kube",
+            "swarm",
+            "tls",
+        ],
     ),
     (
         "backup",
@@ -114,65 +188,71 @@ const LAYERS: &[(&str, &[&str])] = &[
             "archive", "base", "compose", "host", "kube", "snapshot", "tls",
         ],
     ),
-    ("ui", &["base", "compose", "host", "spec"]),
+    ("terminal", &["base", "compose", "host", "notation"]),
     (
-        "client",
+        "commands",
         &[
             "archive",
             "base",
             "compose",
-            "docker",
+            "docker-api",
             "dockerfile",
             "host",
+            "notation",
             "registry",
-            "spec",
+            "terminal",
             "tls",
-            "ui",
         ],
     ),
     (
         "lab",
         &[
-            "base", "compose", "docker", "host", "net", "node", "runtime",
+            "base",
+            "compose",
+            "docker-api",
+            "host",
+            "membership",
+            "net",
+            "runtime",
         ],
     ),
     (
         "apply",
         &[
-            "base", "compose", "host", "kube", "mesos", "registry", "spec", "ui",
+            "base", "compose", "host", "kube", "marathon", "notation", "registry", "terminal",
         ],
     ),
     (
-        "project",
+        "deploy",
         &[
             "apply",
             "archive",
             "base",
-            "client",
+            "commands",
             "compose",
-            "docker",
+            "docker-api",
             "dockerfile",
             "host",
             "kube",
-            "spec",
+            "notation",
             "swarm",
-            "ui",
+            "terminal",
         ],
     ),
     (
         "dashboard",
         &[
+            "alerts",
             "apply",
-            "attention",
             "base",
-            "client",
-            "cluster",
+            "commands",
             "compose",
-            "docker",
+            "deploy",
+            "docker-api",
             "host",
             "kube",
-            "project",
-            "ui",
+            "scheduler",
+            "terminal",
         ],
     ),
     (
@@ -180,61 +260,94 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "apply",
             "base",
-            "client",
-            "cluster",
+            "commands",
             "compose",
             "dashboard",
-            "docker",
+            "deploy",
+            "docker-api",
             "host",
             "kube",
-            "project",
+            "notation",
             "registry",
-            "spec",
-            "ui",
+            "scheduler",
+            "terminal",
         ],
     ),
 ];
 
 /// The layers of the client, which is also built for macOS and Windows. They use only each other.
 const CLIENT_LAYERS: &[&str] = &[
+    "alerts",
     "apply",
     "archive",
-    "attention",
     "base",
     "cli",
-    "client",
-    "cluster",
+    "commands",
     "compose",
     "dashboard",
-    "docker",
+    "deploy",
+    "docker-api",
     "dockerfile",
-    "grpc",
     "host",
     "identity",
     "kube",
-    "mesos",
-    "project",
+    "marathon",
+    "notation",
+    "reconcile",
     "registry",
-    "spec",
+    "scheduler",
     "swarm",
+    "terminal",
     "tls",
-    "ui",
 ];
 
 /// Within the client's layers, only modules with these names may use OS-specific APIs.
 const SYSTEM_MODULES: &[&str] = &["linux", "macos", "unix", "windows"];
 
 /// The parts of the client's layers that only the daemon compiles.
-const DAEMON_ONLY: &[&str] = &["base/bridge_net.rs", "docker/server"];
+const DAEMON_ONLY: &[&str] = &["common/base/bridge_net.rs", "containers/docker-api/server"];
 
 /// Crates that any layer's `testing.rs` or `tests.rs` may use: only tests compile those files.
 const TEST_ONLY_DEPENDENCIES: &[&str] = &["hostile", "apiserver", "store"];
 
 /// Layers that must not access the system directly, only through traits. Their `clippy.toml` enforces it.
-const WITHOUT_SYSTEM_CALLS: &[&str] = &["host", "spec", "compose", "swarm", "cluster"];
+const WITHOUT_SYSTEM_CALLS: &[&str] = &[
+    "host",
+    "notation",
+    "compose",
+    "swarm",
+    "reconcile",
+    "scheduler",
+    "swarm-api",
+    "volumes",
+    "controllers",
+    "kubelet",
+    "ingress-controller",
+];
 
 fn src_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
+}
+
+/// Returns the crates in `directory` and in its groups.
+fn crate_dirs(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(directory).expect("list the source directory") {
+        let path = entry.expect("read the directory entry").path();
+        if path.join("Cargo.toml").exists() {
+            found.push(path);
+        } else if path.is_dir() {
+            found.extend(crate_dirs(&path));
+        }
+    }
+    found
+}
+
+fn layer_dir(layer: &str) -> PathBuf {
+    crate_dirs(&src_dir())
+        .into_iter()
+        .find(|path| path.ends_with(layer))
+        .unwrap_or_else(|| panic!("src has no crate {layer}"))
 }
 
 fn rust_files(directory: &Path) -> Vec<PathBuf> {
@@ -284,22 +397,31 @@ fn leading_identifier(text: &str) -> &str {
     &text[..end]
 }
 
+fn leading_package_name(text: &str) -> &str {
+    text.split(|c: char| !c.is_alphanumeric() && c != '-')
+        .next()
+        .unwrap_or_default()
+}
+
 #[test]
 fn manifests_depend_only_on_lower_layers() {
     for (layer, allowed) in LAYERS {
-        let manifest = src_dir().join(layer).join("Cargo.toml");
+        let manifest = layer_dir(layer).join("Cargo.toml");
         let manifest = std::fs::read_to_string(&manifest).expect("read the layer's Cargo.toml");
+        assert!(
+            manifest.contains(&format!("name = \"orc-{layer}\"")),
+            "the package in {layer} is not named orc-{layer}"
+        );
         let dependencies = manifest
             .split("[dev-dependencies]")
             .next()
             .unwrap_or_default();
         for used in text_after(dependencies, "orc-")
             .into_iter()
-            .map(leading_identifier)
+            .map(leading_package_name)
         {
-            let own = dependencies.contains(&format!("name = \"orc-{used}\""));
             assert!(
-                own || allowed.contains(&used),
+                used == *layer || allowed.contains(&used),
                 "{layer} may not depend on {used}"
             );
         }
@@ -309,15 +431,15 @@ fn manifests_depend_only_on_lower_layers() {
 #[test]
 fn code_uses_only_lower_layers() {
     for (layer, allowed) in LAYERS {
-        for file in rust_files(&src_dir().join(layer)) {
+        for file in rust_files(&layer_dir(layer)) {
             for rest in text_after(&non_test_code(&file), "orc_") {
-                let used = leading_identifier(rest);
+                let used = &*leading_identifier(rest).replace('_', "-");
                 let is_path = rest[used.len()..].starts_with("::");
                 let is_test = file.ends_with("testing.rs") || file.ends_with("tests.rs");
                 let is_test_dependency = is_test && TEST_ONLY_DEPENDENCIES.contains(&used);
                 assert!(
                     !is_path || is_test_dependency || allowed.contains(&used),
-                    "{} may not use orc_{used}",
+                    "{} may not use orc-{used}",
                     file.display()
                 );
             }
@@ -342,7 +464,7 @@ fn the_client_is_built_without_the_daemon() {
     let tree = String::from_utf8_lossy(&output.stdout);
     let used = tree.lines().filter_map(|line| line.strip_prefix("orc-"));
     assert_eq!(
-        used.map(leading_identifier).collect::<BTreeSet<_>>(),
+        used.map(leading_package_name).collect::<BTreeSet<_>>(),
         CLIENT_LAYERS.iter().copied().collect()
     );
 }
@@ -351,7 +473,7 @@ fn the_client_is_built_without_the_daemon() {
 fn client_uses_os_apis_only_in_os_modules() {
     for file in CLIENT_LAYERS
         .iter()
-        .flat_map(|layer| rust_files(&src_dir().join(layer)))
+        .flat_map(|layer| rust_files(&layer_dir(layer)))
     {
         let path = file
             .strip_prefix(src_dir())
@@ -392,29 +514,14 @@ fn client_uses_os_apis_only_in_os_modules() {
 
 #[test]
 fn layer_table_lists_every_crate() {
-    let mut found = BTreeSet::new();
-    for entry in std::fs::read_dir(src_dir()).expect("list src") {
-        let path = entry.expect("read the directory entry").path();
-        if path.join("Cargo.toml").exists() {
-            found.insert(
-                path.file_name()
-                    .expect("the path has no file name")
-                    .to_string_lossy()
-                    .into_owned(),
-            );
-        }
-    }
-    let table: BTreeSet<String> = LAYERS
-        .iter()
-        .map(|(layer, _)| (*layer).to_owned())
-        .collect();
-    assert_eq!(found, table);
+    let table = LAYERS.iter().map(|(layer, _)| layer_dir(layer));
+    assert_eq!(BTreeSet::from_iter(crate_dirs(&src_dir())), table.collect());
 }
 
 #[test]
 fn layers_without_system_calls_ban_them_in_clippy() {
     for layer in WITHOUT_SYSTEM_CALLS {
-        let path = src_dir().join(layer).join("clippy.toml");
+        let path = layer_dir(layer).join("clippy.toml");
         let rules = std::fs::read_to_string(path).expect("read clippy.toml");
         for banned in [
             "std::fs::read",
@@ -436,7 +543,7 @@ fn debug_assertions_are_on_wherever_they_can_fail() {
         if manifest.contains(&format!("\norc-{layer}.debug-assertions = true\n")) {
             continue;
         }
-        for file in rust_files(&src_dir().join(layer)) {
+        for file in rust_files(&layer_dir(layer)) {
             let code = non_test_code(&file);
             let has_checks =
                 !text_after(&code, "unsafe {").is_empty() || code.contains("debug_assert");
@@ -451,7 +558,7 @@ fn debug_assertions_are_on_wherever_they_can_fail() {
 
 /// Returns a layer's files by module path: `""` is `lib.rs` and `"a::b"` is `a/b.rs`.
 fn modules(layer: &str) -> BTreeMap<String, PathBuf> {
-    let root = src_dir().join(layer);
+    let root = layer_dir(layer);
     rust_files(&root)
         .into_iter()
         .map(|file| {

@@ -6,7 +6,6 @@ use orc_base::{Error, Time, spelling};
 use orc_compose::yaml::documents::Document;
 use orc_kube::kinds::{self, KINDS};
 use orc_kube::{Object, ObjectKind, Status, Target, validate_offline};
-use orc_mesos::marathon;
 
 /// Limit on nested `List` objects.
 const MAX_LIST_DEPTH: usize = 4;
@@ -132,8 +131,8 @@ fn collect(
     errors: &mut Vec<Error>,
 ) {
     let json = document.json();
-    if marathon::is_definition(&json) {
-        match marathon::manifests(json, namespace.name) {
+    if orc_marathon::is_definition(&json) {
+        match orc_marathon::manifests(json, namespace.name) {
             Ok(objects) => {
                 parsed.extend(objects.into_iter().filter_map(Manifest::from_object).map(
                     |manifest| Manifest {

@@ -79,7 +79,7 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
         ("GET", "/api/why") => {
             let (name, namespace) = (parameter("name"), parameter("namespace"));
             let explanation = backend.kube(|objects| async move {
-                orc_controllers::why::explain_placement(&*objects, &name, &namespace, true).await
+                orc_scheduler::why::explain_placement(&*objects, &name, &namespace, true).await
             });
             Ok(reply::json(&explanation.await?.into()))
         }

@@ -1,7 +1,7 @@
 //! Terminal modes and size.
 //!
 //! A mode change is always undone: when its guard is dropped, including during a panic, and by [`restore`],
-//! which `ui::out::exit` calls. The original settings are kept in a global for that purpose.
+//! which `out::exit` calls. The original settings are kept in a global for that purpose.
 
 #[cfg(unix)]
 mod unix;

@@ -1,4 +1,4 @@
-//! Metrics of the controllers, the scheduler and the node agent, named like their Kubernetes equivalents.
+//! Metrics of the controllers and the scheduler, named like their Kubernetes equivalents.
 
 use orc_base::metrics::{Collector, Counter, Gauge, Histogram};
 
@@ -9,8 +9,6 @@ pub static METRICS: &[&dyn Collector] = &[
     &QUEUE_DURATION,
     &WORK_DURATION,
     &RETRIES,
-    &RUNNING_PODS,
-    &POD_START_DURATION,
 ];
 
 /// Labelled by `result`.
@@ -33,12 +31,4 @@ pub(crate) static WORK_DURATION: Histogram = Histogram::seconds(
 pub(crate) static RETRIES: Counter = Counter::new(
     "workqueue_retries_total",
     "Number of work queue retries, by controller name.",
-);
-pub(crate) static RUNNING_PODS: Gauge = Gauge::new(
-    "kubelet_running_pods",
-    "Number of pods running on this node.",
-);
-pub(crate) static POD_START_DURATION: Histogram = Histogram::seconds(
-    "kubelet_pod_start_duration_seconds",
-    "Time in seconds from when the node agent first sees a pod until the pod is running, including image pulls.",
 );

@@ -10,16 +10,16 @@ use orc_base::Result;
 use orc_kube::kinds::{POD, SERVICE};
 use orc_kube::pod_rules::is_static;
 use orc_kube::{FieldSelector, Object};
+use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::reference::{Kind, Ref};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::pod_state::DesiredState;
-use crate::agent::pod_workers::PodWorkers;
-use crate::agent::shared::Shared;
-use crate::informer::{CacheUpdate, Informers, WatchSpec};
-use crate::object::ResourceExt;
-use crate::reference::{Kind, Ref};
+use crate::desired::DesiredPod;
+use crate::pod_state::DesiredState;
+use crate::pod_workers::PodWorkers;
+use crate::shared::Shared;
 
 /// Initial and maximum delay before reconnecting to the API server.
 const RECONNECT_BACKOFF: (Duration, Duration) =

@@ -7,7 +7,7 @@ use orc_host::container::{
     Container, Exit, HEALTH_ON_FAILURE_LABEL, HealthStatus, Resources, State,
 };
 
-use crate::agent::naming::AttemptMeta;
+use crate::naming::AttemptMeta;
 
 /// The engine events that change a container's state.
 pub(crate) const LIFECYCLE_EVENTS: [&str; 5] = ["start", "restart", "die", "oom", "destroy"];

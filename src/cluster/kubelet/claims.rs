@@ -14,16 +14,16 @@ use orc_kube::{
     LabelSelector, Object, Patch, Scope, Subresource, Target, WatchEvent, WatchOptions,
     WriteOptions,
 };
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::volume::claims;
+use orc_reconcile::volume::record::RESTORED;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use crate::agent::config::AgentDeps;
-use crate::agent::desired::DesiredPod;
-use crate::agent::shared::Shared;
-use crate::agent::translate::volumes::{self, Backing};
-use crate::object::ResourceExt;
-use crate::volume::claims;
-use crate::volume::record::RESTORED;
+use crate::config::AgentDeps;
+use crate::desired::DesiredPod;
+use crate::shared::Shared;
+use crate::translate::volumes::{self, Backing};
 
 /// How long to wait after a failed watch or deletion.
 const RETRY_DELAY: Duration = Duration::from_secs(10);

@@ -17,8 +17,8 @@ use orc_kube::pki::workload::SigningRequest;
 use orc_kube::{Object, Objects};
 use tokio::sync::watch;
 
-use crate::agent::node::limits::NodeLimits;
-use crate::agent::translate::devices::DeviceShare;
+use crate::node::limits::NodeLimits;
+use crate::translate::devices::DeviceShare;
 
 /// Everything that an agent needs to run.
 #[derive(Clone)]

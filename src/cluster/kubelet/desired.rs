@@ -8,12 +8,11 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodStatus};
 use orc_base::{Context, Result, Time};
 use orc_host::container::RestartTiming;
+use orc_reconcile::object::{ResourceExt, from_kube};
+use orc_reconcile::pods::phase;
+use orc_swarm::extras::Extras;
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-use crate::control::phase;
-use crate::object::{ResourceExt, from_kube};
-use orc_swarm::extras::Extras;
 
 /// The role of a container in its pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -14,10 +14,10 @@ use orc_host::stream::Stream;
 use orc_host::volume::csi;
 use tokio::sync::Notify;
 
-use crate::agent::attempt::{Attempt, LIFECYCLE_EVENTS};
-use crate::agent::mailbox::ObservedPod;
-use crate::agent::naming;
-use crate::agent::pod_workers::PodWorkers;
+use crate::attempt::{Attempt, LIFECYCLE_EVENTS};
+use crate::mailbox::ObservedPod;
+use crate::naming;
+use crate::pod_workers::PodWorkers;
 
 /// The delay before reconnecting to the engine.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -13,12 +13,12 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::network::cluster::{POD_CONTAINER, POD_UID};
 use orc_host::storage::{DiskUsage, UsageQuery};
 use orc_kube::Quantity;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::EVICTED;
 
-use crate::agent::desired::{DesiredPod, PodContainer, Role};
-use crate::agent::shared::Shared;
-use crate::agent::{naming, reject};
-use crate::control::pods::EVICTED;
-use crate::object::ResourceExt;
+use crate::desired::{DesiredPod, PodContainer, Role};
+use crate::shared::Shared;
+use crate::{naming, reject};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 

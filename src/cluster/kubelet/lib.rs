@@ -21,10 +21,15 @@ mod desired;
 mod engine_watch;
 mod eviction;
 mod execute;
+#[cfg(test)]
+#[path = "../../../tests/fixtures/mod.rs"]
+#[expect(clippy::disallowed_methods, reason = "extracts fixtures with tar")]
+mod fixtures;
 mod images;
 mod lifecycle;
 mod mailbox;
-pub(crate) mod naming;
+pub mod metrics;
+mod naming;
 mod node;
 mod pod_state;
 mod pod_workers;

@@ -6,8 +6,8 @@ use std::sync::{Mutex, PoisonError};
 use orc_host::container::sandbox::Sandbox;
 use tokio::sync::Notify;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::pod_state::DesiredState;
+use crate::attempt::Attempt;
+use crate::pod_state::DesiredState;
 
 /// The engine's resources for one pod.
 #[derive(Debug, Clone, Default)]

@@ -9,8 +9,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Id;
 use orc_host::network::cluster::POD_WORKLOAD;
-
-use crate::object::ResourceExt;
+use orc_reconcile::object::ResourceExt;
 use orc_swarm::id;
 use orc_swarm::keys::{SERVICE, SLOT};
 

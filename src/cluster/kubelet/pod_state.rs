@@ -12,10 +12,10 @@ use orc_base::Time;
 use orc_host::container::sandbox::Sandbox;
 use orc_host::image::Image;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::probe::schedule::ProbeState;
-use crate::agent::projected::Projected;
+use crate::attempt::Attempt;
+use crate::desired::{DesiredPod, PodContainer};
+use crate::probe::schedule::ProbeState;
+use crate::projected::Projected;
 
 /// The desired state of a pod, according to the API.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,7 @@ pub(crate) enum OperationKey {
     /// Starting or stopping the container with this name.
     Container(String),
     /// A probe of the container with this ID.
-    Probe(String, crate::agent::probe::schedule::ProbeKind),
+    Probe(String, crate::probe::schedule::ProbeKind),
     /// Killing, resizing or removing the container with this ID.
     Attempt(String),
     /// The Pod object in the API.

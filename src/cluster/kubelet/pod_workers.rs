@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::task::Tasks;
 
-use crate::agent::eviction::DiskLimitedPods;
-use crate::agent::mailbox::{Inbox, Mailbox};
-use crate::agent::pod_state::DesiredState;
-use crate::agent::shared::Shared;
-use crate::agent::worker::Worker;
+use crate::eviction::DiskLimitedPods;
+use crate::mailbox::{Inbox, Mailbox};
+use crate::pod_state::DesiredState;
+use crate::shared::Shared;
+use crate::worker::Worker;
 
 /// The workers by pod UID. Dropping this cancels them.
 pub(crate) struct PodWorkers {

@@ -12,7 +12,7 @@ pub(crate) struct Projected {
     /// The names of the volumes that are set up.
     pub(crate) volumes: BTreeSet<String>,
     /// The storage behind the claims, CSI volumes and host paths among them.
-    pub(crate) claims: crate::agent::translate::volumes::Claims,
+    pub(crate) claims: crate::translate::volumes::Claims,
     /// The CSI volumes among them, with the size that each claim has on this node.
     pub(crate) csi_sizes: BTreeMap<String, Option<i64>>,
     /// When to refresh. `None` if no content can change.

@@ -6,12 +6,12 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use orc_base::Result;
 use orc_kube::kinds::POD;
 use orc_kube::{FieldSelector, ListOptions, Patch, Scope, Subresource, Target, WriteOptions};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::phase;
 use serde_json::json;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::shared::Shared;
-use crate::control::phase;
-use crate::object::ResourceExt;
+use crate::desired::DesiredPod;
+use crate::shared::Shared;
 
 /// Slows down a controller that replaces the pod at once, on the same node.
 const REJECT_DELAY: Duration = Duration::from_secs(1);

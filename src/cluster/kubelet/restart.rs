@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::ContainerRestartRule;
 use orc_base::Time;
 use orc_host::container::{Exit, RestartTiming};
 
-use crate::agent::attempt::{Attempt, AttemptState, run_duration};
-use crate::agent::desired::{PodContainer, RestartPolicy, Role, parse_restart_policy};
+use crate::attempt::{Attempt, AttemptState, run_duration};
+use crate::desired::{PodContainer, RestartPolicy, Role, parse_restart_policy};
 
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);

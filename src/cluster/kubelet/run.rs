@@ -6,15 +6,15 @@ use std::time::Duration;
 use orc_base::task::Tasks;
 use orc_base::{Error, Result, Time};
 use orc_host::Host;
+use orc_reconcile::events::EventQueue;
+use orc_reconcile::operation::EventSpec;
 use tokio::sync::{Notify, mpsc};
 
-use crate::agent::config::{AgentDeps, Manifests};
-use crate::agent::pod_workers::PodWorkers;
-use crate::agent::shared::Shared;
-use crate::agent::snapshot::PodSnapshot;
-use crate::agent::{api_watch, engine_watch, eviction, node, statics};
-use crate::events::EventQueue;
-use crate::operation::EventSpec;
+use crate::config::{AgentDeps, Manifests};
+use crate::pod_workers::PodWorkers;
+use crate::shared::Shared;
+use crate::snapshot::PodSnapshot;
+use crate::{api_watch, engine_watch, eviction, node, statics};
 
 /// How long Events are batched. No decision depends on them, and batched writes are cheaper.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(500);
@@ -54,10 +54,7 @@ impl Agent {
         let tasks = Tasks::default();
         let changed = Arc::new(Notify::new());
         tasks.spawn("lease", node::lease::renew(shared.clone()));
-        tasks.spawn(
-            "released volumes",
-            crate::agent::claims::reclaim(shared.clone()),
-        );
+        tasks.spawn("released volumes", crate::claims::reclaim(shared.clone()));
         tasks.spawn("events", write_events(shared.clone(), event_receiver));
         // Observe the existing containers before making any decision.
         let (events, existing) = loop {
@@ -125,7 +122,7 @@ impl Agent {
 
     /// Call this after a deployment. Until then, adopted images are kept even if nothing refers to them.
     pub async fn confirm_deployed_images(&self) -> Result<()> {
-        crate::agent::images::gc::confirm_deployed(&self.shared).await
+        crate::images::gc::confirm_deployed(&self.shared).await
     }
 
     /// The pods that are bound to this node.
@@ -153,7 +150,7 @@ impl Agent {
 /// The engine's event stream, and its existing pods by UID.
 type InitialState = (
     orc_host::stream::Stream<orc_host::event::Event>,
-    std::collections::BTreeMap<String, crate::agent::mailbox::ObservedPod>,
+    std::collections::BTreeMap<String, crate::mailbox::ObservedPod>,
 );
 
 /// Writes Events to the API in batches.

@@ -7,19 +7,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
 use orc_host::system::Info;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::EventSpec;
+use orc_reconcile::reference::Ref;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
-use crate::agent::config::AgentDeps;
-use crate::agent::desired::DesiredPod;
-use crate::agent::images::pull::ImagePuller;
-use crate::agent::node::limits::Resource;
-use crate::agent::snapshot::PodSnapshot;
-use crate::agent::statics::state::StaticPods;
-use crate::agent::translate::links::service_links;
-use crate::object::ResourceExt;
-use crate::operation::EventSpec;
-use crate::reference::Ref;
+use crate::config::AgentDeps;
+use crate::desired::DesiredPod;
+use crate::images::pull::ImagePuller;
+use crate::node::limits::Resource;
+use crate::snapshot::PodSnapshot;
+use crate::statics::state::StaticPods;
+use crate::translate::links::service_links;
 
 /// Further Events are dropped when the queue is full. No decision depends on them.
 const MAX_QUEUED_EVENTS: usize = 1000;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orc_reconcile::volume::claims;
 use serde_json::Value;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::projected::Projected;
-use crate::agent::translate::volumes::Backing;
-use crate::volume::claims;
+use crate::desired::DesiredPod;
+use crate::projected::Projected;
+use crate::translate::volumes::Backing;
 
 /// The number of probes, by container, kind of probe and success.
 pub type ProbeCounts = BTreeMap<(String, &'static str, bool), u64>;

@@ -11,7 +11,7 @@ use orc_kube::kinds::{CONFIG_MAP, SECRET};
 use orc_kube::{Object, Objects, Reason, Target};
 use serde_json::Value;
 
-use crate::agent::translate::inputs::{SourceData, SourceKind, Sources};
+use crate::translate::inputs::{SourceData, SourceKind, Sources};
 
 /// A missing object is `None` in the result, not an error.
 pub(crate) async fn read(

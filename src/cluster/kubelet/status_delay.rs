@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::agent::desired::DesiredPod;
+use crate::desired::DesiredPod;
 
 /// How long the intermediate steps of a start or a termination may go unreported.
 const INTERMEDIATE_STATUS_DELAY: Duration = Duration::from_secs(1);

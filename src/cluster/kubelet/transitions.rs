@@ -9,17 +9,17 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::ContainerStatus;
 use orc_base::{Error, Time};
 use orc_host::container::Exit;
+use orc_reconcile::object::ResourceExt as _;
 
-use crate::agent::attempt::{Attempt, AttemptState, Health};
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::outcome::{Failure, Outcome};
-use crate::agent::lifecycle::operation::Operation;
-use crate::agent::naming::AttemptMeta;
-use crate::agent::pod_state::{Backoff, InFlight, OperationKey, PodState};
-use crate::agent::probe::schedule::ProbeState;
-use crate::agent::restart::{self, RestartDecision};
-use crate::agent::translate::volumes;
-use crate::object::ResourceExt as _;
+use crate::attempt::{Attempt, AttemptState, Health};
+use crate::desired::DesiredPod;
+use crate::execute::outcome::{Failure, Outcome};
+use crate::lifecycle::operation::Operation;
+use crate::naming::AttemptMeta;
+use crate::pod_state::{Backoff, InFlight, OperationKey, PodState};
+use crate::probe::schedule::ProbeState;
+use crate::restart::{self, RestartDecision};
+use crate::translate::volumes;
 
 /// Initial and maximum backoff after a failed image pull, as in the kubelet.
 const PULL_BACKOFF: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
@@ -326,7 +326,7 @@ impl PodState {
                 .state
                 .as_ref()
                 .and_then(|state| state.terminated.as_ref());
-            let time = |time: Option<&_>| time.map(crate::object::from_kube);
+            let time = |time: Option<&_>| time.map(orc_reconcile::object::from_kube);
             let exit = Exit {
                 code: terminated.map_or(137, |terminated| terminated.exit_code),
                 error: terminated.map_or_else(

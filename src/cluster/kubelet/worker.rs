@@ -18,26 +18,26 @@ use orc_base::{Error, Result, Time};
 use orc_kube::kinds::POD;
 use orc_kube::pod_rules::is_static;
 use orc_kube::{Object, Patch, Subresource, Target, WriteOptions};
+use orc_reconcile::informer::into_cached_value;
+use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::agent::attempt::Attempt;
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::inspect::inspect_attempt;
-use crate::agent::execute::outcome::Outcome;
-use crate::agent::execute::run::execute;
-use crate::agent::lifecycle::decide::decide;
-use crate::agent::lifecycle::operation::{Operation, Step};
-use crate::agent::mailbox::Mailbox;
-use crate::agent::pod_state::{DesiredState, PodState};
-use crate::agent::restart::RestartDecision;
-use crate::agent::shared::Shared;
-use crate::agent::snapshot::{PodSnapshot, ProbeCounts};
-use crate::agent::status::{patch, phase};
-use crate::agent::status_delay;
-use crate::informer::into_cached_value;
+use crate::attempt::Attempt;
+use crate::desired::DesiredPod;
+use crate::execute::context::OperationContext;
+use crate::execute::inspect::inspect_attempt;
+use crate::execute::outcome::Outcome;
+use crate::execute::run::execute;
+use crate::lifecycle::decide::decide;
+use crate::lifecycle::operation::{Operation, Step};
+use crate::mailbox::Mailbox;
 use crate::metrics;
-use crate::object::ResourceExt;
+use crate::pod_state::{DesiredState, PodState};
+use crate::restart::RestartDecision;
+use crate::shared::Shared;
+use crate::snapshot::{PodSnapshot, ProbeCounts};
+use crate::status::{patch, phase};
+use crate::status_delay;
 
 /// How long to sleep when no timer is pending.
 const IDLE_SLEEP: Duration = Duration::from_secs(3600);
@@ -220,12 +220,8 @@ impl Worker {
         else {
             return;
         };
-        let next = crate::agent::restart::decide(
-            container,
-            desired.restart_policy(),
-            Some(attempt),
-            false,
-        );
+        let next =
+            crate::restart::decide(container, desired.restart_policy(), Some(attempt), false);
         if matches!(next, RestartDecision::Start { at, .. } if at > now)
             && desired.deletion_grace_period().is_none()
         {
@@ -312,7 +308,7 @@ impl Worker {
         &mut self,
         container: &str,
         id: &str,
-        kind: crate::agent::probe::schedule::ProbeKind,
+        kind: crate::probe::schedule::ProbeKind,
         probe_result: &Result<()>,
         started_at: Time,
         now: Time,

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::container::{DockerNetwork, Parameter, VolumeMode};
+use crate::id::PathId;
 use crate::input::{Invalid, OtherFields, decode, ensure, remove_nulls};
-use crate::marathon::id::PathId;
 
 /// A definition that was read from the API has these.
 const READ_ONLY: &str = "deployments lastTaskFailure readinessCheckResults tasks taskStats tasksStats tasksHealthy tasksRunning tasksStaged tasksUnhealthy version versionInfo";
@@ -17,45 +17,45 @@ const RESERVED_NAMES: [&str; 3] = ["restart", "tasks", "versions"];
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct App {
-    pub(super) id: PathId,
-    pub(super) cmd: Option<String>,
+pub struct App {
+    pub id: PathId,
+    pub cmd: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) args: Vec<String>,
-    pub(super) user: Option<String>,
+    pub args: Vec<String>,
+    pub user: Option<String>,
     #[serde(default)]
-    pub(super) env: BTreeMap<String, Value>,
+    pub env: BTreeMap<String, Value>,
     #[serde(default = "number::<_, 1>")]
-    pub(super) instances: i32,
+    pub instances: i32,
     #[serde(default = "number::<_, 1>")]
-    pub(super) cpus: f64,
+    pub cpus: f64,
     #[serde(default = "number::<_, 128>")]
-    pub(super) mem: f64,
+    pub mem: f64,
     #[serde(default)]
-    pub(super) disk: f64,
+    pub disk: f64,
     #[serde(default)]
-    pub(super) container: Container,
+    pub container: Container,
     #[serde(default)]
-    pub(super) constraints: Vec<Vec<String>>,
+    pub constraints: Vec<Vec<String>>,
     #[serde(default)]
-    pub(super) dependencies: BTreeSet<PathId>,
+    pub dependencies: BTreeSet<PathId>,
     #[serde(default)]
-    pub(super) health_checks: Vec<HealthCheck>,
+    pub health_checks: Vec<HealthCheck>,
     #[serde(default)]
-    pub(super) readiness_checks: Vec<ReadinessCheck>,
+    pub readiness_checks: Vec<ReadinessCheck>,
     #[serde(default)]
-    pub(super) labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     #[serde(default)]
     networks: Vec<Network>,
-    pub(super) port_definitions: Option<Vec<PortDefinition>>,
+    pub port_definitions: Option<Vec<PortDefinition>>,
     #[serde(skip_serializing)]
     ports: Option<Vec<u16>>,
     #[serde(default)]
-    pub(super) require_ports: bool,
-    pub(super) task_kill_grace_period_seconds: Option<u32>,
+    pub require_ports: bool,
+    pub task_kill_grace_period_seconds: Option<u32>,
     #[serde(default)]
-    pub(super) upgrade_strategy: UpgradeStrategy,
-    pub(super) tty: Option<bool>,
+    pub upgrade_strategy: UpgradeStrategy,
+    pub tty: Option<bool>,
     #[serde(flatten)]
     other: OtherFields,
 }
@@ -66,21 +66,21 @@ fn number<T: From<u16>, const N: u16>() -> T {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Container {
-    pub(super) docker: Docker,
-    pub(super) port_mappings: Option<Vec<PortMapping>>,
-    pub(super) volumes: Vec<Volume>,
+pub struct Container {
+    pub docker: Docker,
+    pub port_mappings: Option<Vec<PortMapping>>,
+    pub volumes: Vec<Volume>,
     #[serde(flatten)]
     other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Docker {
-    pub(super) image: String,
-    pub(super) force_pull_image: bool,
-    pub(super) privileged: bool,
-    pub(super) parameters: Vec<Parameter>,
+pub struct Docker {
+    pub image: String,
+    pub force_pull_image: bool,
+    pub privileged: bool,
+    pub parameters: Vec<Parameter>,
     #[serde(skip_serializing)]
     network: Option<DockerNetwork>,
     #[serde(skip_serializing)]
@@ -91,11 +91,11 @@ pub(super) struct Docker {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Volume {
-    pub(super) container_path: String,
+pub struct Volume {
+    pub container_path: String,
     #[serde(default)]
-    pub(super) host_path: String,
-    pub(super) mode: Option<VolumeMode>,
+    pub host_path: String,
+    pub mode: Option<VolumeMode>,
     #[serde(flatten)]
     other: OtherFields,
 }
@@ -120,7 +120,7 @@ enum NetworkMode {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Protocol {
+pub enum Protocol {
     #[default]
     Tcp,
     Udp,
@@ -130,66 +130,66 @@ pub(super) enum Protocol {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct PortMapping {
-    pub(super) container_port: u16,
-    pub(super) host_port: Option<u16>,
-    pub(super) service_port: u16,
-    pub(super) protocol: Protocol,
-    pub(super) name: Option<String>,
+pub struct PortMapping {
+    pub container_port: u16,
+    pub host_port: Option<u16>,
+    pub service_port: u16,
+    pub protocol: Protocol,
+    pub name: Option<String>,
     #[serde(flatten)]
     other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct PortDefinition {
-    pub(super) port: u16,
-    pub(super) protocol: Protocol,
-    pub(super) name: Option<String>,
+pub struct PortDefinition {
+    pub port: u16,
+    pub protocol: Protocol,
+    pub name: Option<String>,
     #[serde(flatten)]
     other: OtherFields,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct HealthCheck {
-    pub(super) protocol: Option<String>,
-    pub(super) command: Option<Value>,
-    pub(super) path: Option<String>,
-    pub(super) port: Option<u16>,
-    pub(super) port_index: Option<usize>,
+pub struct HealthCheck {
+    pub protocol: Option<String>,
+    pub command: Option<Value>,
+    pub path: Option<String>,
+    pub port: Option<u16>,
+    pub port_index: Option<usize>,
     #[serde(default = "number::<_, 300>")]
-    pub(super) grace_period_seconds: i32,
+    pub grace_period_seconds: i32,
     #[serde(default = "number::<_, 60>")]
-    pub(super) interval_seconds: i32,
+    pub interval_seconds: i32,
     #[serde(default = "number::<_, 20>")]
-    pub(super) timeout_seconds: i32,
+    pub timeout_seconds: i32,
     #[serde(default = "number::<_, 3>")]
-    pub(super) max_consecutive_failures: i32,
+    pub max_consecutive_failures: i32,
     #[serde(default = "number::<_, 15>")]
-    pub(super) delay_seconds: i32,
+    pub delay_seconds: i32,
     #[serde(flatten)]
     other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct ReadinessCheck {
-    pub(super) protocol: Option<String>,
-    pub(super) path: Option<String>,
-    pub(super) port_name: Option<String>,
-    pub(super) interval_seconds: Option<i32>,
-    pub(super) timeout_seconds: Option<i32>,
-    pub(super) http_status_codes_for_ready: Option<Vec<u16>>,
+pub struct ReadinessCheck {
+    pub protocol: Option<String>,
+    pub path: Option<String>,
+    pub(crate) port_name: Option<String>,
+    pub interval_seconds: Option<i32>,
+    pub timeout_seconds: Option<i32>,
+    pub(crate) http_status_codes_for_ready: Option<Vec<u16>>,
     #[serde(flatten)]
     other: OtherFields,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct UpgradeStrategy {
-    pub(super) minimum_health_capacity: f64,
-    pub(super) maximum_over_capacity: f64,
+pub struct UpgradeStrategy {
+    pub(crate) minimum_health_capacity: f64,
+    pub(crate) maximum_over_capacity: f64,
 }
 
 impl Default for UpgradeStrategy {
@@ -202,7 +202,7 @@ impl Default for UpgradeStrategy {
 }
 
 /// The `id` of an app or a group in `parent`.
-pub(super) fn id_of(definition: &Value, parent: &PathId) -> Result<PathId, Invalid> {
+pub fn id_of(definition: &Value, parent: &PathId) -> Result<PathId, Invalid> {
     let id = parent.join(
         definition["id"]
             .as_str()
@@ -217,7 +217,7 @@ pub(super) fn id_of(definition: &Value, parent: &PathId) -> Result<PathId, Inval
 }
 
 /// The `dependencies` of the group `base`, or of an app in it.
-pub(super) fn dependencies_of(
+pub(crate) fn dependencies_of(
     definition: &Value,
     base: &PathId,
 ) -> Result<BTreeSet<PathId>, Invalid> {
@@ -228,11 +228,7 @@ pub(super) fn dependencies_of(
 
 impl App {
     /// Missing fields get the values of `base`, or else their defaults.
-    pub(super) fn parse(
-        id: &PathId,
-        mut definition: Value,
-        base: Option<&Self>,
-    ) -> Result<Self, Invalid> {
+    pub fn parse(id: &PathId, mut definition: Value, base: Option<&Self>) -> Result<Self, Invalid> {
         remove_nulls(&mut definition);
         let Value::Object(mut fields) = definition else {
             return Err(Invalid::new("app", "expected an object"));
@@ -261,14 +257,14 @@ impl App {
         Ok(app)
     }
 
-    pub(super) fn with_instances(&self, instances: i32) -> Self {
+    pub fn with_instances(&self, instances: i32) -> Self {
         Self {
             instances,
             ..self.clone()
         }
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    pub fn to_json(&self) -> Value {
         let mut value = json!(self);
         remove_nulls(&mut value);
         orc_kube::json::set_default(&mut value["container"], "type", "DOCKER");

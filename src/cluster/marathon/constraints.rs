@@ -12,7 +12,7 @@ use crate::container::PodBuilder;
 const MAX_ALTERNATIVES: usize = 1000;
 
 /// `tasks` selects the app's pods.
-pub(super) fn add(
+pub(crate) fn add(
     builder: &mut PodBuilder,
     constraint: &[String],
     tasks: &LabelSelector,

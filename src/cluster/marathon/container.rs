@@ -8,24 +8,25 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::{Deserialize, Serialize};
 
 use crate::input::{Invalid, ensure};
-use crate::pods::CONTAINER;
 
+/// The name of a task's container.
+pub const CONTAINER: &str = "task";
 const SANDBOX: &str = "/mnt/mesos/sandbox";
 /// Mesos' `executor_shutdown_grace_period`.
 const DEFAULT_GRACE_SECONDS: i64 = 5;
 const NOBODY: i64 = 65534;
-pub(crate) const MIB: f64 = 1024.0 * 1024.0;
+pub const MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum VolumeMode {
+pub enum VolumeMode {
     Ro,
     Rw,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum DockerNetwork {
+pub enum DockerNetwork {
     Host,
     Bridge,
     User,
@@ -33,27 +34,27 @@ pub(crate) enum DockerNetwork {
 
 /// A flag of `docker run`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Parameter {
+pub struct Parameter {
     key: String,
     value: String,
 }
 
 /// The timing of a health check, in seconds.
-pub(crate) struct CheckTiming {
-    pub(crate) grace: i32,
-    pub(crate) interval: i32,
-    pub(crate) timeout: i32,
+pub struct CheckTiming {
+    pub grace: i32,
+    pub interval: i32,
+    pub timeout: i32,
     /// Zero never kills the task.
-    pub(crate) max_failures: i32,
+    pub max_failures: i32,
 }
 
-pub(crate) struct PodBuilder {
-    pub(crate) pod: api::PodSpec,
-    pub(crate) container: api::Container,
+pub struct PodBuilder {
+    pub pod: api::PodSpec,
+    pub container: api::Container,
 }
 
 impl PodBuilder {
-    pub(crate) fn new(image: &str, force_pull: bool, grace_seconds: Option<i64>) -> Self {
+    pub fn new(image: &str, force_pull: bool, grace_seconds: Option<i64>) -> Self {
         let mut builder = Self {
             pod: api::PodSpec {
                 automount_service_account_token: Some(false),
@@ -78,7 +79,7 @@ impl PodBuilder {
         builder
     }
 
-    pub(crate) fn build(self) -> api::PodSpec {
+    pub fn build(self) -> api::PodSpec {
         api::PodSpec {
             containers: vec![self.container],
             ..self.pod
@@ -86,7 +87,7 @@ impl PodBuilder {
     }
 
     /// As in Mesos, memory is a limit and CPUs are a weight.
-    pub(crate) fn resources(&mut self, cpus: f64, mem: f64, disk: f64) {
+    pub fn resources(&mut self, cpus: f64, mem: f64, disk: f64) {
         self.container.resources = Some(api::ResourceRequirements {
             requests: quantities(cpus, mem, disk),
             limits: quantities(0.0, mem, 0.0),
@@ -94,17 +95,17 @@ impl PodBuilder {
         });
     }
 
-    pub(crate) fn shell(&mut self, script: &str) {
+    pub fn shell(&mut self, script: &str) {
         self.container.command = Some(shell(&escape(script)));
     }
 
-    pub(crate) fn exec(&mut self, entrypoint: Option<&str>, args: &[String]) {
+    pub fn exec(&mut self, entrypoint: Option<&str>, args: &[String]) {
         self.container.command = entrypoint.map(|program| vec![escape(program)]);
         self.container.args =
             (!args.is_empty()).then(|| args.iter().map(|arg| escape(arg)).collect());
     }
 
-    pub(crate) fn env(&mut self, name: &str, value: &str) {
+    pub fn env(&mut self, name: &str, value: &str) {
         self.variable(name).value = Some(escape(value));
     }
 
@@ -129,12 +130,12 @@ impl PodBuilder {
         })
     }
 
-    pub(crate) fn use_host_network(&mut self) {
+    pub fn use_host_network(&mut self) {
         self.pod.host_network = Some(true);
         self.pod.dns_policy = Some("ClusterFirstWithHostNet".into());
     }
 
-    pub(crate) fn port(&mut self, container: u16, host: Option<u16>, protocol: &str) {
+    pub fn port(&mut self, container: u16, host: Option<u16>, protocol: &str) {
         let port = api::ContainerPort {
             container_port: container.into(),
             host_port: host.map(i32::from),
@@ -148,7 +149,7 @@ impl PodBuilder {
     }
 
     /// A relative `target` is in the sandbox.
-    pub(crate) fn bind(
+    pub fn bind(
         &mut self,
         field: &str,
         source: &str,
@@ -204,7 +205,7 @@ impl PodBuilder {
         self.container.security_context.get_or_insert_default()
     }
 
-    pub(crate) fn user(&mut self, field: &str, text: &str) -> Result<(), Invalid> {
+    pub fn user(&mut self, field: &str, text: &str) -> Result<(), Invalid> {
         let id = |name: &str| match name {
             "root" => Ok(0),
             "nobody" | "nogroup" => Ok(NOBODY),
@@ -221,7 +222,7 @@ impl PodBuilder {
         Ok(())
     }
 
-    pub(crate) fn docker_options(
+    pub fn docker_options(
         &mut self,
         privileged: bool,
         parameters: &[Parameter],
@@ -274,7 +275,7 @@ impl PodBuilder {
 
     /// Failures do not count until the first success or the end of the grace period, which is what a startup
     /// probe does.
-    pub(crate) fn health_check(&mut self, check: &api::Probe, timing: &CheckTiming) {
+    pub fn health_check(&mut self, check: &api::Probe, timing: &CheckTiming) {
         let interval = timing.interval.max(1);
         let probe = |period, failures| api::Probe {
             period_seconds: Some(period),
@@ -295,7 +296,7 @@ impl PodBuilder {
     }
 
     /// The node must match this term.
-    pub(crate) fn node_term(&mut self) -> &mut api::NodeSelectorTerm {
+    pub fn node_term(&mut self) -> &mut api::NodeSelectorTerm {
         let affinity = self
             .pod
             .affinity
@@ -317,7 +318,7 @@ fn escape(text: &str) -> String {
     text.replace('$', "$$")
 }
 
-pub(crate) fn shell(script: &str) -> Vec<String> {
+pub fn shell(script: &str) -> Vec<String> {
     vec!["/bin/sh".into(), "-c".into(), script.into()]
 }
 
@@ -342,7 +343,7 @@ fn quantities(cpus: f64, mem: f64, disk: f64) -> Option<BTreeMap<String, Quantit
     (!map.is_empty()).then_some(map)
 }
 
-pub(crate) fn command_probe(command: Vec<String>) -> api::Probe {
+pub fn command_probe(command: Vec<String>) -> api::Probe {
     api::Probe {
         exec: Some(api::ExecAction {
             command: Some(command),
@@ -351,7 +352,7 @@ pub(crate) fn command_probe(command: Vec<String>) -> api::Probe {
     }
 }
 
-pub(crate) fn tcp_probe(port: u16) -> api::Probe {
+pub fn tcp_probe(port: u16) -> api::Probe {
     let action = api::TCPSocketAction {
         port: IntOrString::Int(port.into()),
         host: None,
@@ -362,7 +363,7 @@ pub(crate) fn tcp_probe(port: u16) -> api::Probe {
     }
 }
 
-pub(crate) fn http_probe(scheme: &str, port: u16, path: Option<&str>) -> api::Probe {
+pub fn http_probe(scheme: &str, port: u16, path: Option<&str>) -> api::Probe {
     let action = api::HTTPGetAction {
         scheme: Some(scheme.to_ascii_uppercase()),
         port: IntOrString::Int(port.into()),

@@ -4,10 +4,10 @@ use orc_kube::Object;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::app::{App, dependencies_of, id_of};
+use crate::id::PathId;
 use crate::input::{Invalid, OtherFields, decode};
-use crate::marathon::app::{App, dependencies_of, id_of};
-use crate::marathon::id::PathId;
-use crate::marathon::lower::lower;
+use crate::lower::lower;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -19,7 +19,7 @@ struct Group {
 }
 
 /// Each app inherits the dependencies of its groups.
-pub(super) fn flatten(id: &PathId, definition: &Value) -> Result<Vec<App>, Invalid> {
+pub fn flatten(id: &PathId, definition: &Value) -> Result<Vec<App>, Invalid> {
     let group: Group = decode(definition.clone())?;
     group
         .other

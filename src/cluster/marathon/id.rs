@@ -13,11 +13,11 @@ const MAX_DEPTH: usize = 32;
 /// An absolute path, such as `/shop/web`. The default is the root group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub(super) struct PathId(Vec<String>);
+pub struct PathId(Vec<String>);
 
 impl PathId {
     /// Resolves a path relative to this group.
-    pub(super) fn join(&self, path: &str) -> Result<Self, Invalid> {
+    pub fn join(&self, path: &str) -> Result<Self, Invalid> {
         let mut segments = if path.starts_with('/') {
             Vec::new()
         } else {
@@ -48,21 +48,21 @@ impl PathId {
         Ok(Self(segments))
     }
 
-    pub(super) fn parent(&self) -> Self {
+    pub fn parent(&self) -> Self {
         Self(self.0[..self.0.len().saturating_sub(1)].to_vec())
     }
 
-    pub(super) fn last_segment(&self) -> Option<&str> {
+    pub(crate) fn last_segment(&self) -> Option<&str> {
         self.0.last().map(String::as_str)
     }
 
     /// Whether `other` is this ID or below it.
-    pub(super) fn contains(&self, other: &Self) -> bool {
+    pub fn contains(&self, other: &Self) -> bool {
         other.0.starts_with(&self.0)
     }
 
     /// The direct member of this group that is, or contains, `other`.
-    pub(super) fn child_towards(&self, other: &Self) -> Option<Self> {
+    pub fn child_towards(&self, other: &Self) -> Option<Self> {
         Some(Self(
             other
                 .0
@@ -73,16 +73,16 @@ impl PathId {
     }
 
     /// The prefix of task IDs.
-    pub(super) fn safe_path(&self) -> String {
+    pub fn safe_path(&self) -> String {
         self.0.join("_")
     }
 
-    pub(super) fn hash(&self) -> String {
+    pub fn hash(&self) -> String {
         format!("{:016x}", orc_swarm::id::hash(&self.to_string()))
     }
 
     /// The name of the Deployment, and the app's DNS name.
-    pub(super) fn object_name(&self) -> String {
+    pub fn object_name(&self) -> String {
         let name = orc_swarm::names::label(&self.0.join("-"));
         if name.len() <= MAX_NAME_LENGTH {
             return name;

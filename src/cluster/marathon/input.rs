@@ -15,14 +15,14 @@ pub struct Invalid {
 }
 
 impl Invalid {
-    pub(crate) fn new(field: impl Into<String>, message: impl Into<String>) -> Self {
+    pub fn new(field: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
             field: field.into(),
             message: message.into(),
         }
     }
 
-    pub(crate) fn within(self, parent: &str) -> Self {
+    pub fn within(self, parent: &str) -> Self {
         Self::new(format!("{parent}.{}", self.field), self.message)
     }
 }
@@ -33,7 +33,7 @@ impl fmt::Display for Invalid {
     }
 }
 
-pub(crate) fn ensure(condition: bool, field: &str, message: &str) -> Result<(), Invalid> {
+pub fn ensure(condition: bool, field: &str, message: &str) -> Result<(), Invalid> {
     if condition {
         Ok(())
     } else {
@@ -42,13 +42,13 @@ pub(crate) fn ensure(condition: bool, field: &str, message: &str) -> Result<(), 
 }
 
 /// In both APIs, a null field is the same as a missing one.
-pub(crate) fn decode<T: DeserializeOwned>(mut value: Value) -> Result<T, Invalid> {
+pub fn decode<T: DeserializeOwned>(mut value: Value) -> Result<T, Invalid> {
     remove_nulls(&mut value);
     serde_path_to_error::deserialize(value)
         .map_err(|error| Invalid::new(error.path().to_string(), error.inner().to_string()))
 }
 
-pub(crate) fn remove_nulls(value: &mut Value) {
+pub fn remove_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
             fields.retain(|_, value| !value.is_null());
@@ -61,11 +61,11 @@ pub(crate) fn remove_nulls(value: &mut Value) {
 
 /// The fields of an object that orc does not interpret.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct OtherFields(pub(crate) Map<String, Value>);
+pub struct OtherFields(pub(crate) Map<String, Value>);
 
 impl OtherFields {
     /// Rejects the first field that has a value and is not among the space-separated `ignored`.
-    pub(crate) fn reject(&self, prefix: &str, ignored: &str) -> Result<(), Invalid> {
+    pub fn reject(&self, prefix: &str, ignored: &str) -> Result<(), Invalid> {
         let is_rejected = |(name, value): &(&String, &Value)| {
             !is_empty(value) && !ignored.split(' ').any(|known| known == *name)
         };

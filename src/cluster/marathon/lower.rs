@@ -8,20 +8,20 @@ use orc_kube::Object;
 use orc_swarm::lower::ports::published_service_name;
 use serde_json::{Value, json};
 
+use crate::app::{App, HealthCheck, ReadinessCheck};
+use crate::constraints;
 use crate::container::{self, CheckTiming, PodBuilder, VolumeMode};
 use crate::input::{Invalid, ensure};
-use crate::marathon::app::{App, HealthCheck, ReadinessCheck};
-use crate::marathon::constraints;
-use crate::marathon::ports::{self, Port};
+use crate::ports::{self, Port};
 
 /// A label with the hash of the app's ID, and the Deployment's annotation with its definition. The selector is
 /// immutable, so an app cannot replace another workload that has the same name.
-pub(super) const APP: &str = "orc.dev/marathon-app";
+pub const APP: &str = "orc.dev/marathon-app";
 /// On a pod: the version that last changed the tasks.
-pub(super) const VERSION: &str = "orc.dev/marathon-version";
+pub const VERSION: &str = "orc.dev/marathon-version";
 
 /// Returns the Deployment first.
-pub(super) fn lower(app: &App, namespace: &str) -> Result<Vec<Object>, Invalid> {
+pub fn lower(app: &App, namespace: &str) -> Result<Vec<Object>, Invalid> {
     let (name, ports) = (app.id.object_name(), ports::ports(app));
     let selector = LabelSelector {
         match_labels: Some([(APP.into(), app.id.hash())].into()),

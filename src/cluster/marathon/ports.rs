@@ -6,24 +6,24 @@
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::app::{App, Protocol};
 use crate::container::PodBuilder;
-use crate::marathon::app::{App, Protocol};
 
 /// A task that leaves the choice to Marathon listens on this port plus the port's index.
 const FIRST_DYNAMIC_PORT: u16 = 10000;
 
-pub(super) struct Port<'a> {
-    pub(super) name: Option<&'a str>,
+pub struct Port<'a> {
+    pub name: Option<&'a str>,
     /// Where the task listens.
-    pub(super) container: u16,
+    pub container: u16,
     /// A fixed host port.
-    pub(super) host: Option<u16>,
+    pub host: Option<u16>,
     /// The requested node port, or 0 for any. `None` if the port is not published.
-    pub(super) service: Option<u16>,
+    pub(crate) service: Option<u16>,
     protocols: &'static [&'static str],
 }
 
-pub(super) fn ports(app: &App) -> Vec<Port<'_>> {
+pub fn ports(app: &App) -> Vec<Port<'_>> {
     let definitions = app.port_definitions.iter().flatten().map(|definition| {
         let host = Some(definition.port).filter(|port| app.require_ports && *port != 0);
         Port {
@@ -66,7 +66,7 @@ fn protocols(protocol: Protocol) -> &'static [&'static str] {
 }
 
 /// Sets the pod's network, its ports and their variables.
-pub(super) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>]) {
+pub(crate) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>]) {
     if app.port_definitions.is_some() && ports.iter().all(|port| port.host.is_some()) {
         builder.use_host_network();
     }
@@ -94,7 +94,7 @@ pub(super) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>])
 }
 
 /// Their names end in the port's index.
-pub(super) fn service_ports(ports: &[Port<'_>]) -> Vec<ServicePort> {
+pub(crate) fn service_ports(ports: &[Port<'_>]) -> Vec<ServicePort> {
     let mut all = Vec::new();
     for (index, port) in ports.iter().enumerate() {
         let Some(requested) = port.service else {

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use orc_apiserver::node_rpc::{AddressResolver, Images, NodeClient};
 use orc_base::{Context as _, Error, Result};
-use orc_controllers::agent::{Agent, Peers};
 use orc_docker_api::client::Dial;
 use orc_engine::Engine;
 use orc_host::container::sandbox::Connection;
@@ -23,6 +22,7 @@ use orc_kube::pki::workload::SigningRequest;
 use orc_kube::remote::{Member, RemoteObjects};
 use orc_kube::streams::LogStream;
 use orc_kube::{Object, Objects, Target};
+use orc_kubelet::{Agent, Peers};
 
 use crate::record::Identity;
 

@@ -39,7 +39,7 @@ impl Member {
             ),
         };
         if let Some(manager) = manager {
-            return orc_controllers::in_use::read(&*manager.objects, &identity.record().node).await;
+            return orc_volumes::in_use::read(&*manager.objects, &identity.record().node).await;
         }
         let managers = identity.managers();
         let mut requests = FuturesUnordered::new();

@@ -15,7 +15,6 @@ use orc_base::{Clock, Result};
 use orc_controllers::autoscale::{MetricSources, RequestRates, autoscale};
 use orc_controllers::control::node::NodeController;
 use orc_controllers::driver::{Driver, Settings};
-use orc_controllers::ingress;
 use orc_docker_api::Client;
 use orc_host::ingress::Ingress;
 
@@ -95,7 +94,7 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
             node,
         }))
     };
-    let volumes = orc_controllers::volume::Volumes::new(
+    let volumes = orc_volumes::Volumes::new(
         manager.objects.clone(),
         clock.clone(),
         context.daemon_connector(),
@@ -107,10 +106,10 @@ async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
         result = context.run() => result,
         never = crate::paths::survey::run(context) => never,
         result = autoscale(&*manager.objects, metrics, &*clock) => result,
-        never = ingress::run(manager.objects.clone(), dirs, manager.proxy_ports, &daemon, &rates, &*clock) => never,
+        never = orc_ingress_controller::run(manager.objects.clone(), dirs, manager.proxy_ports, &daemon, &rates, &*clock) => never,
         result = sign_requests(&*manager.objects, &manager.members, &*clock) => result,
         result = probe_api_services(manager, identity, &roots) => result,
-        never = orc_controllers::images::run(&*manager.objects, context.daemon_connector()) => never,
+        never = orc_volumes::images::run(&*manager.objects, context.daemon_connector()) => never,
         result = volumes.run_standbys() => result,
         never = resync_quotas(manager) => never,
         never = run_adapters(manager) => never,

@@ -71,7 +71,7 @@ async fn remove_containers(host: &dyn Host, containers: Vec<Container>) -> Resul
     for container in containers {
         let options = RemoveOptions {
             force: true,
-            volumes: !orc_controllers::agent::keeps_volumes(&container),
+            volumes: !orc_kubelet::keeps_volumes(&container),
         };
         host.remove_container(&container.id, options).await?;
     }

@@ -69,7 +69,7 @@ mod vip;
 
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
-pub use orc_controllers::agent::NodeLimits;
+pub use orc_kubelet::NodeLimits;
 pub use orc_mesos::scheduler::Settings as MesosSettings;
 pub use paths::probe::probe_peers;
 
@@ -391,7 +391,7 @@ impl Member {
         })
     }
 
-    async fn agent(&self) -> Result<Arc<orc_controllers::agent::Agent>> {
+    async fn agent(&self) -> Result<Arc<orc_kubelet::Agent>> {
         match &*self.state.lock().await {
             MemberState::Active(running) => Ok(running.agent.clone()),
             _ => Err(Error::unavailable("this node is not active in a cluster")),

@@ -44,7 +44,7 @@ pub struct ManagerOptions {
     /// Kubernetes API server configuration.
     pub api: Arc<orc_apiserver::config::Config>,
     /// Limits of the node agent. They also apply on a worker.
-    pub limits: orc_controllers::agent::NodeLimits,
+    pub limits: orc_kubelet::NodeLimits,
     /// The proxy's HTTP and HTTPS ports. The leader assumes that all nodes use the same ones.
     pub proxy_ports: [u16; 2],
     /// Whether to serve Marathon's API.
@@ -117,7 +117,7 @@ impl Manager {
         Box::new(move |node| {
             let objects = objects.clone();
             Box::pin(async move {
-                let references = orc_controllers::in_use::read(&*objects, &node).await?;
+                let references = orc_volumes::in_use::read(&*objects, &node).await?;
                 Ok(serde_json::to_vec(&references)?)
             })
         })
@@ -286,7 +286,7 @@ pub(crate) fn api_settings(networks: &Networks) -> Settings {
     Settings {
         service_network: networks.service_cidr(),
         ipv6_prefix: networks.ipv6,
-        validate_routes: orc_controllers::ingress::review,
+        validate_routes: orc_ingress_controller::review,
         reserved_ports: [
             control,
             networks.data_port.unwrap_or(data),

@@ -10,13 +10,13 @@ use futures_util::future::join_all;
 use orc_apiserver::node_rpc::NodeClient;
 use orc_apiserver::{announce, join};
 use orc_base::{Error, Result};
-use orc_controllers::volume::inventory::{self, Inventory};
 use orc_docker_api::Client;
 use orc_host::Volumes as _;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::{ListOptions, Object, Objects, Patch, Scope, Target, WriteOptions};
+use orc_reconcile::volume::inventory::{self, Inventory};
 use serde_json::json;
 
 use crate::adapters::{RemoteDaemon, address};
@@ -34,7 +34,7 @@ pub(crate) struct ManagerContext {
 }
 
 impl ManagerContext {
-    pub(crate) fn daemon_connector(&self) -> orc_controllers::volume::Connect {
+    pub(crate) fn daemon_connector(&self) -> orc_volumes::Connect {
         let node_client = self.node_client.clone();
         Arc::new(move |node| {
             let (node_client, node) = (node_client.clone(), node.to_owned());

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::{Clock, Error, Result, Time, fs};
-use orc_controllers::agent::Manifests;
 use orc_kube::kinds::POD;
 use orc_kube::pod_rules::{self, MIRROR_ANNOTATION};
 use orc_kube::{FieldValidation, MAX_BYTES, Object, schema, validation};
+use orc_kubelet::Manifests;
 use serde_json::json;
 use tokio::sync::mpsc;
 

@@ -11,8 +11,6 @@ use orc_apiserver::join::{self, JoinResponse, ListenAddress, new_member_id};
 use orc_apiserver::membership::{ClusterInit, check_certificate_lifetime};
 use orc_apiserver::server::kubeconfig;
 use orc_base::{Context as _, Error, Result, fs};
-use orc_controllers::swarm::{self, Swarm};
-use orc_controllers::volume::{NodeDaemon, Volumes};
 use orc_docker_api::Client;
 use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
@@ -30,6 +28,8 @@ use orc_net::cluster::wireguard;
 use orc_net::doctor::probe::check_node;
 use orc_store::SecretKey;
 use orc_swarm::id;
+use orc_swarm_api::Swarm;
+use orc_volumes::{NodeDaemon, Volumes};
 
 use crate::adapters::RemoteDaemon;
 use crate::addresses::AddressOptions;
@@ -590,17 +590,13 @@ impl Membership for Member {
     async fn sync_images(&self) -> Result<()> {
         let context = self.manager_context().await?;
         self.agent().await?.confirm_deployed_images().await?;
-        orc_controllers::images::sync(&*context.manager.objects, &context.daemon_connector()).await
+        orc_volumes::images::sync(&*context.manager.objects, &context.daemon_connector()).await
     }
 
     async fn image_platform(&self, name: &str) -> Result<Option<String>> {
         let context = self.manager_context().await?;
-        orc_controllers::images::platform(
-            &*context.manager.objects,
-            &context.daemon_connector(),
-            name,
-        )
-        .await
+        orc_volumes::images::platform(&*context.manager.objects, &context.daemon_connector(), name)
+            .await
     }
 
     async fn host_running(&self, container: &str) -> Result<Option<Arc<dyn Host>>> {
@@ -617,7 +613,7 @@ impl Membership for Member {
             ),
             _ => return Ok(None),
         };
-        let node = swarm::node_of(&objects.pods_by_container(container).await?, container)?;
+        let node = orc_swarm_api::node_of(&objects.pods_by_container(container).await?, container)?;
         let other = node.filter(|node| *node != local_node);
         Ok(
             other

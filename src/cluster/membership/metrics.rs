@@ -12,9 +12,10 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 /// The collectors, grouped by crate.
-static COLLECTORS: [&[&dyn Collector]; 5] = [
+static COLLECTORS: [&[&dyn Collector]; 6] = [
     orc_apiserver::metrics::METRICS,
     orc_controllers::metrics::METRICS,
+    orc_kubelet::metrics::METRICS,
     orc_store::metrics::METRICS,
     crate::renewal::METRICS,
     &[&crate::conditions::CONDITIONS, &BUILD, &ProcessCollector],

@@ -56,7 +56,7 @@ pub(crate) async fn list(manager: &Manager) -> Result<Vec<Node>> {
 pub(crate) async fn emit_events(manager: Manager, engine: std::sync::Arc<orc_engine::Engine>) {
     loop {
         let status = manager.store.status();
-        let result = orc_controllers::swarm::events::watch(
+        let result = orc_swarm_api::events::watch(
             &*manager.objects,
             |node| to_swarm_node(node, None, &status),
             |subject, action, id, attributes| {

@@ -191,7 +191,7 @@ async fn make_sole_manager(
         if is_backup {
             let objects =
                 LocalObjects::new(Arc::new(store.clone()), clock, api_settings(&networks));
-            orc_controllers::volume::mark_restored(&objects).await?;
+            orc_volumes::mark_restored(&objects).await?;
         }
         let manager = ListenAddress {
             node: node.to_owned(),

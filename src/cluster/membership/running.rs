@@ -14,7 +14,6 @@ use orc_apiserver::server::kubelet::KubeletServer;
 use orc_apiserver::{announce, join};
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Result};
-use orc_controllers::agent::{self, Agent};
 use orc_controllers::network::NodeAddressing;
 use orc_engine::Engine;
 use orc_host::network::cluster::Ipv6Prefix;
@@ -23,6 +22,7 @@ use orc_kube::pki::identity::Role;
 use orc_kube::pki::tls::{API_PROTOCOLS, ClientAuth};
 use orc_kube::pki::trust::allow_all_peers;
 use orc_kube::remote::RemoteObjects;
+use orc_kubelet::Agent;
 use orc_telemetry::logs::Archive;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -123,10 +123,10 @@ impl RunningNode {
         };
         let resolver = Arc::new(NodeResolver(objects.clone(), identity.clone()));
         let node_client = NodeClient::new(record.cluster(), identity.client_tls()?, resolver);
-        let settings = agent::Settings {
+        let settings = orc_kubelet::Settings {
             limits: options.limits,
             image_ledger: Some(directory.with_file_name(FETCHED_IMAGES_FILE)),
-            ..agent::Settings::default()
+            ..orc_kubelet::Settings::default()
         };
         let addressing = NodeAddressing {
             node: record.node.clone(),
@@ -142,7 +142,7 @@ impl RunningNode {
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
         let services = Arc::new(kubelet::services::Services::new(engine, directory));
-        let agent = Agent::new(agent::AgentDeps {
+        let agent = Agent::new(orc_kubelet::AgentDeps {
             node: record.node.clone(),
             address: record.join_response.address.ip(),
             kubelet_port: kubelet_address.map_or(0, |address| address.port()),

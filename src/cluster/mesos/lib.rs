@@ -5,14 +5,9 @@
 //!
 //! ```ignore
 //! service.serve_adapters(vec![Arc::new(marathon::Marathon::new(clock))]);
-//! let objects = marathon::manifests(definition, "default")?;
 //! ```
 
-mod container;
 mod http;
-mod input;
 pub mod marathon;
 mod pods;
 pub mod scheduler;
-
-pub use input::Invalid;

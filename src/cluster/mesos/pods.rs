@@ -4,10 +4,8 @@ use orc_kube::{
     DeleteOptions, LabelSelector, ListOptions, Object, ObjectKind, Objects, Result, Scope, Target,
     Watch, WatchOptions, Write,
 };
+use orc_marathon::container::CONTAINER;
 use serde_json::Value;
-
-/// The name of a task's container.
-pub(crate) const CONTAINER: &str = "task";
 
 /// A condition of a pod or a node, or null.
 pub(crate) fn condition<'o>(object: &'o Object, kind: &str) -> &'o Value {

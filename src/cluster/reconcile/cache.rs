@@ -87,7 +87,7 @@ pub struct Change {
 
 impl Change {
     /// The old and the new state, whichever exist.
-    pub(crate) fn states(&self) -> impl Iterator<Item = &Metadata> {
+    pub fn states(&self) -> impl Iterator<Item = &Metadata> {
         self.before.iter().chain(&self.after).map(|entry| &**entry)
     }
 }
@@ -160,7 +160,7 @@ impl Cache {
     }
 
     /// All objects in a namespace, by kind and name.
-    pub(crate) fn in_namespace<'w>(
+    pub fn in_namespace<'w>(
         &'w self,
         namespace: &'w str,
     ) -> impl Iterator<Item = (&'w Ref, &'w Arc<Metadata>)> {
@@ -200,7 +200,7 @@ impl Cache {
     }
 
     /// The ReplicaSets or the ReplicationControllers, depending on `kind`.
-    pub(crate) fn replica_sets_of_kind(&self, kind: Kind) -> &Table<ReplicaSet> {
+    pub fn replica_sets_of_kind(&self, kind: Kind) -> &Table<ReplicaSet> {
         match kind == Kind::of::<ReplicationController>() {
             true => &self.replication_controllers,
             false => &self.replica_sets,
@@ -228,7 +228,7 @@ impl Cache {
     }
 
     /// The pods that this UID owns, plus the namespace's pods without a controller, which it might adopt.
-    pub(crate) fn owned_or_orphan_pods<'w>(
+    pub fn owned_or_orphan_pods<'w>(
         &'w self,
         uid: &'w str,
         namespace: &'w str,
@@ -238,7 +238,7 @@ impl Cache {
     }
 
     /// The objects of type `T` that this UID owns, plus those of the namespace without a controller.
-    pub(crate) fn owned_or_orphans<'w, T: k8s_openapi::Resource>(
+    pub fn owned_or_orphans<'w, T: k8s_openapi::Resource>(
         &'w self,
         uid: &'w str,
         namespace: &'w str,
@@ -257,7 +257,7 @@ impl Cache {
     }
 
     /// The pods of a namespace that have all these labels, by name. No pod matches an empty selector.
-    pub(crate) fn pods_with_labels<'w>(
+    pub fn pods_with_labels<'w>(
         &'w self,
         namespace: &'w str,
         selector: &Labels,
@@ -268,13 +268,13 @@ impl Cache {
     }
 
     /// The pods that are bound to a node.
-    pub(crate) fn pods_on(&self, node: &str) -> impl Iterator<Item = &Arc<Pod>> {
+    pub fn pods_on(&self, node: &str) -> impl Iterator<Item = &Arc<Pod>> {
         let keys = self.pods_on.get(node).into_iter().flatten();
         keys.filter_map(|(namespace, name)| self.pods.get(namespace, name))
     }
 
     /// Resolves an owner reference. The UID, kind, name and namespace must all match.
-    pub(crate) fn resolve_owner(&self, owner: &OwnerReference, namespace: &str) -> Option<&Ref> {
+    pub fn resolve_owner(&self, owner: &OwnerReference, namespace: &str) -> Option<&Ref> {
         let target = self.by_uid.get(&owner.uid)?;
         let is_in_scope = target.namespace.is_empty() || target.namespace == namespace;
         (is_in_scope && target.kind.name == owner.kind && target.name == owner.name)
@@ -380,7 +380,7 @@ impl Cache {
     }
 
     /// The objects of a kind.
-    pub(crate) fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Ref, &Arc<Metadata>)> {
+    pub fn of_kind(&self, kind: Kind) -> impl Iterator<Item = (&Ref, &Arc<Metadata>)> {
         let first = Ref {
             kind,
             namespace: String::new(),

@@ -7,11 +7,11 @@ use crate::operation::Action;
 use crate::write::write;
 
 /// The field manager of all writes by the Swarm API.
-pub(crate) const FIELD_MANAGER: &str = "swarm";
+pub const FIELD_MANAGER: &str = "swarm";
 
 /// Applies the actions atomically and returns the API server's warnings. Fails with `Conflict` if another
 /// client created or changed an object since it was read.
-pub(crate) async fn commit(objects: &dyn Objects, actions: &[Action]) -> Result<Vec<String>> {
+pub async fn commit(objects: &dyn Objects, actions: &[Action]) -> Result<Vec<String>> {
     let writes: Vec<Write> = actions.iter().filter_map(write).collect();
     let written = objects
         .transact(writes, &WriteOptions::by(FIELD_MANAGER))

@@ -9,8 +9,11 @@ use serde_json::{Map, Value, json};
 
 use crate::object::to_kube;
 
+/// The condition type of a workload whose update waits for a node.
+pub const UPDATE_BLOCKED: &str = "UpdateBlocked";
+
 /// The status of a node's condition.
-pub(crate) fn node_condition<'n>(node: &'n Node, kind: &str) -> Option<&'n str> {
+pub fn node_condition<'n>(node: &'n Node, kind: &str) -> Option<&'n str> {
     let conditions = node.status.as_ref()?.conditions.as_ref()?;
     let found = conditions
         .iter()
@@ -19,7 +22,7 @@ pub(crate) fn node_condition<'n>(node: &'n Node, kind: &str) -> Option<&'n str> 
 }
 
 /// Whether the node's `Ready` condition is `True`. It becomes `Unknown` when heartbeats stop.
-pub(crate) fn is_node_ready(node: &Node) -> bool {
+pub fn is_node_ready(node: &Node) -> bool {
     node_condition(node, "Ready") == Some("True")
 }
 

@@ -23,7 +23,7 @@ const MAX_TRACKED: usize = 10_000;
 
 /// Events that have not been written yet.
 #[derive(Debug, Default)]
-pub(crate) struct EventQueue {
+pub struct EventQueue {
     queue: VecDeque<QueuedEvent>,
     /// How often each Event has been written, by namespace and name.
     counts: BTreeMap<(String, String), u64>,
@@ -41,7 +41,7 @@ struct QueuedEvent {
 
 impl EventQueue {
     /// Enqueues an Event, and drops the oldest one if the queue is full.
-    pub(crate) fn push(&mut self, source: &'static str, event: EventSpec, now: Time) {
+    pub fn push(&mut self, source: &'static str, event: EventSpec, now: Time) {
         if self.queue.len() == MAX_QUEUED {
             self.queue.pop_front();
         }
@@ -55,7 +55,7 @@ impl EventQueue {
     }
 
     /// Writes one batch. Returns false if the queue was empty.
-    pub(crate) async fn flush(&mut self, objects: &dyn Objects) -> bool {
+    pub async fn flush(&mut self, objects: &dyn Objects) -> bool {
         if self.queue.is_empty() {
             return false;
         }

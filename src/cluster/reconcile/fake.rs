@@ -29,7 +29,7 @@ use crate::object::to_kube;
 use crate::reference::{Kind, Ref};
 
 /// The current time in every test.
-pub(super) const NOW: &str = "2026-01-01T00:10:00Z";
+pub const NOW: &str = "2026-01-01T00:10:00Z";
 
 const KINDS: [(&str, Kind, bool); 24] = [
     ("ns", kind_of::<Namespace>(), false),
@@ -63,7 +63,7 @@ const fn kind_of<T: Resource>() -> Kind {
 }
 
 /// Builds the cache that `text` describes.
-pub(super) fn cache(text: &str) -> Cache {
+pub fn cache(text: &str) -> Cache {
     let mut cache = Cache::new(KINDS.map(|(_, kind, namespaced)| (kind, namespaced)));
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(rest) = line.strip_prefix("heard ") {
@@ -78,7 +78,7 @@ pub(super) fn cache(text: &str) -> Cache {
 }
 
 /// Parses a reference such as `rs default/web`.
-pub(super) fn reference(text: &str) -> Ref {
+pub fn reference(text: &str) -> Ref {
     let (kind, path) = text.split_once(' ').expect("expected `KIND NAME`");
     let (_, kind, _) = KINDS
         .iter()
@@ -93,7 +93,7 @@ pub(super) fn reference(text: &str) -> Ref {
 }
 
 /// Parses one line into an object.
-pub(super) fn object(line: &str) -> (Kind, Value) {
+pub fn object(line: &str) -> (Kind, Value) {
     let mut tokens = line.split_whitespace();
     let short_kind = tokens.next().expect("unknown kind");
     let target = reference(&format!(

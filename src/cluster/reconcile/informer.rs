@@ -24,7 +24,7 @@ const MAX_EVENTS_PER_POLL: usize = 256;
 
 /// A change to apply to the cache.
 #[derive(Debug)]
-pub(crate) enum CacheUpdate {
+pub enum CacheUpdate {
     /// The object was added or modified.
     Upsert(Kind, Value),
     Deleted {
@@ -35,7 +35,7 @@ pub(crate) enum CacheUpdate {
 }
 
 /// The informers of all watched kinds.
-pub(crate) struct Informers {
+pub struct Informers {
     informers: Vec<Informer>,
     /// Objects that this process deleted, with their last version, until their watch reports the deletion.
     tombstones: BTreeMap<Ref, u64>,
@@ -43,14 +43,14 @@ pub(crate) struct Informers {
 
 /// What to watch.
 #[derive(Debug, Clone)]
-pub(crate) struct WatchSpec {
-    pub(crate) object_kind: &'static ObjectKind,
+pub struct WatchSpec {
+    pub object_kind: &'static ObjectKind,
     /// An optional field selector.
-    pub(crate) fields: FieldSelector,
+    pub fields: FieldSelector,
 }
 
 impl WatchSpec {
-    pub(crate) fn all(object_kind: &'static ObjectKind) -> Self {
+    pub fn all(object_kind: &'static ObjectKind) -> Self {
         let fields = FieldSelector::default();
         Self {
             object_kind,
@@ -69,12 +69,12 @@ struct Informer {
 
 /// The kinds that the driver watches, and whether each is namespaced. Events are excluded: no decision
 /// depends on them, and there are many.
-pub(crate) fn kinds() -> impl Iterator<Item = (Kind, bool)> {
+pub fn kinds() -> impl Iterator<Item = (Kind, bool)> {
     object_kinds().map(|object_kind| (kind_of(object_kind), object_kind.namespaced))
 }
 
 /// Watches for all those kinds.
-pub(crate) fn watch_all() -> Vec<WatchSpec> {
+pub fn watch_all() -> Vec<WatchSpec> {
     object_kinds().map(WatchSpec::all).collect()
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn object_kind_of(kind: Kind) -> Result<&'static ObjectKind> {
         .ok_or_else(|| Error::internal(format!("unknown resource kind {}", kind.name)))
 }
 
-pub(crate) fn kind_of(object_kind: &'static ObjectKind) -> Kind {
+pub fn kind_of(object_kind: &'static ObjectKind) -> Kind {
     Kind {
         group: object_kind.group,
         version: object_kind.version,
@@ -99,7 +99,7 @@ pub(crate) fn kind_of(object_kind: &'static ObjectKind) -> Kind {
 }
 
 /// An object as JSON, without `managedFields`, which no controller reads.
-pub(crate) fn into_cached_value(object: Object) -> Value {
+pub fn into_cached_value(object: Object) -> Value {
     let mut value = object.into_value();
     if let Some(meta) = value["metadata"].as_object_mut() {
         meta.remove("managedFields");
@@ -108,7 +108,7 @@ pub(crate) fn into_cached_value(object: Object) -> Value {
 }
 
 /// The object's `resourceVersion`, or 0 if it has none.
-pub(crate) fn version_of(object: &Value) -> u64 {
+pub fn version_of(object: &Value) -> u64 {
     let version = object["metadata"]["resourceVersion"].as_str();
     version
         .and_then(|version| version.parse().ok())
@@ -116,10 +116,7 @@ pub(crate) fn version_of(object: &Value) -> u64 {
 }
 
 /// Lists these kinds once into a new cache.
-pub(crate) async fn read(
-    objects: &dyn Objects,
-    object_kinds: &[&'static ObjectKind],
-) -> Result<Cache> {
+pub async fn read(objects: &dyn Objects, object_kinds: &[&'static ObjectKind]) -> Result<Cache> {
     let mut cache = Cache::new(kinds());
     for object_kind in object_kinds {
         let mut informer = Informer::new(WatchSpec::all(object_kind));
@@ -131,7 +128,7 @@ pub(crate) async fn read(
 
 impl Informers {
     /// Lists each kind, passes every object to `on_object`, and starts watching from that version.
-    pub(crate) async fn open(
+    pub async fn open(
         objects: &dyn Objects,
         specs: Vec<WatchSpec>,
         mut on_object: impl FnMut(Kind, Value) + Send,
@@ -147,7 +144,7 @@ impl Informers {
     }
 
     /// Lists and starts watching one more kind.
-    pub(crate) async fn add(
+    pub async fn add(
         &mut self,
         objects: &dyn Objects,
         spec: WatchSpec,
@@ -165,7 +162,7 @@ impl Informers {
     }
 
     /// Stops watching a kind, and reports its objects as deleted.
-    pub(crate) fn remove(&mut self, object_kind: &ObjectKind) -> Vec<CacheUpdate> {
+    pub fn remove(&mut self, object_kind: &ObjectKind) -> Vec<CacheUpdate> {
         let removed = self
             .informers
             .extract_if(.., |informer| informer.spec.object_kind == object_kind);
@@ -178,14 +175,14 @@ impl Informers {
             .collect()
     }
 
-    pub(crate) fn object_kinds(&self) -> impl Iterator<Item = &'static ObjectKind> {
+    pub fn object_kinds(&self) -> impl Iterator<Item = &'static ObjectKind> {
         self.informers
             .iter()
             .map(|informer| informer.spec.object_kind)
     }
 
     /// The updates that are available without blocking.
-    pub(crate) async fn poll_ready(&mut self, objects: &dyn Objects) -> Result<Vec<CacheUpdate>> {
+    pub async fn poll_ready(&mut self, objects: &dyn Objects) -> Result<Vec<CacheUpdate>> {
         let mut all = Vec::new();
         for informer in &mut self.informers {
             for _ in 0..MAX_EVENTS_PER_POLL {
@@ -203,7 +200,7 @@ impl Informers {
     }
 
     /// Waits for the next event of any watch. Cancel-safe.
-    pub(crate) async fn wait(&mut self) -> (usize, Option<orc_kube::Result<WatchEvent>>) {
+    pub async fn wait(&mut self) -> (usize, Option<orc_kube::Result<WatchEvent>>) {
         let futures = self
             .informers
             .iter_mut()
@@ -217,7 +214,7 @@ impl Informers {
     }
 
     /// Converts an event from [`Informers::wait`] into cache updates.
-    pub(crate) async fn read(
+    pub async fn read(
         &mut self,
         objects: &dyn Objects,
         (index, event): (usize, Option<orc_kube::Result<WatchEvent>>),
@@ -226,7 +223,7 @@ impl Informers {
     }
 
     /// Whether an object is newer than its cached version and than any tombstone.
-    pub(crate) fn is_newer(&self, cache: &Cache, kind: Kind, object: &Value) -> bool {
+    pub fn is_newer(&self, cache: &Cache, kind: Kind, object: &Value) -> bool {
         let text = |field: &str| {
             object["metadata"][field]
                 .as_str()
@@ -250,12 +247,12 @@ impl Informers {
     }
 
     /// Records a local deletion, so that earlier events that the watch still delivers are ignored.
-    pub(crate) fn add_tombstone(&mut self, target: &Ref, version: u64) {
+    pub fn add_tombstone(&mut self, target: &Ref, version: u64) {
         self.tombstones.insert(target.clone(), version);
     }
 
     /// Called once the watch has reported the deletion.
-    pub(crate) fn remove_tombstone(&mut self, target: &Ref) {
+    pub fn remove_tombstone(&mut self, target: &Ref) {
         self.tombstones.remove(target);
     }
 }
@@ -384,7 +381,7 @@ impl Informer {
     }
 }
 
-pub(crate) fn object_ref(kind: Kind, object: &Value) -> Ref {
+pub fn object_ref(kind: Kind, object: &Value) -> Ref {
     let text = |field: &str| {
         object["metadata"][field]
             .as_str()

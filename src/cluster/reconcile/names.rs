@@ -14,7 +14,7 @@ const ALPHABET: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
 const MAX_BASE_BYTES: usize = 57;
 
 /// `base-xxxxx` for the object with index `slot` of the owner `uid`.
-pub(crate) fn child_name(base: &str, uid: &str, slot: usize) -> String {
+pub fn child_name(base: &str, uid: &str, slot: usize) -> String {
     let mut hash = u64::from(fnv(&format!("{uid}/{slot}"))) << 8 | (slot as u64 & 0xff);
     let mut suffix = String::new();
     for _ in 0..5 {
@@ -26,13 +26,13 @@ pub(crate) fn child_name(base: &str, uid: &str, slot: usize) -> String {
 
 /// The seed of an owner's pod names. With the version, a replacement does not get the name of a pod that was just
 /// deleted, since the owner's status has changed. A retry gets the same names unless the owner changed meanwhile.
-pub(crate) fn seed(owner: &impl ResourceExt) -> String {
+pub fn seed(owner: &impl ResourceExt) -> String {
     let version = owner.meta().resource_version.as_deref();
     format!("{}/{}", owner.uid(), version.unwrap_or_default())
 }
 
 /// The first `count` names for `uid` that are not taken.
-pub(crate) fn unused<'n>(
+pub fn unused<'n>(
     base: &'n str,
     uid: &'n str,
     count: usize,
@@ -46,7 +46,7 @@ pub(crate) fn unused<'n>(
 }
 
 /// A short hash of `content`, such as `pod-template-hash`. `salt` is the collision count.
-pub(crate) fn short_hash(content: &impl Serialize, salt: Option<i32>) -> Result<String> {
+pub fn short_hash(content: &impl Serialize, salt: Option<i32>) -> Result<String> {
     let text = serde_json::to_string(content).map_err(Error::from)?;
     let salt = salt.filter(|salt| *salt > 0).map(|salt| salt.to_string());
     let hash = fnv(&format!("{text}{}", salt.unwrap_or_default()));
@@ -55,7 +55,7 @@ pub(crate) fn short_hash(content: &impl Serialize, salt: Option<i32>) -> Result<
 }
 
 /// Truncates a name to at most `bytes`, on a character boundary.
-pub(crate) fn truncate(name: &str, bytes: usize) -> &str {
+pub fn truncate(name: &str, bytes: usize) -> &str {
     let mut end = name.len().min(bytes);
     while !name.is_char_boundary(end) {
         end -= 1;

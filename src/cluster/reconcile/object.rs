@@ -9,7 +9,7 @@ use orc_kube::selector::Labels;
 static EMPTY_LABELS: Labels = Labels::new();
 
 /// Metadata accessors that return empty values for absent fields.
-pub(crate) trait ResourceExt {
+pub trait ResourceExt {
     fn meta(&self) -> &ObjectMeta;
 
     fn name(&self) -> &str {
@@ -60,12 +60,12 @@ impl<T: Metadata<Ty = ObjectMeta>> ResourceExt for T {
     }
 }
 
-pub(crate) fn from_kube(time: &meta::Time) -> Time {
+pub fn from_kube(time: &meta::Time) -> Time {
     Time::from_nanos(i64::try_from(time.0.as_nanosecond()).unwrap_or(i64::MAX))
 }
 
 /// Converts to a Kubernetes `Time`, which has whole seconds.
-pub(crate) fn to_kube(time: Time) -> meta::Time {
+pub fn to_kube(time: Time) -> meta::Time {
     meta::Time(Timestamp::from_second(time.secs()).unwrap_or_default())
 }
 

@@ -121,7 +121,7 @@ pub struct Decision {
 }
 
 impl EventSpec {
-    pub(crate) fn normal(
+    pub fn normal(
         involved: &Ref,
         object: &impl ResourceExt,
         reason: &str,
@@ -133,7 +133,7 @@ impl EventSpec {
         }
     }
 
-    pub(crate) fn warning(
+    pub fn warning(
         involved: &Ref,
         object: &impl ResourceExt,
         reason: &str,
@@ -151,7 +151,7 @@ impl EventSpec {
 
 impl Decision {
     /// Adds an operation with a single action.
-    pub(crate) fn push(&mut self, action: Action, cause: impl Into<String>) {
+    pub fn push(&mut self, action: Action, cause: impl Into<String>) {
         self.operations.push(Operation {
             actions: vec![action],
             cause: cause.into(),
@@ -160,12 +160,7 @@ impl Decision {
     }
 
     /// Adds an operation that also records an Event.
-    pub(crate) fn push_with_event(
-        &mut self,
-        action: Action,
-        cause: impl Into<String>,
-        event: EventSpec,
-    ) {
+    pub fn push_with_event(&mut self, action: Action, cause: impl Into<String>, event: EventSpec) {
         self.push(action, cause);
         if let Some(last) = self.operations.last_mut() {
             last.event = Some(event);
@@ -173,7 +168,7 @@ impl Decision {
     }
 
     /// Requeues the object at `time`, unless an earlier requeue is already set.
-    pub(crate) fn schedule_requeue(&mut self, time: Time) {
+    pub fn schedule_requeue(&mut self, time: Time) {
         self.requeue_time = Some(self.requeue_time.map_or(time, |before| before.min(time)));
     }
 }
@@ -193,7 +188,7 @@ impl Action {
     }
 
     /// Deletes `object` regardless of its resource version.
-    pub(crate) fn delete(target: Ref, object: &impl ResourceExt) -> Self {
+    pub fn delete(target: Ref, object: &impl ResourceExt) -> Self {
         Self::Delete {
             target,
             preconditions: Preconditions::same_uid(object),
@@ -205,7 +200,7 @@ impl Action {
     }
 
     /// Deletes a pod with a `DisruptionTarget` condition, which a Job's pod failure policy can match.
-    pub(crate) fn disrupt(target: Ref, pod: &impl ResourceExt, reason: &'static str) -> Self {
+    pub fn disrupt(target: Ref, pod: &impl ResourceExt, reason: &'static str) -> Self {
         Self::Delete {
             target,
             preconditions: Preconditions::same_uid(pod),
@@ -217,7 +212,7 @@ impl Action {
     }
 
     /// Patches the status of `object` if it is unchanged.
-    pub(crate) fn status(target: Ref, object: &impl ResourceExt, status: Value) -> Self {
+    pub fn status(target: Ref, object: &impl ResourceExt, status: Value) -> Self {
         Self::Patch {
             target,
             subresource: PatchSubresource::Status,
@@ -227,7 +222,7 @@ impl Action {
     }
 
     /// Deletes `object` if it is unchanged.
-    pub(crate) fn delete_unchanged(target: Ref, object: &impl ResourceExt) -> Self {
+    pub fn delete_unchanged(target: Ref, object: &impl ResourceExt) -> Self {
         Self::Delete {
             target,
             preconditions: Preconditions::unchanged(object),
@@ -239,7 +234,7 @@ impl Action {
     }
 
     /// Patches `object` if it is unchanged.
-    pub(crate) fn patch(target: Ref, object: &impl ResourceExt, patch: Value) -> Self {
+    pub fn patch(target: Ref, object: &impl ResourceExt, patch: Value) -> Self {
         Self::Patch {
             target,
             subresource: PatchSubresource::Main,
@@ -251,7 +246,7 @@ impl Action {
 
 impl Preconditions {
     /// Requires the same UID, at any resource version.
-    pub(crate) fn same_uid(object: &impl ResourceExt) -> Self {
+    pub fn same_uid(object: &impl ResourceExt) -> Self {
         Self {
             uid: object.uid().to_owned(),
             version: None,
@@ -259,7 +254,7 @@ impl Preconditions {
     }
 
     /// Requires the same UID and resource version.
-    pub(crate) fn unchanged(object: &impl ResourceExt) -> Self {
+    pub fn unchanged(object: &impl ResourceExt) -> Self {
         Self {
             uid: object.uid().to_owned(),
             version: object.meta().resource_version.clone(),

@@ -10,31 +10,31 @@ use crate::reference::Ref;
 use orc_swarm::keys::{MAY_EXIT, RELOCATING};
 
 /// The `status.reason` of a pod that its node stopped to free memory or disk space.
-pub(crate) const EVICTED: &str = "Evicted";
+pub const EVICTED: &str = "Evicted";
 
 /// `status.phase`, or empty if it is not set yet.
-pub(crate) fn phase(pod: &Pod) -> &str {
+pub fn phase(pod: &Pod) -> &str {
     let status = pod.status.as_ref();
     status.and_then(|s| s.phase.as_deref()).unwrap_or_default()
 }
 
 /// Whether the phase is `Succeeded` or `Failed`.
-pub(crate) fn is_terminated(pod: &Pod) -> bool {
+pub fn is_terminated(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
 }
 
-pub(crate) fn is_evicted(pod: &Pod) -> bool {
+pub fn is_evicted(pod: &Pod) -> bool {
     is_terminated(pod) && pod.status.as_ref().and_then(|s| s.reason.as_deref()) == Some(EVICTED)
 }
 
 /// Whether the pod is neither terminated nor being deleted.
-pub(crate) fn is_active(pod: &Pod) -> bool {
+pub fn is_active(pod: &Pod) -> bool {
     !is_terminated(pod) && !pod.is_terminating()
 }
 
 /// Whether the pod has terminated but still counts as a replica: its restart policy allows it to exit, and it
 /// was not evicted.
-pub(crate) fn is_retained(pod: &Pod) -> bool {
+pub fn is_retained(pod: &Pod) -> bool {
     let reason = pod.status.as_ref().and_then(|s| s.reason.as_deref());
     is_terminated(pod)
         && !pod.is_terminating()
@@ -43,34 +43,34 @@ pub(crate) fn is_retained(pod: &Pod) -> bool {
 }
 
 /// Whether the pod is retained and has succeeded, which counts as available.
-pub(crate) fn is_retained_success(pod: &Pod) -> bool {
+pub fn is_retained_success(pod: &Pod) -> bool {
     is_retained(pod) && phase(pod) == "Succeeded"
 }
 
 /// Whether the pod is serving only until its replacement on another node is available.
-pub(crate) fn is_relocating(pod: &Pod) -> bool {
+pub fn is_relocating(pod: &Pod) -> bool {
     pod.annotations().contains_key(RELOCATING)
 }
 
-pub(crate) fn node(pod: &Pod) -> Option<&str> {
+pub fn node(pod: &Pod) -> Option<&str> {
     let name = pod.spec.as_ref()?.node_name.as_deref()?;
     (!name.is_empty()).then_some(name)
 }
 
 /// When the pod became ready. `None` if it is not ready.
-pub(crate) fn ready_since(pod: &Pod) -> Option<Time> {
+pub fn ready_since(pod: &Pod) -> Option<Time> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     let ready = conditions.iter().find(|c| c.type_ == "Ready")?;
     let since = ready.last_transition_time.as_ref();
     (ready.status == "True").then(|| since.map_or(Time::EPOCH, from_kube))
 }
 
-pub(crate) fn is_ready(pod: &Pod) -> bool {
+pub fn is_ready(pod: &Pod) -> bool {
     ready_since(pod).is_some()
 }
 
 /// When the pod counts as available under `minReadySeconds`. `None` if it is not ready.
-pub(crate) fn available_at(pod: &Pod, min_ready_s: i32) -> Option<Time> {
+pub fn available_at(pod: &Pod, min_ready_s: i32) -> Option<Time> {
     let min_ready = Duration::from_secs(u64::try_from(min_ready_s).unwrap_or(0));
     ready_since(pod).map(|since| match min_ready.is_zero() {
         true => Time::EPOCH,
@@ -79,7 +79,7 @@ pub(crate) fn available_at(pod: &Pod, min_ready_s: i32) -> Option<Time> {
 }
 
 /// The total restart count of its containers.
-pub(crate) fn restart_count(pod: &Pod) -> i32 {
+pub fn restart_count(pod: &Pod) -> i32 {
     let statuses = pod.status.as_ref();
     let statuses = statuses.and_then(|s| s.container_statuses.as_ref());
     statuses
@@ -92,7 +92,7 @@ pub(crate) fn restart_count(pod: &Pod) -> i32 {
 /// The sort key for scaling down: the smallest is deleted first. As in Kubernetes, the order is unscheduled,
 /// not running, not ready, lowest deletion cost, most siblings on the node, most recently ready, most
 /// restarts, newest.
-pub(crate) fn deletion_rank(pod: &Pod, siblings_on_node: usize) -> impl Ord + use<> {
+pub fn deletion_rank(pod: &Pod, siblings_on_node: usize) -> impl Ord + use<> {
     let progress = match phase(pod) {
         "Running" => 2,
         "Unknown" => 1,
@@ -117,7 +117,7 @@ pub(crate) fn deletion_rank(pod: &Pod, siblings_on_node: usize) -> impl Ord + us
 }
 
 /// When the pod's last container exited, or its creation time if that is unknown.
-pub(crate) fn finished_at(pod: &Pod) -> Time {
+pub fn finished_at(pod: &Pod) -> Time {
     let statuses = pod
         .status
         .as_ref()
@@ -130,7 +130,7 @@ pub(crate) fn finished_at(pod: &Pod) -> Time {
 }
 
 /// Builds a pod from a template, with its name and owner reference.
-pub(crate) fn from_template(
+pub fn from_template(
     template: &PodTemplateSpec,
     target: &Ref,
     generate_name: &str,
@@ -154,7 +154,7 @@ pub(crate) fn from_template(
     })
 }
 
-pub(crate) fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
+pub fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
     let spec = pod.spec.as_ref()?;
     let sidecars = spec.init_containers.iter().flatten();
     let containers = spec.containers.iter().chain(sidecars);
@@ -163,4 +163,22 @@ pub(crate) fn named_port(pod: &Pod, name: &str, protocol: &str) -> Option<i32> {
         port.name.as_deref() == Some(name) && port.protocol.as_deref().unwrap_or("TCP") == protocol
     })?;
     Some(found.container_port)
+}
+
+/// The node that a pod is pinned to by its affinity.
+pub fn target_node(pod: &Pod) -> Option<&str> {
+    let affinity = pod
+        .spec
+        .as_ref()?
+        .affinity
+        .as_ref()?
+        .node_affinity
+        .as_ref()?;
+    let required = affinity
+        .required_during_scheduling_ignored_during_execution
+        .as_ref()?;
+    let term = required.node_selector_terms.first()?;
+    let fields = term.match_fields.as_ref()?;
+    let field = fields.iter().find(|field| field.key == "metadata.name")?;
+    field.values.as_ref()?.first().map(String::as_str)
 }

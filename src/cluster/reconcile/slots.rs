@@ -12,14 +12,14 @@ use crate::object::ResourceExt;
 use orc_swarm::keys::SLOT;
 
 /// The pod's slot, or zero if it has none.
-pub(crate) fn pod_slot(pod: &Pod) -> u64 {
+pub fn pod_slot(pod: &Pod) -> u64 {
     let number = pod.annotations().get(SLOT);
     number.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
 /// The slots for the next pods, in order. `same_template` are the pods of the new pod's template, `all` those
 /// of all templates, and `replicas` is the workload's desired total.
-pub(crate) fn free_slots(
+pub fn free_slots(
     same_template: &[&Arc<Pod>],
     all: &[&Arc<Pod>],
     replicas: u64,
@@ -38,7 +38,7 @@ pub(crate) fn free_slots(
 }
 
 /// The slots that more than one pod has.
-pub(crate) fn duplicated(all: &[&Arc<Pod>]) -> BTreeSet<u64> {
+pub fn duplicated(all: &[&Arc<Pod>]) -> BTreeSet<u64> {
     let mut seen = BTreeSet::new();
     let mut duplicates = BTreeSet::new();
     for slot in all.iter().map(|pod| pod_slot(pod)).filter(|slot| *slot > 0) {

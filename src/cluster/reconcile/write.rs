@@ -9,13 +9,13 @@ use crate::operation::{Action, DeletionPropagation, PatchSubresource, Preconditi
 use crate::reference::Ref;
 
 /// The API target for a reference.
-pub(crate) fn target(target: &Ref) -> Result<Target> {
+pub fn target(target: &Ref) -> Result<Target> {
     let kind = object_kind_of(target.kind)?;
     Ok(Target::new(kind, &target.namespace, &target.name))
 }
 
 /// Converts an action into a write. `None` if it cannot be expressed as a single write.
-pub(crate) fn write(action: &Action) -> Option<Write> {
+pub fn write(action: &Action) -> Option<Write> {
     let target = target(action.target()).ok()?;
     Some(match action {
         Action::Create { object, .. } => Write::Create {

@@ -9,14 +9,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use orc_kube::selector::Labels;
-
+use orc_reconcile::object::ResourceExt;
 use orc_swarm::id::hash;
 
-use crate::object::ResourceExt;
-use crate::sched::pod_counts::PodCounts;
-use crate::sched::pod_info::{HostPort, PodInfo};
-use crate::sched::predecessors::Predecessors;
-use crate::sched::resources::Resources;
+use crate::pod_counts::PodCounts;
+use crate::pod_info::{HostPort, PodInfo};
+use crate::predecessors::Predecessors;
+use crate::resources::Resources;
 
 /// All nodes, and the pods assigned to them.
 #[derive(Debug, Default)]
@@ -32,7 +31,7 @@ pub struct Assignments {
     pub(crate) taint_sets: Vec<Vec<Taint>>,
     pub(crate) counts: PodCounts,
     pub(crate) predecessors: Predecessors,
-    pub(crate) namespaces: HashMap<String, Labels>,
+    pub namespaces: HashMap<String, Labels>,
     /// Keyed by topology label. Built on demand, and cleared when any node's labels change.
     topologies: HashMap<String, Topology>,
 }
@@ -85,7 +84,7 @@ const DEFAULT_MAX_PODS: i64 = 110;
 
 impl Assignments {
     /// Builds the scheduler cache from all nodes and bound pods in `cache`.
-    pub(crate) fn from_cache(cache: &crate::cache::Cache) -> Self {
+    pub fn from_cache(cache: &orc_reconcile::cache::Cache) -> Self {
         let mut assignments = Self::new();
         for namespace in cache.namespaces.all() {
             assignments.set_namespace(namespace.name(), Some(namespace.labels()));
@@ -174,7 +173,7 @@ impl Assignments {
     }
 
     /// Assigns a pod to a node, which need not be in the cache.
-    pub(crate) fn assign(&mut self, pod_info: Arc<PodInfo>, node: &str) {
+    pub fn assign(&mut self, pod_info: Arc<PodInfo>, node: &str) {
         match self.by_name.get(node) {
             Some(slot) => self.add_to_slot(pod_info, *slot),
             None => {
@@ -206,7 +205,7 @@ impl Assignments {
     }
 
     /// Removes the pod with this name, whatever its UID.
-    pub(crate) fn remove_named(&mut self, namespace: &str, name: &str) {
+    pub fn remove_named(&mut self, namespace: &str, name: &str) {
         let same = |assigned: &&AssignedPod| {
             assigned.pod_info.namespace == namespace && assigned.pod_info.name == name
         };
@@ -253,7 +252,7 @@ impl Assignments {
     }
 
     /// The slot of a known node.
-    pub(crate) fn find(&self, node: &str) -> Option<usize> {
+    pub fn find(&self, node: &str) -> Option<usize> {
         self.by_name.get(node).copied()
     }
 

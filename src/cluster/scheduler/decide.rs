@@ -7,12 +7,12 @@ use orc_swarm::id::hash;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::sched::assignments::Assignments;
-use crate::sched::filter::Filter;
-use crate::sched::pod_info::PodInfo;
-use crate::sched::resources::Resources;
-use crate::sched::score::Scorer;
-use crate::sched::why;
+use crate::assignments::Assignments;
+use crate::filter::Filter;
+use crate::pod_info::PodInfo;
+use crate::resources::Resources;
+use crate::score::Scorer;
+use crate::unschedulable;
 
 /// The scheduling result for one pod.
 #[derive(Debug, Clone)]
@@ -78,7 +78,7 @@ fn schedule_one(
             Ok(chosen)
         }
         None => {
-            let text = why::summary(assignments, &pod_info);
+            let text = unschedulable::summary(assignments, &pod_info);
             if let Some(owner) = pod_info
                 .owner
                 .clone()

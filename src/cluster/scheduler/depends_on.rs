@@ -9,11 +9,10 @@ use std::fmt;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::{is_ready, is_terminated, phase};
 use orc_swarm::depends_on::Condition;
-
-use crate::cache::Cache;
-use crate::control::pods::{is_ready, is_terminated, phase};
-use crate::object::ResourceExt;
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::{SERVICE, START_AFTER, UNHEALTHY};
 
@@ -36,7 +35,7 @@ impl fmt::Display for Dependency<'_> {
 }
 
 /// Describes the pod's unmet dependencies. `None` if it may be scheduled.
-pub(crate) fn unmet_dependencies(cache: &Cache, pod: &Pod) -> Option<String> {
+pub fn unmet_dependencies(cache: &Cache, pod: &Pod) -> Option<String> {
     let text = pod.annotations().get(START_AFTER)?;
     let dependencies = text.split(',').filter_map(|text| {
         let (service, condition) = text.split_once(':')?;
@@ -114,13 +113,12 @@ fn is_complete(job: &Job) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use orc_reconcile::informer;
+    use orc_reconcile::reference::Kind;
+    use orc_swarm::depends_on::annotation;
     use serde_json::{Value, json};
 
-    use orc_swarm::depends_on::annotation;
-
     use super::*;
-    use crate::informer;
-    use crate::reference::Kind;
 
     fn cache(objects: &[(&str, Value)]) -> Cache {
         let mut cache = Cache::new(informer::kinds());

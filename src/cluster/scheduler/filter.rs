@@ -6,14 +6,14 @@
 
 use std::collections::HashSet;
 
-use k8s_openapi::api::core::v1::{NodeSelectorTerm, Taint, Toleration};
-use orc_kube::selector::{Labels, holds};
+use k8s_openapi::api::core::v1::{NodeSelectorTerm, Taint};
+use orc_reconcile::predicates::{term_matches, tolerated};
 use orc_swarm::keys::SERVICE;
 use orc_swarm::lower::platforms::{self, ARCH};
 
-use crate::sched::assignments::{Assignments, NodeInfo, NodeSummary, Topology};
-use crate::sched::pod_info::{HostPort, PodInfo, PodSelector, SpreadConstraint};
-use crate::sched::rejection::Rejection;
+use crate::assignments::{Assignments, NodeInfo, NodeSummary, Topology};
+use crate::pod_info::{HostPort, PodInfo, PodSelector, SpreadConstraint};
+use crate::rejection::Rejection;
 
 /// One pod's requirements, precomputed against the cache.
 pub(crate) struct Filter<'b> {
@@ -87,7 +87,7 @@ impl<'b> Filter<'b> {
         let counts = |label: &'b str, selector: &PodSelector| {
             DomainCounts::for_selector(assignments, label, selector)
         };
-        let terms = |terms: &'b [crate::sched::pod_info::AffinityTerm]| -> Vec<DomainCounts<'b>> {
+        let terms = |terms: &'b [crate::pod_info::AffinityTerm]| -> Vec<DomainCounts<'b>> {
             terms
                 .iter()
                 .map(|term| counts(&term.topology_key, &term.pods))
@@ -473,46 +473,9 @@ fn tolerates_cordon(pod_info: &PodInfo) -> bool {
     pod_info.tolerations.iter().any(|t| tolerated(t, &taint))
 }
 
-/// Whether a toleration matches a taint. An empty key with `Exists` matches all keys, and an empty effect
-/// matches all effects.
-pub(crate) fn tolerated(toleration: &Toleration, taint: &Taint) -> bool {
-    let value = taint.value.as_deref().unwrap_or_default();
-    let wanted = toleration.value.as_deref().unwrap_or_default();
-    let key = toleration.key.as_deref().unwrap_or_default();
-    let effect = toleration.effect.as_deref().unwrap_or_default();
-    let compared = |by: fn(&i64, &i64) -> bool| matches!((value.parse(), wanted.parse()), (Ok(value), Ok(wanted)) if by(&value, &wanted));
-    (effect.is_empty() || effect == taint.effect)
-        && match toleration.operator.as_deref().unwrap_or("Equal") {
-            "Exists" => key.is_empty() || key == taint.key,
-            "Equal" | "" => key == taint.key && value == wanted,
-            "Gt" => key == taint.key && compared(i64::gt),
-            "Lt" => key == taint.key && compared(i64::lt),
-            _ => false,
-        }
-}
-
 /// Whether a node matches a node affinity term. An empty term matches no node.
 pub(crate) fn node_matches_term(node_info: &NodeInfo, term: &NodeSelectorTerm) -> bool {
     term_matches(&node_info.name, &node_info.labels, term)
-}
-
-/// Like [`node_matches_term`], for a node given by name and labels.
-pub(crate) fn term_matches(name: &str, labels: &Labels, term: &NodeSelectorTerm) -> bool {
-    let expressions = term.match_expressions.as_deref().unwrap_or_default();
-    let fields = term.match_fields.as_deref().unwrap_or_default();
-    !(expressions.is_empty() && fields.is_empty())
-        && expressions.iter().all(|e| {
-            let value = labels.get(&e.key).map(String::as_str);
-            holds(&e.operator, value, e.values.as_deref().unwrap_or_default())
-        })
-        && fields.iter().all(|field| {
-            field.key == "metadata.name"
-                && holds(
-                    &field.operator,
-                    Some(name),
-                    field.values.as_deref().unwrap_or_default(),
-                )
-        })
 }
 
 fn ports_conflict(a: &HostPort, b: &HostPort) -> bool {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use orc_kube::selector::Labels;
 
-use crate::sched::pod_info::{PodInfo, PodSelector};
+use crate::pod_info::{PodInfo, PodSelector};
 
 /// Pod counts by node slot.
 pub(crate) type SlotCounts = HashMap<usize, i64>;

@@ -12,10 +12,10 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use orc_base::Time;
 use orc_kube::selector::{self, Labels};
+use orc_reconcile::object::ResourceExt;
 
-use crate::object::ResourceExt;
-use crate::sched::predecessors::Replica;
-use crate::sched::resources::Resources;
+use crate::predecessors::Replica;
+use crate::resources::Resources;
 
 /// A pod as the scheduler sees it.
 #[derive(Debug, Clone, Default)]
@@ -29,7 +29,7 @@ pub struct PodInfo {
     pub created: Time,
     /// The pod's resource requests.
     pub resources: Resources,
-    pub(crate) labels: Labels,
+    pub labels: Labels,
     /// The UID of the pod's controller. Pods with the same owner are spread across nodes.
     pub(crate) owner: Option<String>,
     pub(crate) tolerations: Vec<Toleration>,
@@ -37,7 +37,7 @@ pub struct PodInfo {
     /// The required node affinity terms, one of which must match. `None` if there are no requirements.
     pub(crate) node_terms: Option<Vec<NodeSelectorTerm>>,
     pub(crate) node_preferences: Vec<PreferredSchedulingTerm>,
-    pub(crate) ports: Vec<HostPort>,
+    pub ports: Vec<HostPort>,
     pub(crate) affinity_terms: Vec<AffinityTerm>,
     pub(crate) anti_affinity_terms: Vec<AffinityTerm>,
     /// Preferred pod affinity terms with their weights. A negative weight means anti-affinity.
@@ -46,14 +46,14 @@ pub struct PodInfo {
     /// The single node that a `metadata.name` field selector allows, as on DaemonSet pods.
     pub(crate) only_node: Option<String>,
     /// The pod's volumes, each with the nodes that hold its data.
-    pub(crate) volumes: Vec<(String, Vec<String>)>,
+    pub volumes: Vec<(String, Vec<String>)>,
     /// A terminating pod still holds its resources, but no longer counts for affinity or spread.
-    pub(crate) terminating: bool,
-    pub(crate) replica: Option<Replica>,
+    pub terminating: bool,
+    pub replica: Option<Replica>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HostPort {
+pub struct HostPort {
     pub(crate) address: String,
     pub(crate) protocol: String,
     pub(crate) port: i32,

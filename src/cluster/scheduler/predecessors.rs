@@ -6,23 +6,22 @@
 use std::collections::HashMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use orc_reconcile::object::ResourceExt;
 use orc_swarm::id::hash;
 use orc_swarm::keys::SLOT;
-
-use crate::object::ResourceExt;
 
 /// A replica is remembered beyond the life of its pod, so the map is emptied at this size.
 const MAX_REPLICAS: usize = 200_000;
 
 /// The hashes of a pod's Deployment and slot, and of its images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Replica {
+pub struct Replica {
     slot: u64,
     images: u64,
 }
 
 impl Replica {
-    pub(crate) fn of(pod: &Pod) -> Option<Self> {
+    pub fn of(pod: &Pod) -> Option<Self> {
         let owner = pod
             .controller()
             .filter(|owner| owner.kind == "ReplicaSet")?;

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::sched::assignments::Assignments;
-use crate::sched::filter::Filter;
-use crate::sched::pod_info::PodInfo;
+use crate::assignments::Assignments;
+use crate::filter::Filter;
+use crate::pod_info::PodInfo;
 
 /// The node where preemption costs least, and its victims. Pods that are already terminating cost nothing.
-pub(crate) fn victims(
+pub fn victims(
     assignments: &mut Assignments,
     pod_info: &PodInfo,
 ) -> Option<(String, Vec<Arc<PodInfo>>)> {

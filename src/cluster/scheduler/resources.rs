@@ -21,7 +21,7 @@ pub struct Resources {
 
 impl Resources {
     /// Parses a Kubernetes resource list. `pods` is tracked separately.
-    pub(crate) fn parse(map: Option<&BTreeMap<String, Quantity>>) -> Self {
+    pub fn parse(map: Option<&BTreeMap<String, Quantity>>) -> Self {
         let mut resources = Self::default();
         for (name, quantity) in map.into_iter().flatten() {
             // An invalid quantity counts as zero. The API server has already rejected it.
@@ -44,7 +44,7 @@ impl Resources {
 
     /// A pod's effective requests: the larger of its containers' sum and its most demanding init step, plus
     /// its overhead. Restartable init containers (sidecars) run alongside everything that starts after them.
-    pub(crate) fn pod_requests(spec: &PodSpec) -> Self {
+    pub fn pod_requests(spec: &PodSpec) -> Self {
         let mut total = Self::default();
         let mut peak = Self::default();
         for container in spec.init_containers.iter().flatten() {
@@ -93,7 +93,7 @@ impl Resources {
         resources
     }
 
-    pub(crate) fn add(&mut self, other: &Self) {
+    pub fn add(&mut self, other: &Self) {
         self.combine(other, i64::saturating_add);
     }
 

@@ -5,10 +5,12 @@
 //! untolerated `PreferNoSchedule` taints (3). Each sibling on the node costs 75. Only integers are used, so
 //! that every manager ranks nodes identically.
 
-use crate::sched::assignments::{Assignments, Topology};
-use crate::sched::filter::{node_matches_term, tolerated};
-use crate::sched::pod_counts::SlotCounts;
-use crate::sched::pod_info::PodInfo;
+use orc_reconcile::predicates::tolerated;
+
+use crate::assignments::{Assignments, Topology};
+use crate::filter::node_matches_term;
+use crate::pod_counts::SlotCounts;
+use crate::pod_info::PodInfo;
 
 /// The scoring state that is precomputed for one pod.
 pub(crate) struct Scorer<'b> {

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::sched::assignments::Assignments;
-use crate::sched::filter::Filter;
-use crate::sched::pod_info::PodInfo;
-use crate::sched::rejection::Rejection;
-use crate::sched::score::Scorer;
+use crate::assignments::Assignments;
+use crate::filter::Filter;
+use crate::pod_info::PodInfo;
+use crate::rejection::Rejection;
+use crate::score::Scorer;
 
 /// The full explanation. Displays as the output of `orc why`.
 #[derive(Debug, Clone)]

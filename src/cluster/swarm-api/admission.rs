@@ -6,16 +6,16 @@ use orc_host::ingress::settings::ROUTE;
 use orc_host::swarm::ServiceSpec;
 use orc_kube::kinds::NAMESPACE;
 use orc_kube::{Object, Objects, Reason, Target, WriteOptions};
+use orc_reconcile::commit::FIELD_MANAGER;
+use orc_reconcile::write::write;
 use orc_swarm::identity::Identity;
 use orc_swarm::lower::check::placeholder_references;
 use orc_swarm::lower::lower;
 use serde_json::json;
 
-use crate::swarm::applied::Applied;
-use crate::swarm::commit::FIELD_MANAGER;
-use crate::swarm::plan::plan_changes;
-use crate::swarm::read;
-use crate::write::write;
+use crate::applied::Applied;
+use crate::plan::plan_changes;
+use crate::read;
 
 /// Adds the two fields that the `restricted` level requires and that a service spec cannot express.
 pub(super) async fn apply_pod_security(objects: &dyn Objects, workload: &mut Object) -> Result<()> {
@@ -90,7 +90,7 @@ pub(super) async fn dry_run(objects: &dyn Objects, spec: &ServiceSpec, now: Time
             let error = Error::from(failure.status);
             // Another service may release a port during the deployment.
             let is_service =
-                action.target().kind == crate::informer::kind_of(&orc_kube::kinds::SERVICE);
+                action.target().kind == orc_reconcile::informer::kind_of(&orc_kube::kinds::SERVICE);
             if !is_service || error.kind() == Kind::Denied {
                 return Err(error);
             }

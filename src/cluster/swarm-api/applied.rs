@@ -15,13 +15,13 @@ use orc_swarm::keys::APPLIED;
 
 /// A service spec as submitted, and the objects generated from it.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// The number of earlier changes.
-    pub(crate) revision: u64,
-    pub(crate) at: Time,
-    pub(crate) spec: ServiceSpec,
+    pub revision: u64,
+    pub at: Time,
+    pub spec: ServiceSpec,
     /// The generated objects with defaults filled in. The workload comes first.
-    pub(crate) objects: Vec<Value>,
+    pub objects: Vec<Value>,
 }
 
 /// The format stored in the annotation.
@@ -36,7 +36,7 @@ struct StoredApplied {
 
 impl Applied {
     /// Records objects that are about to be written.
-    pub(crate) fn new(revision: u64, at: Time, spec: &ServiceSpec, objects: &[Object]) -> Self {
+    pub fn new(revision: u64, at: Time, spec: &ServiceSpec, objects: &[Object]) -> Self {
         let filled = objects.iter().map(|object| {
             let mut object = object.clone();
             if let Some(kind) = kinds::by_kind(object.api_version(), object.kind()) {
@@ -53,7 +53,7 @@ impl Applied {
     }
 
     /// Parses an annotation of `object`. `None` if it is missing, invalid, or belongs to another namespace.
-    pub(crate) fn from_annotation(object: &Object, annotation: &str) -> Option<Self> {
+    pub fn from_annotation(object: &Object, annotation: &str) -> Option<Self> {
         let stored: StoredApplied = serde_json::from_str(object.annotation(annotation)?).ok()?;
         if !orc_swarm::ownership::is_revision_of(object, &stored.objects) {
             return None;
@@ -67,7 +67,7 @@ impl Applied {
     }
 
     /// Serializes for the annotation, omitting default values.
-    pub(crate) fn to_text(&self) -> Result<String> {
+    pub fn to_text(&self) -> Result<String> {
         let defaults = serde_json::to_value(ServiceSpec::default())?;
         let stored = StoredApplied {
             revision: self.revision,
@@ -97,7 +97,7 @@ impl Applied {
 }
 
 /// The number of changes to a workload by any client. Status updates do not count.
-pub(crate) fn change_count(workload: &Object) -> u64 {
+pub fn change_count(workload: &Object) -> u64 {
     let revision =
         Applied::from_annotation(workload, APPLIED).map_or(0, |applied| applied.revision);
     revision + u64::try_from(workload.generation()).unwrap_or(0)

@@ -7,12 +7,12 @@ use orc_host::event::Subject;
 use orc_host::swarm::{Node, ServiceMode, SourceKind};
 use orc_kube::kinds::{CONFIG_MAP, NODE, SECRET};
 use orc_kube::{Object, Objects};
+use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec, object_ref};
+use orc_reconcile::reference::Kind;
 use orc_swarm::{network, source};
 use serde_json::{Value, json};
 
-use crate::informer::{CacheUpdate, Informers, WatchSpec, object_ref};
-use crate::reference::Kind;
-use crate::swarm::view::{ServiceGroup, WORKLOAD_KINDS, is_workload};
+use crate::view::{ServiceGroup, WORKLOAD_KINDS, is_workload};
 
 type Attributes = BTreeMap<String, String>;
 

@@ -5,28 +5,27 @@
 //! transaction. No state is kept between calls.
 
 mod admission;
-pub(crate) mod applied;
-pub(crate) mod commit;
+pub mod applied;
 pub mod events;
 mod find;
 mod locate;
 mod logs;
-pub(crate) mod merge;
+pub mod merge;
 mod namespace;
 mod networks;
-pub(crate) mod plan;
+pub mod plan;
 mod platforms;
-pub(crate) mod projects;
-pub(crate) mod read;
+pub mod projects;
+pub mod read;
 mod registry;
 mod resource;
-pub(crate) mod services;
+pub mod services;
 mod sources;
 mod task;
 mod tasks;
 mod tenant;
-pub(crate) mod transition;
-pub(crate) mod view;
+pub mod transition;
+pub mod view;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -42,12 +41,12 @@ use orc_host::swarm::{
 use orc_kube::Objects;
 use orc_kube::streams::NodeStreams;
 
-use crate::swarm::find::find;
-use crate::swarm::logs::LogReader;
-use crate::swarm::tasks::Pods;
+use crate::find::find;
+use crate::logs::LogReader;
+use crate::tasks::Pods;
 
-pub use crate::swarm::locate::node_of;
-pub use crate::swarm::tenant::{Authorize, Tenant};
+pub use crate::locate::node_of;
+pub use crate::tenant::{Authorize, Tenant};
 
 /// How many times a change is attempted on write conflicts, which are common because object statuses change
 /// constantly.

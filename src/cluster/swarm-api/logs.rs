@@ -18,9 +18,9 @@ use orc_kube::streams::{self, ContainerTarget, NodeStreams};
 use orc_kube::{Object, Objects, Scope, Target, Watch, WatchEvent, WatchOptions};
 use serde_json::Value;
 
-use crate::swarm::find::find;
-use crate::swarm::task::{container_status, task_id};
-use crate::swarm::tasks::Pods;
+use crate::find::find;
+use crate::task::{container_status, task_id};
+use crate::tasks::Pods;
 
 /// Longer lines are split, as Docker does.
 const MAX_LINE_BYTES: usize = 16 << 10;

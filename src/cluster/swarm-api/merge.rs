@@ -74,7 +74,7 @@ fn merge_items(key: &str, before: &[Value], after: &[Value], live: &[Value]) -> 
 }
 
 /// The RFC 7396 merge patch that turns `from` into `to`. `None` if they are equal.
-pub(crate) fn merge_patch(from: &Value, to: &Value) -> Option<Value> {
+pub fn merge_patch(from: &Value, to: &Value) -> Option<Value> {
     let (Value::Object(old), Value::Object(new)) = (from, to) else {
         return (from != to).then(|| to.clone());
     };

@@ -1,15 +1,14 @@
-//! Creates a stack's namespace on demand. The controller in `control::stack` deletes it again.
+//! Creates a stack's namespace on demand. The stack controller deletes it again.
 
 use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_kube::kinds::NAMESPACE;
 use orc_kube::{Object, Objects, Patch, Reason, Scope, Target, WriteOptions};
-use serde_json::json;
-
-use crate::swarm::commit::FIELD_MANAGER;
+use orc_reconcile::commit::FIELD_MANAGER;
 use orc_swarm::keys::{CREATED_FOR, EMPTY_SINCE};
 use orc_swarm::names::DEFAULT_NAMESPACE;
+use serde_json::json;
 
 /// How long to wait for a terminating namespace to disappear.
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(30);

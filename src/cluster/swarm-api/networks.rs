@@ -9,13 +9,13 @@ use orc_host::swarm::ServiceSpec;
 use orc_kube::kinds::{CONFIG_MAP, NODE};
 use orc_kube::node_keys::ATTACHED;
 use orc_kube::{Object, Objects};
-
-use crate::swarm::commit::commit;
-use crate::swarm::find::find;
-use crate::swarm::plan::delete;
-use crate::swarm::read;
-use crate::swarm::resource::{check_unused, create_object};
+use orc_reconcile::commit::commit;
 use orc_swarm::network;
+
+use crate::find::find;
+use crate::plan::delete;
+use crate::read;
+use crate::resource::{check_unused, create_object};
 
 /// Creates a network and returns its ID.
 pub(crate) async fn create_network(objects: &dyn Objects, spec: &NetworkSpec) -> Result<String> {

@@ -2,12 +2,12 @@
 
 use orc_base::{Error, Result};
 use orc_kube::{Object, kinds};
+use orc_reconcile::informer::kind_of;
+use orc_reconcile::operation::{Action, DeletionPropagation, PatchSubresource, Preconditions};
+use orc_reconcile::reference::Ref;
 use serde_json::Value;
 
-use crate::informer::kind_of;
-use crate::operation::{Action, DeletionPropagation, PatchSubresource, Preconditions};
-use crate::reference::Ref;
-use crate::swarm::merge::{merge, merge_patch};
+use crate::merge::{merge, merge_patch};
 
 /// The actions that apply the difference between `before` and `after` to `live`. Each patch is conditional on
 /// the resource version that was read.
@@ -49,11 +49,7 @@ pub(crate) fn create(object: &Value) -> Result<Action> {
 }
 
 /// A patch from `from` to `to`, or `None` if they are equal.
-pub(crate) fn patch_if_changed(
-    existing: &Object,
-    from: &Value,
-    to: &Value,
-) -> Result<Option<Action>> {
+pub fn patch_if_changed(existing: &Object, from: &Value, to: &Value) -> Result<Option<Action>> {
     let patched = merge_patch(from, to).map(|difference| patch(existing, difference));
     patched.transpose()
 }

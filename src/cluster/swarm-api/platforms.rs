@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use crate::swarm::applied::Applied;
+use crate::applied::Applied;
 
 /// Copies the pod template of `from` to `to` if they differ only in platforms that one of them lacks.
 pub(crate) fn keep_template(from: &Applied, to: &mut Applied) {

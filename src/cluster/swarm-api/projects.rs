@@ -20,7 +20,7 @@ use orc_swarm::keys::NAME;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::swarm::read::ignore_reasons;
+use crate::read::ignore_reasons;
 
 /// Not the project's own namespace, because `down` removes that.
 const NAMESPACE: &str = "kube-system";
@@ -51,7 +51,7 @@ fn metadata(project: &str) -> ObjectMeta {
 }
 
 /// The names of the projects that have a stored history.
-pub(crate) async fn histories(objects: &dyn Objects) -> Result<Vec<String>> {
+pub async fn histories(objects: &dyn Objects) -> Result<Vec<String>> {
     let scope = Scope::namespaced(&SECRET, NAMESPACE);
     let secrets = objects.list(&scope, &ListOptions::default()).await?.items;
     let projects = secrets.iter().filter_map(|secret| {
@@ -62,7 +62,7 @@ pub(crate) async fn histories(objects: &dyn Objects) -> Result<Vec<String>> {
     Ok(projects.map(str::to_owned).collect())
 }
 
-pub(crate) async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
+pub async fn history(objects: &dyn Objects, project: &str) -> Result<Value> {
     let Some(found) = ignore_reasons(
         &[Reason::NotFound],
         objects.get(&target(&SECRET, project), "").await,

@@ -5,14 +5,14 @@ use orc_host::swarm::SourceKind;
 use orc_kube::kinds::{CONFIG_MAP, NODE, SECRET, SERVICE};
 use orc_kube::{ListOptions, Object, ObjectKind, Objects, Reason, Scope};
 
-use crate::swarm::view::{ServiceGroup, WORKLOAD_KINDS, is_workload};
+use crate::view::{ServiceGroup, WORKLOAD_KINDS, is_workload};
 use orc_swarm::id;
 use orc_swarm::network;
 use orc_swarm::references::{Network, References, SourceObject};
 use orc_swarm::source;
 
 /// All objects of a kind.
-pub(crate) async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Result<Vec<Object>> {
+pub async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Result<Vec<Object>> {
     let (scope, options) = (Scope::all(kind), ListOptions::default());
     let listed = objects.list(&scope, &options).await.map_err(Error::from);
     let listed = listed.context(|| format!("list {}", kind.plural))?;
@@ -26,7 +26,7 @@ pub(crate) async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Re
 }
 
 /// All services, sorted by name.
-pub(crate) async fn service_groups(objects: &dyn Objects) -> Result<Vec<ServiceGroup>> {
+pub async fn service_groups(objects: &dyn Objects) -> Result<Vec<ServiceGroup>> {
     let services = list(objects, &SERVICE).await?;
     let mut groups = Vec::new();
     for kind in WORKLOAD_KINDS {

@@ -3,10 +3,10 @@
 use orc_base::{Error, Result};
 use orc_host::swarm::ServiceSpec;
 use orc_kube::{Object, Objects, Scope, WriteOptions};
+use orc_reconcile::commit::FIELD_MANAGER;
 
-use crate::swarm::commit::FIELD_MANAGER;
-use crate::swarm::namespace;
-use crate::swarm::view::ServiceGroup;
+use crate::namespace;
+use crate::view::ServiceGroup;
 
 pub(super) async fn create_object(objects: &dyn Objects, object: Object) -> Result<String> {
     namespace::ensure_exists(objects, object.namespace()).await?;

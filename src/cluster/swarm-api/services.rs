@@ -11,16 +11,8 @@ use orc_host::swarm::{
 };
 use orc_kube::kinds::SECRET;
 use orc_kube::{Object, Objects, Reason, Target};
-
-use crate::operation::Action;
-use crate::swarm::applied::{Applied, change_count};
-use crate::swarm::commit::commit;
-use crate::swarm::find::find;
-use crate::swarm::plan::{create, delete};
-use crate::swarm::read::ignore_reasons;
-use crate::swarm::transition::{Transition, set_annotation, with_update_policy};
-use crate::swarm::view::ServiceGroup;
-use crate::swarm::{admission, namespace, platforms, read, registry};
+use orc_reconcile::commit::commit;
+use orc_reconcile::operation::Action;
 use orc_swarm::id;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
@@ -28,6 +20,14 @@ use orc_swarm::lower::{self, Lowered, strategy};
 use orc_swarm::names::check_name;
 use orc_swarm::references::{References, SourceObject};
 use orc_swarm::source;
+
+use crate::applied::{Applied, change_count};
+use crate::find::find;
+use crate::plan::{create, delete};
+use crate::read::ignore_reasons;
+use crate::transition::{Transition, set_annotation, with_update_policy};
+use crate::view::ServiceGroup;
+use crate::{admission, namespace, platforms, read, registry};
 
 pub(crate) async fn create_service(
     objects: &dyn Objects,
@@ -104,7 +104,7 @@ pub(crate) async fn update(
             &lower::lower(before, &identity, &references)?.objects,
         ),
     };
-    let previous = match crate::volume::mounts::with_adopted(before, spec) {
+    let previous = match orc_reconcile::volume::mounts::with_adopted(before, spec) {
         Some(before) => Applied::new(
             from.revision,
             from.at,
@@ -198,7 +198,7 @@ pub(crate) async fn roll_back(
 }
 
 /// Removes a service and all objects that belong to it.
-pub(crate) async fn remove(objects: &dyn Objects, name: &str) -> Result<()> {
+pub async fn remove(objects: &dyn Objects, name: &str) -> Result<()> {
     let groups = read::service_groups(objects).await?;
     let group = find_main_service(&groups, name)?;
     let others = groups
@@ -271,7 +271,7 @@ fn update_actions(transition: &Transition<'_>, group: &ServiceGroup) -> Result<V
     set_annotation(&mut job, PREVIOUS, previous);
     let rest = |applied: &Applied| applied.objects.get(1..).unwrap_or_default().to_vec();
     let mut actions = vec![create(&job)?, delete(&group.workload)?];
-    let others = crate::swarm::plan::plan_changes(
+    let others = crate::plan::plan_changes(
         &service_objects,
         &rest(transition.from),
         &rest(transition.to),
@@ -420,7 +420,7 @@ async fn store_credentials(
         None => create(&secret.into_value()),
         Some(existing) => {
             let data = serde_json::json!({ "data": secret.at(&["data"]) });
-            let action = crate::swarm::plan::patch(&existing, data)?;
+            let action = crate::plan::patch(&existing, data)?;
             Ok(action)
         }
     }

@@ -6,15 +6,15 @@ use orc_base::{Error, Result};
 use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::swarm::{ServiceSpec, Source, SourceKind, SourceSpec, TaskSpec};
 use orc_kube::{Object, Objects};
-
-use crate::operation::Action;
-use crate::swarm::commit::commit;
-use crate::swarm::find::find;
-use crate::swarm::plan::{delete, patch_if_changed};
-use crate::swarm::read;
-use crate::swarm::resource::{check_unused, create_object};
+use orc_reconcile::commit::commit;
+use orc_reconcile::operation::Action;
 use orc_swarm::references::{SourceObject, kind_name};
 use orc_swarm::source;
+
+use crate::find::find;
+use crate::plan::{delete, patch_if_changed};
+use crate::read;
+use crate::resource::{check_unused, create_object};
 
 /// Creates a secret or config and returns its ID.
 pub(crate) async fn create_source(
@@ -130,7 +130,7 @@ fn find_source<'f>(
     find(kind_name(kind), name, found)
 }
 
-impl crate::swarm::find::Named for (Source, Object) {
+impl crate::find::Named for (Source, Object) {
     fn name(&self) -> &str {
         &self.0.spec.name
     }

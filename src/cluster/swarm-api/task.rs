@@ -14,18 +14,18 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_base::Time;
+use orc_host::network::EndpointSpec;
 use orc_host::swarm::{ServiceMode, Sidecar, Task, TaskSpec, TaskState};
 use orc_kube::Object;
-use serde_json::Value;
-
-use crate::control::daemon_set;
-use crate::swarm::find::Named;
-use crate::swarm::view::ServiceGroup;
-use orc_host::network::EndpointSpec;
+use orc_reconcile::pods;
 use orc_swarm::extras::Extras;
 use orc_swarm::id;
 use orc_swarm::keys::{MOVED_FROM, SLOT, UNHEALTHY};
 use orc_swarm::lift;
+use serde_json::Value;
+
+use crate::find::Named;
+use crate::view::ServiceGroup;
 
 /// The annotation with the completion index of a Job's pod.
 const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
@@ -159,7 +159,7 @@ fn outdated_spec(pod: &Object, typed: &PodTemplateSpec, group: &ServiceGroup) ->
 /// The node that a global service's task was created for. Empty for other services.
 fn target_node(pod: &Object) -> String {
     let pod: Option<Pod> = pod.to().ok();
-    let node = pod.as_ref().and_then(daemon_set::target_node);
+    let node = pod.as_ref().and_then(pods::target_node);
     node.unwrap_or_default().to_owned()
 }
 
@@ -248,7 +248,7 @@ fn desired_state(pod: &Object, owner: TaskOwner<'_>) -> TaskState {
 }
 
 fn is_evicted(pod: &Object) -> bool {
-    pod.text(&["status", "reason"]) == crate::control::pods::EVICTED
+    pod.text(&["status", "reason"]) == pods::EVICTED
 }
 
 /// The status of the named container, or of the first one for `None`.

@@ -8,12 +8,12 @@ use orc_base::Result;
 use orc_host::swarm::{Service, ServiceMode, Task, TaskState};
 use orc_kube::kinds::{NODE, POD, REPLICA_SET};
 use orc_kube::{Object, Objects};
-
-use crate::control::{daemon_set, deployment};
-use crate::swarm::read;
-use crate::swarm::task::{TaskOwner, tasks};
-use crate::swarm::view::ServiceGroup;
+use orc_reconcile::templates;
 use orc_swarm::id;
+
+use crate::read;
+use crate::task::{TaskOwner, tasks};
+use crate::view::ServiceGroup;
 
 /// The pods of the cluster's services.
 pub(crate) struct Pods {
@@ -45,8 +45,7 @@ struct Owner {
 impl Owner {
     fn is_current(&self, pod: &Object) -> bool {
         let hash = self.hash.as_deref();
-        self.is_current
-            && hash.is_none_or(|hash| pod.label(daemon_set::REVISION_HASH) == Some(hash))
+        self.is_current && hash.is_none_or(|hash| pod.label(templates::REVISION_HASH) == Some(hash))
     }
 }
 
@@ -166,7 +165,7 @@ fn owners(groups: &[ServiceGroup], replica_sets: &[Object]) -> Result<HashMap<St
             continue;
         }
         let hash = match service.workload.kind() {
-            "DaemonSet" => Some(daemon_set::template_hash(
+            "DaemonSet" => Some(templates::template_hash(
                 &service.workload.to::<DaemonSet>()?,
             )),
             "Deployment" => {
@@ -188,7 +187,7 @@ fn owners(groups: &[ServiceGroup], replica_sets: &[Object]) -> Result<HashMap<St
         if let Some((uid, deployment)) = owner {
             let entry = Owner {
                 groups: owners[*uid].groups.clone(),
-                is_current: deployment::is_newest(deployment, &set.to::<ReplicaSet>()?),
+                is_current: templates::is_newest(deployment, &set.to::<ReplicaSet>()?),
                 hash: None,
             };
             owners.insert(set.uid().to_owned(), entry);

@@ -14,7 +14,7 @@ use orc_kube::{ObjectKind, Objects, Target};
 use orc_swarm::names::label;
 use serde_json::{Value, json};
 
-use crate::swarm::projects;
+use crate::projects;
 
 /// Checks that the user may perform a verb on a target.
 pub type Authorize =
@@ -55,7 +55,7 @@ impl Tenant {
         .await
     }
 
-    pub(super) async fn history(&self, project: &str) -> Result<Value> {
+    pub async fn history(&self, project: &str) -> Result<Value> {
         self.check("get", &SECRET, project).await?;
         projects::history(&*self.cluster, project).await
     }
@@ -71,7 +71,7 @@ impl Tenant {
         .await
     }
 
-    pub(super) async fn lock(&self, clock: Arc<dyn Clock>, project: &str) -> Result<Stream<bool>> {
+    pub async fn lock(&self, clock: Arc<dyn Clock>, project: &str) -> Result<Stream<bool>> {
         self.check("create", &LEASE, project).await?;
         if !projects::history(&*self.cluster, &format!("{project}.handover"))
             .await?

@@ -6,34 +6,30 @@
 use orc_base::Result;
 use orc_host::swarm::{UpdatePolicy, UpdateStatus};
 use orc_kube::Object;
-use serde_json::{Value, json};
-
-use crate::operation::Action;
-use crate::swarm::applied::Applied;
-use crate::swarm::merge::merge;
-use crate::swarm::plan::{patch_if_changed, plan_changes};
-use crate::swarm::view::idle_replicas;
+use orc_reconcile::operation::Action;
 use orc_swarm::keys::{APPLIED, IDLE_REPLICAS, PREVIOUS, UPDATE};
 use orc_swarm::lower::strategy::strategy;
+use serde_json::{Value, json};
+
+use crate::applied::Applied;
+use crate::merge::merge;
+use crate::plan::{patch_if_changed, plan_changes};
+use crate::view::idle_replicas;
 
 /// A change from the last applied spec of a service to a new one.
 #[derive(Debug)]
-pub(crate) struct Transition<'a> {
-    pub(crate) from: &'a Applied,
-    pub(crate) to: &'a Applied,
+pub struct Transition<'a> {
+    pub from: &'a Applied,
+    pub to: &'a Applied,
     /// The spec that a later rollback returns to.
-    pub(crate) previous: Option<&'a Applied>,
+    pub previous: Option<&'a Applied>,
     /// The update status to record.
-    pub(crate) update: Option<UpdateStatus>,
+    pub update: Option<UpdateStatus>,
 }
 
 impl Transition<'_> {
     /// `workload` and `service_objects` are the service's live objects.
-    pub(crate) fn actions(
-        &self,
-        workload: &Object,
-        service_objects: &[Object],
-    ) -> Result<Vec<Action>> {
+    pub fn actions(&self, workload: &Object, service_objects: &[Object]) -> Result<Vec<Action>> {
         let service_objects: Vec<&Object> = service_objects.iter().collect();
         let mut actions = plan_changes(
             &service_objects,
@@ -90,7 +86,7 @@ fn resume(workload: &mut Value, to: &Value) {
 }
 
 /// Sets an annotation on an object, or removes it for `None`.
-pub(crate) fn set_annotation(object: &mut Value, key: &str, text: Option<String>) {
+pub fn set_annotation(object: &mut Value, key: &str, text: Option<String>) {
     match text {
         Some(text) => object["metadata"]["annotations"][key] = json!(text),
         None => {
@@ -102,7 +98,7 @@ pub(crate) fn set_annotation(object: &mut Value, key: &str, text: Option<String>
 }
 
 /// Replaces the workload's update strategy with `policy`, which is that of the rollback.
-pub(crate) fn with_update_policy(mut applied: Applied, policy: &UpdatePolicy) -> Applied {
+pub fn with_update_policy(mut applied: Applied, policy: &UpdatePolicy) -> Applied {
     if let Some(workload) = applied.objects.first_mut() {
         for field in ["strategy", "updateStrategy"] {
             if !workload["spec"][field].is_null() {

@@ -9,8 +9,8 @@ use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, ServicePort, ServiceSpe
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::Value;
 
-use crate::swarm::applied::{Applied, change_count};
-use crate::swarm::find::Named;
+use crate::applied::{Applied, change_count};
+use crate::find::Named;
 use orc_swarm::id;
 use orc_swarm::identity::service_id;
 use orc_swarm::keys::{APPLIED, IDLE_REPLICAS, PREVIOUS, UPDATE};
@@ -19,15 +19,15 @@ use orc_swarm::names::NamespacedName;
 
 /// A workload with the Services that select its pods.
 #[derive(Debug, Clone)]
-pub(crate) struct ServiceGroup {
+pub struct ServiceGroup {
     /// A Deployment, DaemonSet or Job.
-    pub(crate) workload: Object,
+    pub workload: Object,
     /// The Kubernetes Services that select the workload's pods.
     pub(crate) service_objects: Vec<Object>,
     /// The Swarm service as the Docker API reports it.
-    pub(crate) service: Service,
+    pub service: Service,
     /// The container that this service represents. `None` means the first one.
-    pub(crate) container: Option<String>,
+    pub container: Option<String>,
 }
 
 impl Named for ServiceGroup {
@@ -52,7 +52,7 @@ impl Named for ServiceGroup {
 
 impl ServiceGroup {
     /// `services` are all Services in the cluster.
-    pub(crate) fn new(workload: Object, services: &[Object]) -> Self {
+    pub fn new(workload: Object, services: &[Object]) -> Self {
         let service_objects = services
             .iter()
             .filter(|service_object| selects(service_object, &workload));
@@ -67,7 +67,7 @@ impl ServiceGroup {
     }
 
     /// The sidecar containers, which the Docker API reports as services of their own.
-    pub(crate) fn sidecars(&self) -> Vec<Self> {
+    pub fn sidecars(&self) -> Vec<Self> {
         let spec = &self.service.spec;
         let sidecars = spec.task.sidecars.iter().filter_map(|sidecar| {
             let container = NamespacedName::from_docker_name(&sidecar.name, &spec.labels)
@@ -103,13 +103,13 @@ impl ServiceGroup {
     }
 
     /// The last applied spec, if it still matches the workload.
-    pub(crate) fn applied(&self) -> Option<Applied> {
+    pub fn applied(&self) -> Option<Applied> {
         applied(&self.workload)
     }
 }
 
 /// Whether a Service's selector matches the pods of a workload.
-pub(crate) fn selects(service: &Object, workload: &Object) -> bool {
+pub fn selects(service: &Object, workload: &Object) -> bool {
     let selector = service.string_map(&["spec", "selector"]);
     let pod_labels = workload.string_map(&["spec", "template", "metadata", "labels"]);
     service.namespace() == workload.namespace()
@@ -167,14 +167,14 @@ pub(crate) fn idle_replicas(workload: &Object) -> Option<u64> {
 }
 
 /// The status of the last update.
-pub(crate) fn update_status(workload: &Object) -> Option<UpdateStatus> {
+pub fn update_status(workload: &Object) -> Option<UpdateStatus> {
     serde_json::from_str(workload.annotation(UPDATE)?).ok()
 }
 
 fn explain_wait(workload: &Object, mut status: UpdateStatus) -> UpdateStatus {
     let mut conditions = workload.list(&["status", "conditions"]).iter();
-    let blocked = conditions
-        .find(|condition| condition["type"] == crate::control::replacement::UPDATE_BLOCKED);
+    let blocked =
+        conditions.find(|condition| condition["type"] == orc_reconcile::conditions::UPDATE_BLOCKED);
     if let Some(message) = blocked.and_then(|condition| condition["message"].as_str()) {
         message.clone_into(&mut status.message);
     }

@@ -1,7 +1,7 @@
 //! Converts overlay networks to and from the ConfigMaps that store them.
 //!
 //! A single overlay connects all pods of a cluster. Isolation between them is derived from the networks
-//! listed on the tasks' Services (`cluster/network`).
+//! listed on the tasks' Services (`controllers/network`).
 
 use orc_base::{Error, Result, Time};
 use orc_host::network::{Network, NetworkSpec};

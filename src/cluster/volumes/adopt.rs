@@ -8,13 +8,13 @@ use orc_host::container::{ContainerFilter, Mount};
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::swarm::{STACK, ServiceSpec};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::pods;
+use orc_reconcile::volume::inventory::{COMPOSE_PROJECT, project};
+use orc_reconcile::volume::mounts;
+use orc_reconcile::volume::record::{self, VolumeRecord};
 
-use crate::cache::Cache;
-use crate::control::pods;
-use crate::volume::inventory::{COMPOSE_PROJECT, project};
-use crate::volume::mounts;
-use crate::volume::record::{self, VolumeRecord};
-use crate::volume::remote::{ClusterClient, RECORD_KINDS, TASK_KINDS};
+use crate::remote::{ClusterClient, RECORD_KINDS, TASK_KINDS};
 
 /// Converts the anonymous volumes that the services refer to into cluster volumes. Each is on `local_node` or
 /// on the node of one of the service's tasks.
@@ -126,7 +126,7 @@ pub(super) async fn check_nodes(cluster: &ClusterClient, services: &[ServiceSpec
 
 /// Fails with `Conflict` if a container of the Compose project mounts one of `volumes`. Stopped containers
 /// count only with `include_stopped`.
-pub(crate) async fn check_host_project(
+pub async fn check_host_project(
     host: &dyn Host,
     node: &str,
     project: &str,

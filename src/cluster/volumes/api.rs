@@ -13,17 +13,18 @@ use orc_host::swarm::volumes::{
 };
 use orc_kube::Objects;
 use orc_kube::kinds::PERSISTENT_VOLUME_CLAIM;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::pods;
+use orc_reconcile::reference::Ref;
+use orc_reconcile::volume::mounts::{self, service_name};
+use orc_reconcile::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
+use orc_reconcile::volume::{claims, service_claims};
 
-use crate::cache::Cache;
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::reference::Ref;
-use crate::volume::mounts::{self, service_name};
-use crate::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
-use crate::volume::remote::{ClusterClient, Connect, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS};
-use crate::volume::standby_record::StandbyRecord;
-use crate::volume::{adopt, claims, failover, moving, prepare, service_claims, standby};
+use crate::remote::{ClusterClient, Connect, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS};
+use crate::standby_record::StandbyRecord;
+use crate::{adopt, failover, moving, prepare, standby};
 
 /// The cluster volume API.
 pub struct Volumes {

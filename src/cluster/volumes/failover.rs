@@ -14,16 +14,16 @@ use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::swarm::standby::Failover;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::snapshot::StandbyAction;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::reference::Ref;
+use orc_reconcile::volume::mounts;
+use orc_reconcile::volume::record::{self, NodeStatus, VolumeRecord};
 
-use crate::cache::Cache;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::reference::Ref;
-use crate::volume::mounts;
-use crate::volume::moving::{check_fit, co_mounted_volumes};
-use crate::volume::record::{self, NodeStatus, VolumeRecord};
-use crate::volume::remote::{ClusterClient, POLL_INTERVAL, TASK_KINDS};
-use crate::volume::standby_record::{StandbyRecords, aside_name, has_data, node_status, primary};
+use crate::moving::{check_fit, co_mounted_volumes};
+use crate::remote::{ClusterClient, POLL_INTERVAL, TASK_KINDS};
+use crate::standby_record::{StandbyRecords, aside_name, has_data, node_status, primary};
 
 /// How long a client waits for the leader.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -239,7 +239,7 @@ fn switch(
     }
     // Their node cannot confirm that they have stopped, and a StatefulSet would wait for that.
     for pod in cache.pods.all() {
-        if crate::control::pods::node(pod).is_some_and(|node| node != to)
+        if orc_reconcile::pods::node(pod).is_some_and(|node| node != to)
             && volumes
                 .iter()
                 .any(|volume| mounts::uses_volume(cache, pod, volume))

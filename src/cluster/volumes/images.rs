@@ -13,16 +13,16 @@ use orc_host::volume::project_files::{FILES_IMAGE, copy_tag, is_cluster_image, r
 use orc_kube::Objects;
 use orc_kube::kinds::{CRON_JOB, NODE, STATEFUL_SET};
 use orc_notation::reference::normalize;
+use orc_reconcile::conditions::{is_node_ready, node_condition};
+use orc_reconcile::informer;
+use orc_reconcile::object::ResourceExt;
+use orc_swarm_api::read::{list, service_groups};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-use crate::control::conditions::{is_node_ready, node_condition};
-use crate::informer;
-use crate::object::ResourceExt;
-use crate::swarm::read::{list, service_groups};
-use crate::volume::Connect;
+use crate::Connect;
 
-pub(crate) const MIN_COPIES: usize = 2;
+pub const MIN_COPIES: usize = 2;
 /// How many nodes are tried for one copy.
 const MAX_CANDIDATES: usize = 3;
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);

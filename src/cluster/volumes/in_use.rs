@@ -18,18 +18,17 @@ use orc_kube::kinds::{
 };
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
 use orc_kube::{Object, ObjectKind, Objects};
+use orc_reconcile::informer;
+use orc_reconcile::object::ResourceExt as _;
+use orc_reconcile::templates::REVISION;
+use orc_reconcile::volume::mounts::SLOT_VARIABLE;
+use orc_reconcile::volume::record::{RETAINED, VolumeRecord};
 use orc_swarm::extras::{Extras, expand, is_template, variables};
 use orc_swarm::keys::{APPLIED, EXTRAS, PREVIOUS};
+use orc_swarm_api::applied::Applied;
+use orc_swarm_api::projects;
+use orc_swarm_api::read::list;
 use serde_json::Value;
-
-use crate::control::deployment::sets::REVISION;
-use crate::informer;
-use crate::object::ResourceExt as _;
-use crate::swarm::applied::Applied;
-use crate::swarm::projects;
-use crate::swarm::read::list;
-use crate::volume::mounts::SLOT_VARIABLE;
-use crate::volume::record::{RETAINED, VolumeRecord};
 
 const TEMPLATE: &[&str] = &["spec", "template"];
 /// Every kind that has a pod template, and its path.

@@ -1,26 +1,18 @@
-//! Named volumes in a cluster: tracks which node has the data, and schedules tasks there.
+//! Manages the data that lives on a cluster's nodes: named volumes, and [`images`] that are in no registry.
 //!
-//! Nodes report their volumes (`inventory`). Each volume on each node is a PersistentVolume (`record`),
-//! maintained by `control::volume` independently of any service. The scheduler places a task with the volumes
-//! that it mounts (`mounts`, `placement`). [`Volumes`] implements the user commands (`api`, `prepare`,
-//! `moving`). A pod refers to a volume by name or through a PersistentVolumeClaim (`claims`). The leader keeps
-//! copies on other nodes (`standby`), and switches to them (`failover`).
+//! [`Volumes`] implements the user commands (`api`, `prepare`, `moving`) on the records of
+//! [`orc_reconcile::volume`]. The leader keeps copies on other nodes (`standby`), and switches to them
+//! (`failover`). [`in_use`] lists what a prune must keep.
 
-pub(crate) mod adopt;
+pub mod adopt;
 mod api;
-pub(crate) mod claim_placement;
-pub(crate) mod claims;
-pub(crate) mod csi;
 mod failover;
-pub mod inventory;
-pub(crate) mod mounts;
+pub mod images;
+pub mod in_use;
 mod moving;
-pub(crate) mod placement;
-pub(crate) mod prepare;
-pub(crate) mod record;
+mod prepare;
 mod remote;
-pub(crate) mod restore;
-pub(crate) mod service_claims;
+mod restore;
 mod standby;
 mod standby_record;
 mod standby_sync;

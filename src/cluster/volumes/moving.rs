@@ -15,28 +15,28 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::container::ContainerFilter;
+use orc_host::network::cluster::POD_UID;
 use orc_host::stream::Stream;
 use orc_host::swarm::volumes::{MoveEvent, VolumeState};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::commit::commit;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::pods;
+use orc_reconcile::volume::claims;
+use orc_reconcile::volume::inventory::{is_outdated, predates_0_3};
+use orc_reconcile::volume::mounts::{self, Sharing, service_name};
+use orc_reconcile::volume::record::{
+    self, MoveLease, MovePhase, NodeStatus, PROJECT, VolumeRecord,
+};
+use orc_scheduler::{Assignments, PodInfo, Rejection, unschedulable};
+use orc_swarm::id;
 use tokio::sync::mpsc;
 
-use crate::agent::naming::UID;
-use crate::cache::Cache;
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::sched::{Assignments, PodInfo, Rejection, why};
-use crate::swarm::commit::commit;
-use crate::volume::claims;
-use crate::volume::inventory::{is_outdated, predates_0_3};
-use crate::volume::mounts::{self, Sharing, service_name};
-use crate::volume::record::{self, MoveLease, MovePhase, NodeStatus, PROJECT, VolumeRecord};
-use crate::volume::remote::{
-    ClusterClient, RECORD_KINDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASK_KINDS,
-};
-use crate::volume::standby_record::StandbyRecords;
-use crate::volume::transfer::{self, Transfer};
-use orc_swarm::id;
+use crate::remote::{ClusterClient, RECORD_KINDS, REPORT_TIMEOUT, STOP_TIMEOUT, TASK_KINDS};
+use crate::standby_record::StandbyRecords;
+use crate::transfer::{self, Transfer};
 
 /// Bounds how long tasks stay stopped if the manager that is moving their volume dies.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
@@ -301,7 +301,9 @@ pub(super) fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
         .for_each(|pod| assignments.remove_pod(pod.uid()));
     for pod in users {
         let pod_info = PodInfo::new(pod);
-        let fits = why::explain(&mut assignments, &pod_info).nodes.into_iter();
+        let fits = unschedulable::explain(&mut assignments, &pod_info)
+            .nodes
+            .into_iter();
         let mut rejections = fits
             .filter(|fit| fit.node == to)
             .flat_map(|fit| fit.rejections);
@@ -512,7 +514,7 @@ impl Mover<'_> {
             .await?;
         match running
             .iter()
-            .find(|container| include_tasks || !container.spec.labels.contains_key(UID))
+            .find(|container| include_tasks || !container.spec.labels.contains_key(POD_UID))
         {
             Some(container) => Err(Error::conflict(format!(
                 "container {} on node {from} uses volume {name}: stop it first",

@@ -9,16 +9,17 @@ use orc_host::container::{Mount, Resources};
 use orc_host::swarm::volumes::{PrepareRequest, PrepareResponse, VolumeState};
 use orc_host::swarm::{ServiceMode, ServiceSpec};
 use orc_kube::node_keys::MANAGER;
-
-use crate::cache::Cache;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::sched::predicates::matches_node_affinity;
-use crate::volume::inventory::{is_outdated, predates_0_3};
-use crate::volume::mounts::{self, Sharing, VolumeUse};
-use crate::volume::placement::{blocked_reason, sources, unconfirmed_node, unusable_reason};
-use crate::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
-use crate::volume::service_claims;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::predicates::matches_node_affinity;
+use orc_reconcile::volume::inventory::{is_outdated, predates_0_3};
+use orc_reconcile::volume::mounts::{self, Sharing, VolumeUse};
+use orc_reconcile::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
+use orc_reconcile::volume::service_claims;
+use orc_scheduler::volume::placement::{
+    blocked_reason, sources, unconfirmed_node, unusable_reason,
+};
 use orc_swarm::id;
 use orc_swarm::lower::placement::affinity;
 

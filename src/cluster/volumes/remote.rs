@@ -10,14 +10,13 @@ use orc_kube::kinds::{
     REPLICA_SET, STORAGE_CLASS,
 };
 use orc_kube::{ObjectKind, Objects};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::commit::commit;
+use orc_reconcile::informer;
+use orc_reconcile::operation::Action;
+use orc_reconcile::volume::inventory::Inventory;
+use orc_reconcile::volume::record::VolumeRecord;
 use tokio::time::Instant;
-
-use crate::cache::Cache;
-use crate::informer;
-use crate::operation::Action;
-use crate::swarm::commit::commit;
-use crate::volume::inventory::Inventory;
-use crate::volume::record::VolumeRecord;
 
 /// The kinds needed to read volume records.
 pub(super) const RECORD_KINDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];

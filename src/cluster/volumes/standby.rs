@@ -8,20 +8,20 @@ use orc_base::{Error, Kind, Result, Time};
 use orc_host::swarm::standby::{Standby, StandbyCopy, StandbyRequest};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::volume::snapshot::StandbyAction;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods;
+use orc_reconcile::volume::inventory::predates_0_3;
+use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cache::Cache;
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::volume::inventory::predates_0_3;
-use crate::volume::record::{NodeStatus, VolumeRecord};
-use crate::volume::remote::{ClusterClient, RECORD_KINDS, TASK_KINDS};
-use crate::volume::standby_record::{
+use crate::remote::{ClusterClient, RECORD_KINDS, TASK_KINDS};
+use crate::standby_record::{
     StandbyRecord, StandbyRecords, effective_settings, has_data, node_status, primary,
 };
-use crate::volume::standby_sync::{self, SyncPlan};
-use crate::volume::{failover, moving};
+use crate::standby_sync::{self, SyncPlan};
+use crate::{failover, moving};
 
 const TICK: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);

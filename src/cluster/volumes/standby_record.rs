@@ -11,15 +11,15 @@ use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_kube::kinds::CONFIG_MAP;
 use orc_kube::{LabelSelector, ListOptions, ObjectKind, Scope};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::reference::Ref;
+use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::cache::Cache;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::reference::Ref;
-use crate::volume::record::{NodeStatus, VolumeRecord};
-use crate::volume::remote::{ClusterClient, MAX_ATTEMPTS};
+use crate::remote::{ClusterClient, MAX_ATTEMPTS};
 
 const NAMESPACE: &str = "kube-system";
 /// Its value is the format version.

@@ -7,17 +7,17 @@ use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::volume::snapshot::StandbyAction;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::volume::inventory::predates_0_3;
+use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 
-use crate::cache::Cache;
-use crate::object::ResourceExt;
-use crate::volume::inventory::predates_0_3;
-use crate::volume::moving::{check_fit, co_mounted_volumes};
-use crate::volume::record::{NodeStatus, VolumeRecord};
-use crate::volume::remote::{ClusterClient, RECORD_KINDS};
-use crate::volume::standby_record::{
+use crate::moving::{check_fit, co_mounted_volumes};
+use crate::remote::{ClusterClient, RECORD_KINDS};
+use crate::standby_record::{
     Generation, PRUNE_ALL, StandbyRecords, aside_name, node_status, primary,
 };
-use crate::volume::transfer::{self, Transfer};
+use crate::transfer::{self, Transfer};
 
 #[derive(Debug)]
 pub(super) struct SyncPlan {

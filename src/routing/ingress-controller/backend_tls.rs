@@ -9,9 +9,9 @@ use orc_kube::Object;
 use orc_kube::json::{is_non_empty, items, text};
 use serde_json::{Value, json};
 
-use crate::ingress::references::{ca_bundle, is_kind};
-use crate::ingress::status::{self, Condition, Rejection};
-use crate::ingress::view::{GATEWAY_GROUP, PortKey, TlsPolicy, View};
+use crate::references::{ca_bundle, is_kind};
+use crate::status::{self, Condition, Rejection};
+use crate::view::{GATEWAY_GROUP, PortKey, TlsPolicy, View};
 
 pub(super) const KIND: &str = "BackendTLSPolicy";
 /// The Gateway API's limit on `status.ancestors`.

@@ -6,7 +6,7 @@ use orc_kube::kinds::{INGRESS, INGRESS_CLASS};
 use orc_kube::{ListOptions, Object, ObjectKind, Objects, Reason, Scope, WriteOptions};
 use orc_swarm::keys::INGRESS_CLASS as NAME;
 
-use crate::ingress::view::View;
+use crate::view::View;
 
 /// The controller's name in both kinds of class.
 pub(super) const CONTROLLER: &str = "orc.dev/ingress";

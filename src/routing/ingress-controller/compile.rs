@@ -6,13 +6,13 @@ use orc_ingress::Builder;
 use orc_kube::Object;
 use serde_json::{Value, json};
 
-use crate::ingress::gateway::{self, Gateway, ROUTE_KINDS};
-use crate::ingress::hosts::{Hosts, OwnershipRecord};
-use crate::ingress::ingresses::{self, Ingresses};
-use crate::ingress::parents::Parents;
-use crate::ingress::source::route_name;
-use crate::ingress::view::View;
-use crate::ingress::{backend_tls, class, internal, workloads};
+use crate::gateway::{self, Gateway, ROUTE_KINDS};
+use crate::hosts::{Hosts, OwnershipRecord};
+use crate::ingresses::{self, Ingresses};
+use crate::parents::Parents;
+use crate::source::route_name;
+use crate::view::View;
+use crate::{backend_tls, class, internal, workloads};
 
 /// The objects that may declare routes, oldest first.
 pub(super) fn sources(view: &View) -> Vec<&Object> {

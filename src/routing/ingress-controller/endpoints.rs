@@ -13,8 +13,8 @@ use orc_kube::json::{items, strings, text};
 use orc_kube::kinds::VIRTUAL_IP;
 use serde_json::{Value, json};
 
-use crate::ingress::secret_data::CA_KEY;
-use crate::ingress::view::{Canaries, TlsPolicy, View};
+use crate::secret_data::CA_KEY;
+use crate::view::{Canaries, TlsPolicy, View};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 

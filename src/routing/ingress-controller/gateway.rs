@@ -13,13 +13,13 @@ use orc_kube::json::{fields, is_non_empty, items, text};
 use orc_kube::{LabelSelector, Object};
 use serde_json::{Value, json};
 
-use crate::ingress::class::CONTROLLER;
-use crate::ingress::foreign;
-use crate::ingress::hosts::{Claim, Hosts, covers, covers_one_label};
-use crate::ingress::references::{ca_bundle, is_kind, key_pair};
-use crate::ingress::source::{route_name, settings};
-use crate::ingress::status::{Condition, Rejection, conditions, unsupported};
-use crate::ingress::view::{GATEWAY_GROUP, View};
+use crate::class::CONTROLLER;
+use crate::foreign;
+use crate::hosts::{Claim, Hosts, covers, covers_one_label};
+use crate::references::{ca_bundle, is_kind, key_pair};
+use crate::source::{route_name, settings};
+use crate::status::{Condition, Rejection, conditions, unsupported};
+use crate::view::{GATEWAY_GROUP, View};
 
 pub(super) const ROUTE_KINDS: [&str; 2] = ["HTTPRoute", "GRPCRoute"];
 /// The Gateway API's limit on `status.addresses`.

@@ -12,7 +12,7 @@ use orc_kube::json::from_yaml;
 use orc_swarm::keys::INGRESS_CLASS;
 use serde::{Deserialize, Serialize};
 
-use crate::ingress::view::View;
+use crate::view::View;
 
 /// The annotation that lets other namespaces use hosts: `{HOST: [NAMESPACE]}`.
 const SHARE_HOSTS_ANNOTATION: &str = "orc.dev/share-hosts";

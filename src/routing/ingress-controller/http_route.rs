@@ -14,12 +14,12 @@ use orc_kube::Object;
 use orc_kube::json::{is_non_empty, items, strings, text};
 use serde_json::Value;
 
-use crate::ingress::foreign;
-use crate::ingress::references::{is_kind, permitted_namespace};
-use crate::ingress::rules::escape;
-use crate::ingress::source::settings;
-use crate::ingress::status::{Rejection, unsupported};
-use crate::ingress::view::View;
+use crate::foreign;
+use crate::references::{is_kind, permitted_namespace};
+use crate::rules::escape;
+use crate::source::settings;
+use crate::status::{Rejection, unsupported};
+use crate::view::View;
 
 /// The Gateway API's limit on a backend weight.
 const MAX_WEIGHT: u64 = 1_000_000;

@@ -14,12 +14,12 @@ use orc_kube::Object;
 use orc_kube::json::{strings, text};
 use serde_json::Value;
 
-use crate::ingress::hosts::{Claim, Hosts, covers_one_label};
-use crate::ingress::nginx::{self, Annotations, Canary, Protection, Routing};
-use crate::ingress::rules::{PathSyntax, backend_service, check_literal, matcher, paths};
-use crate::ingress::source::{restricts_access, route_name, settings};
-use crate::ingress::view::View;
-use crate::ingress::{class, foreign};
+use crate::hosts::{Claim, Hosts, covers_one_label};
+use crate::nginx::{self, Annotations, Canary, Protection, Routing};
+use crate::rules::{PathSyntax, backend_service, check_literal, matcher, paths};
+use crate::source::{restricts_access, route_name, settings};
+use crate::view::View;
+use crate::{class, foreign};
 
 /// The parsed annotations of a valid Ingress.
 pub(super) struct ParsedAnnotations<'a> {

@@ -8,9 +8,9 @@ use orc_host::ingress::table::{ListenerKind, Route, RouteTable};
 use orc_ingress::{Builder, Owner};
 use orc_kube::Object;
 
-use crate::ingress::hosts::{Claim, Hosts};
-use crate::ingress::source::{route_name, service_routes};
-use crate::ingress::view::View;
+use crate::hosts::{Claim, Hosts};
+use crate::source::{route_name, service_routes};
+use crate::view::View;
 
 /// Routes with a host are only reserved here, because they are served through generated Ingresses.
 pub(super) fn add(builder: &mut Builder<'_>, hosts: &Hosts, service: &Object) {

@@ -3,8 +3,8 @@
 use orc_base::Result;
 use orc_ingress::Vault as _;
 
-use crate::ingress::hosts::OwnershipRecord;
-use crate::ingress::secret_store::SecretStore;
+use crate::hosts::OwnershipRecord;
+use crate::secret_store::SecretStore;
 
 const RECORD_NAME: &str = "hosts";
 

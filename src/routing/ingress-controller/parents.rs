@@ -11,14 +11,14 @@ use orc_kube::Object;
 use orc_kube::json::{strings, text};
 use serde_json::Value;
 
-use crate::ingress::backend_tls::Ancestors;
-use crate::ingress::gateway::Gateway;
-use crate::ingress::hosts::{Claim, Hosts, covers};
-use crate::ingress::http_route::Rules;
-use crate::ingress::references::is_kind;
-use crate::ingress::source::route_name;
-use crate::ingress::status::{self, Condition, Rejection, unsupported};
-use crate::ingress::view::{GATEWAY_GROUP, View};
+use crate::backend_tls::Ancestors;
+use crate::gateway::Gateway;
+use crate::hosts::{Claim, Hosts, covers};
+use crate::http_route::Rules;
+use crate::references::is_kind;
+use crate::source::route_name;
+use crate::status::{self, Condition, Rejection, unsupported};
+use crate::view::{GATEWAY_GROUP, View};
 
 /// Where a route is served.
 enum Attachment<'a> {

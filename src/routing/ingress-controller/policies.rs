@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
 use orc_base::subnet::{Subnet, split_cidr};
+use orc_controllers::network::policy::{Rules, block, peer_selects, pod_address};
 use orc_host::ingress::RouteReport;
 use orc_host::ingress::policies::RoutePolicies;
 use orc_host::ingress::table::{ListenerKind, RouteTable};
@@ -16,11 +17,9 @@ use orc_host::network::cluster::Ipv6Prefix;
 use orc_host::network::policy::{AllowRule, Peers};
 use orc_kube::json::{strings, text};
 use orc_kube::selector::Labels;
+use orc_reconcile::object::ResourceExt;
 use serde::Deserialize as _;
 use serde_json::Value;
-
-use crate::network::policy::{Rules, block, peer_selects, pod_address};
-use crate::object::ResourceExt;
 
 /// Selectors see the proxy as a pod in this namespace with the label `PROXY_LABEL`.
 const PROXY_NAMESPACE: &str = "kube-system";

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Service;
 use orc_base::Result;
+use orc_controllers::control::load_balancer::holds_tcp_port;
 use orc_host::ingress::RouteReport;
 use orc_host::ingress::table::{ListenerKind, Route, RouteTable};
 use orc_kube::kinds::NAMESPACE;
@@ -15,10 +16,9 @@ use orc_kube::{Object, Objects, Patch, Target, WriteOptions};
 use orc_swarm::keys::PROXY_PORTS;
 use serde_json::json;
 
-use crate::control::load_balancer::holds_tcp_port;
-use crate::ingress::class::{MANAGER, is_served};
-use crate::ingress::gateway::gateways;
-use crate::ingress::view::View;
+use crate::class::{MANAGER, is_served};
+use crate::gateway::gateways;
+use crate::view::View;
 
 const HTTP: u16 = 80;
 const HTTPS: u16 = 443;

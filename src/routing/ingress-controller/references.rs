@@ -5,8 +5,8 @@ use orc_kube::Object;
 use orc_kube::json::{items, text};
 use serde_json::Value;
 
-use crate::ingress::status::Rejection;
-use crate::ingress::view::{GATEWAY_GROUP, View};
+use crate::status::Rejection;
+use crate::view::{GATEWAY_GROUP, View};
 
 /// Whether a reference has this group and kind. An omitted field matches.
 pub(super) fn is_kind(reference: &Value, (group, kind): (&str, &str)) -> bool {

@@ -4,9 +4,9 @@
 use orc_base::Result;
 use orc_kube::Object;
 
-use crate::ingress::source::{restricts_access, service_routes, settings};
-use crate::ingress::view::View;
-use crate::ingress::{class, hosts, http_route, ingresses};
+use crate::source::{restricts_access, service_routes, settings};
+use crate::view::View;
+use crate::{class, hosts, http_route, ingresses};
 
 /// Validates a write: rejects the object or returns warnings. `classes` are the cluster's IngressClasses.
 ///

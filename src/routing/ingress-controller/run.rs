@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use orc_base::dirs::Dirs;
 use orc_base::{Clock, Result, Time};
+use orc_controllers::autoscale::{RequestRate, RequestRates};
 use orc_host::ingress::{ClusterRoutes, RouteReport};
 use orc_ingress::{Builder, FederationController, Issuer};
 use orc_kube::kinds::{
@@ -14,24 +15,23 @@ use orc_kube::kinds::{
     REPLICA_SET, SECRET, SERVICE,
 };
 use orc_kube::{Object, ObjectKind, Objects, Patch, Subresource, Target, WriteOptions, custom};
+use orc_reconcile::events::EventQueue;
+use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec, kind_of};
+use orc_reconcile::operation::EventSpec;
+use orc_reconcile::reference::Ref;
 
-use crate::autoscale::{RequestRate, RequestRates};
-use crate::events::EventQueue;
-use crate::informer::{CacheUpdate, Informers, WatchSpec, kind_of};
-use crate::ingress::class::{self, MANAGER};
-use crate::ingress::compile::{compile, sources};
-use crate::ingress::endpoints::upstream_prefix;
-use crate::ingress::gateway::gateways;
-use crate::ingress::nodes::{Connect, Nodes};
-use crate::ingress::ownership::Ownership;
-use crate::ingress::ports::ProxyPorts;
-use crate::ingress::secret_store::SecretStore;
-use crate::ingress::source::route_name;
-use crate::ingress::view::View;
-use crate::ingress::workloads::{Patches, Workloads};
-use crate::ingress::{backend_tls, internal};
-use crate::operation::EventSpec;
-use crate::reference::Ref;
+use crate::class::{self, MANAGER};
+use crate::compile::{compile, sources};
+use crate::endpoints::upstream_prefix;
+use crate::gateway::gateways;
+use crate::nodes::{Connect, Nodes};
+use crate::ownership::Ownership;
+use crate::ports::ProxyPorts;
+use crate::secret_store::SecretStore;
+use crate::source::route_name;
+use crate::view::View;
+use crate::workloads::{Patches, Workloads};
+use crate::{backend_tls, internal};
 
 const TICK: Duration = Duration::from_secs(1);
 const ALWAYS_WATCHED: [&ObjectKind; 5] = [&INGRESS, &INGRESS_CLASS, &SERVICE, &DEPLOYMENT, &CRD];
@@ -192,7 +192,7 @@ impl Controller<'_> {
                 class::ensure_gateway_class(self.objects, kind).await?;
             }
             let view = &mut self.view;
-            let on_object = |kind: crate::reference::Kind, object| {
+            let on_object = |kind: orc_reconcile::reference::Kind, object| {
                 view.set(kind.name, object);
             };
             self.informers

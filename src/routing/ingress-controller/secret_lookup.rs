@@ -3,8 +3,8 @@
 use orc_base::{Context as _, Error, Result};
 use orc_host::ingress::access::KeyPair;
 
-use crate::ingress::secret_data::{CA_KEY, CRL_KEY};
-use crate::ingress::view::View;
+use crate::secret_data::{CA_KEY, CRL_KEY};
+use crate::view::View;
 
 impl View {
     /// The value under `key` in a Secret or ConfigMap. Falls back to a Secret's only value, since Swarm

@@ -14,8 +14,8 @@ use orc_kube::{
 };
 use orc_swarm::keys::PART_OF;
 
-use crate::ingress::class::MANAGER;
-use crate::ingress::secret_data::decode;
+use crate::class::MANAGER;
+use crate::secret_data::decode;
 
 const KEY: &str = "value";
 

@@ -6,7 +6,7 @@ use orc_kube::Object;
 use orc_kube::json::from_yaml;
 use serde_json::Value;
 
-use crate::ingress::foreign;
+use crate::foreign;
 
 /// `KIND/NAMESPACE/NAME`.
 pub(super) fn route_name(object: &Object) -> String {

@@ -5,7 +5,7 @@ use orc_kube::Object;
 use orc_kube::json::items;
 use serde_json::{Value, json};
 
-use crate::ingress::class::CONTROLLER;
+use crate::class::CONTROLLER;
 
 /// The `reason` and `message` of a condition that reports a problem.
 pub(super) type Rejection = (&'static str, String);

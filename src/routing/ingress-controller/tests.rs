@@ -6,9 +6,9 @@ use orc_ingress::Builder;
 use orc_kube::json::{from_yaml, items, text};
 use serde_json::{Value, json};
 
-use crate::ingress::compile::compile;
-use crate::ingress::hosts::OwnershipRecord;
-use crate::ingress::view::View;
+use crate::compile::compile;
+use crate::hosts::OwnershipRecord;
+use crate::view::View;
 
 const COMMON: &str = "
 {kind: IngressClass, metadata: {name: orc, annotations: {ingressclass.kubernetes.io/is-default-class: 'true'}}, spec: {controller: orc.dev/ingress}}
@@ -309,7 +309,7 @@ fn oldest_namespace_owns_host_unless_shared() {
 
 #[test]
 fn stored_and_inherited_host_owners_are_kept() {
-    let stored = include_str!("../../../../tests/fixtures/optional-members/host-owners.json");
+    let stored = include_str!("../../../tests/fixtures/optional-members/host-owners.json");
     let objects = ingresses("a x.test,b x.test,a y.test,b y.test,c y.test");
     let found = compile_with_record(&objects, Some(&serde_json::from_str(stored).unwrap()));
     assert_eq!(served_hosts(&found), "b x.test,a y.test,b y.test");

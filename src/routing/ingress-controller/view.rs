@@ -13,7 +13,7 @@ use orc_kube::node_keys::ADDRESS;
 use orc_swarm::keys::{CANARY_STATE, IDLE_REPLICAS};
 use serde_json::Value;
 
-use crate::ingress::secret_data::{CA_KEY, parse_secret};
+use crate::secret_data::{CA_KEY, parse_secret};
 
 pub(super) const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 

@@ -14,9 +14,9 @@ use orc_kube::{LabelSelector, ListOptions, Object, Objects, Scope, Target};
 use orc_swarm::keys::{CANARY_STATE, CANARY_TESTING, IDLE_REPLICAS};
 use serde_json::{Value, json};
 
-use crate::ingress::endpoints::{selects, upstream_prefix};
-use crate::ingress::nodes::Shared;
-use crate::ingress::view::{Canaries, View};
+use crate::endpoints::{selects, upstream_prefix};
+use crate::nodes::Shared;
+use crate::view::{Canaries, View};
 
 /// Merge patches, each conditional on the observed `resourceVersion`.
 pub(super) type Patches = Vec<(Target, Value)>;

@@ -21,13 +21,12 @@ use orc_kube::{
     DeleteOptions, ListOptions, Object, ObjectKind, Objects, Patch, Scope, Subresource, Target,
     WatchOptions, WriteOptions,
 };
+use orc_kubelet::{Agent, AgentDeps, Peers, Settings};
 use orc_store::MemoryStore;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-
-use crate::agent::{Agent, AgentDeps, Peers, Settings};
 
 pub(super) const NODE_NAME: &str = "n1";
 

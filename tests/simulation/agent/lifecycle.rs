@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::harness::{
     Harness, NODE_NAME, has_condition, running_containers, shell_container, sleep_container,
 };
-use crate::tests::sim::chaos::Chaos;
+use crate::sim::chaos::Chaos;
 
 /// The status of a container.
 fn container<'p>(pod: &'p Object, name: &str) -> &'p Value {

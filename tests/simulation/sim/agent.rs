@@ -10,12 +10,12 @@ use orc_apiserver::LocalObjects;
 use orc_base::Time;
 use orc_kube::kinds::{LEASE, NODE, POD};
 use orc_kube::{DeleteOptions, Object, Objects, Patch, Scope, Subresource, Target, WriteOptions};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::heartbeat::NODE_LEASE_NAMESPACE;
+use orc_reconcile::object::{ResourceExt, to_kube};
 use serde_json::{Value, json};
 
 use super::chaos::Rng;
-use crate::cache::Cache;
-use crate::control::node::NODE_LEASE_NAMESPACE;
-use crate::object::{ResourceExt, to_kube};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -117,7 +117,7 @@ impl FakeAgent {
             write(objects, &target, patch).await;
         }
         let node = cache.nodes.get("", &self.name);
-        if node.is_some_and(|node| !crate::control::conditions::is_node_ready(node)) {
+        if node.is_some_and(|node| !orc_reconcile::conditions::is_node_ready(node)) {
             self.report_ready(objects, now).await;
         }
         let pods: Vec<Arc<Pod>> = cache.pods_on(&self.name).cloned().collect();
@@ -187,7 +187,7 @@ impl FakeAgent {
                 PodStage::Terminated
             }
             // The node controller has marked the pod as not ready in the meantime.
-            PodStage::Running { .. } if !crate::control::is_ready(pod) => {
+            PodStage::Running { .. } if !orc_reconcile::pods::is_ready(pod) => {
                 self.report_running(objects, pod, now).await;
                 stage
             }

@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::cache::Cache;
-use crate::control::{is_active, is_ready, rollout_bounds};
-use crate::object::ResourceExt;
-use crate::sched::Resources;
+use orc_controllers::control::deployment::rollout_bounds;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::{is_active, is_ready};
+use orc_scheduler::Resources;
 
 /// The state at the previous check.
 pub(super) struct Checks {
@@ -49,7 +49,7 @@ impl Checks {
             let sets = sets(cache, deployment);
             let sum: i32 = sets
                 .iter()
-                .map(|set| crate::control::desired_replicas(set))
+                .map(|set| orc_controllers::control::replica_set::desired_replicas(set))
                 .sum();
             let before = self
                 .desired
@@ -90,7 +90,7 @@ impl Checks {
         for set in cache.replica_sets.all() {
             let active = owned_pods(cache, set).filter(|pod| is_active(pod)).count();
             let active = i32::try_from(active).unwrap();
-            let desired = crate::control::desired_replicas(set);
+            let desired = orc_controllers::control::replica_set::desired_replicas(set);
             let last = self.pods.insert(set.uid().to_owned(), (active, desired));
             let (before, desired_before) = last.unwrap_or_default();
             if active > before && active > desired.max(desired_before) {

@@ -14,7 +14,7 @@ mod checks;
 mod simulation;
 mod user;
 
-use crate::tests::sim::simulation::Simulation;
+use crate::sim::simulation::Simulation;
 
 /// The default number of runs in `cargo test`.
 const SEEDS: u64 = 16;

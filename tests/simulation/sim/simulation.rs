@@ -7,8 +7,11 @@ use std::time::Duration;
 use orc_apiserver::{LocalObjects, Settings as ApiSettings};
 use orc_base::clock::FakeClock;
 use orc_base::{Clock, Time};
+use orc_controllers::driver::{Driver, Settings, WorkResult};
 use orc_kube::kinds::NAMESPACE;
 use orc_kube::{Object, Objects, Scope, WriteOptions};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::informer::{self, CacheUpdate, Informers};
 use orc_store::MemoryStore;
 use serde_json::json;
 
@@ -16,9 +19,6 @@ use super::agent::FakeAgent;
 use super::chaos::{Chaos, Rng};
 use super::checks::Checks;
 use super::user;
-use crate::cache::Cache;
-use crate::driver::{Driver, Settings, WorkResult};
-use crate::informer::{self, CacheUpdate, Informers};
 
 const NODE_COUNT: u64 = 4;
 /// How long users and faults are active. The cluster then has `CONVERGENCE_TIMEOUT` to converge.

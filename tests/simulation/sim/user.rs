@@ -5,11 +5,11 @@ use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, SERVICE};
 use orc_kube::{
     DeleteOptions, Object, ObjectKind, Objects, Patch, Propagation, Scope, Target, WriteOptions,
 };
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 
 use super::chaos::Rng;
-use crate::cache::Cache;
-use crate::object::ResourceExt;
 
 /// The names of the Deployments and Services.
 const NAMES: [&str; 3] = ["web", "api", "db"];

@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream};
 use orc_apiserver::{LocalObjects, Settings as ApiSettings};
 use orc_base::clock::FakeClock;
 use orc_base::{Clock, Error, Result};
+use orc_controllers::driver::{Driver, Settings, WorkResult};
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceSpec, Services as _, Task, TaskSpec, TaskState};
 use orc_kube::kinds::{LEASE, NAMESPACE, NODE, POD};
@@ -20,13 +21,11 @@ use orc_kube::streams::{
 use orc_kube::{
     DeleteOptions, ListOptions, Object, Objects, Patch, Scope, Subresource, Target, WriteOptions,
 };
+use orc_reconcile::heartbeat::NODE_LEASE_NAMESPACE;
+use orc_reconcile::object::to_kube;
 use orc_store::MemoryStore;
+use orc_swarm_api::Swarm;
 use serde_json::{Value, json};
-
-use crate::control::node::NODE_LEASE_NAMESPACE;
-use crate::driver::{Driver, Settings, WorkResult};
-use crate::object::to_kube;
-use crate::swarm::Swarm;
 
 const CLOCK_STEP: Duration = Duration::from_millis(500);
 

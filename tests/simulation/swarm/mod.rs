@@ -12,11 +12,11 @@ use orc_host::image::Credentials;
 use orc_host::swarm::Services as _;
 use orc_kube::kinds::{POD, SECRET};
 use orc_kube::{Object, Objects as _, Reason, Scope, Target};
+use orc_swarm_api::{read, services};
 use serde_json::json;
 
 use self::harness::{TestCluster, service};
-use crate::swarm::{read, services};
-use crate::tests::sim::chaos::Chaos;
+use crate::sim::chaos::Chaos;
 
 #[tokio::test]
 async fn passes_services_contract() {

@@ -10,12 +10,10 @@ use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, EXTRAS, RELOCATING};
 use orc_swarm::lower::{check::check, lower, placement};
 use orc_swarm::references::{Network, References, SourceObject};
+use orc_swarm_api::applied::Applied;
 
-use crate::swarm::applied::Applied;
-
-const RELEASED: &str = include_str!("../../../../../tests/fixtures/pods-0.2.0/applied.jsonl");
-const COMPOSE_EXTRAS: &str =
-    include_str!("../../../../../tests/fixtures/optional-members/extras.json");
+const RELEASED: &str = include_str!("../../fixtures/pods-0.2.0/applied.jsonl");
+const COMPOSE_EXTRAS: &str = include_str!("../../fixtures/optional-members/extras.json");
 
 fn assert_round_trip(extras: &str) {
     let typed: Extras = serde_json::from_str(extras).unwrap();
@@ -72,17 +70,17 @@ fn compose_extras_format_is_stable() {
 #[test]
 fn relocating_pod_keeps_its_annotation() {
     let pod: Pod = serde_json::from_str(include_str!(
-        "../../../../../tests/fixtures/optional-members/relocating-pod.json"
+        "../../fixtures/optional-members/relocating-pod.json"
     ))
     .unwrap();
-    assert!(crate::control::pods::is_relocating(&pod));
+    assert!(orc_reconcile::pods::is_relocating(&pod));
     let since = &pod.metadata.annotations.unwrap()[RELOCATING];
     assert_eq!(since.parse::<Time>().unwrap().to_string(), *since);
 }
 
 #[test]
 fn stored_platforms_become_node_affinity() {
-    let stored = include_str!("../../../../../tests/fixtures/optional-members/platforms.json");
+    let stored = include_str!("../../fixtures/optional-members/platforms.json");
     let spec: ServiceSpec = serde_json::from_str(stored).unwrap();
     let affinity = placement::affinity(&spec.task, &Default::default()).unwrap();
     let required = &serde_json::to_value(affinity).unwrap()["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];

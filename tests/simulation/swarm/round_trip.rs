@@ -5,14 +5,13 @@ use orc_host::container::ContainerSpec;
 use orc_host::fake::arbitrary::service_spec;
 use orc_host::swarm::ServiceSpec;
 use orc_kube::Object;
-use serde_json::{Value, from_value, to_value};
-
-use crate::swarm::applied::Applied;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::APPLIED;
 use orc_swarm::lift::lift;
 use orc_swarm::lower::lower;
 use orc_swarm::references::References;
+use orc_swarm_api::applied::Applied;
+use serde_json::{Value, from_value, to_value};
 
 /// Fields with values that a task does not support.
 const REJECTED: [&str; 8] = [

@@ -83,7 +83,7 @@ impl Config {
             (None, None) if source.is_local && orc_terminal::terminal::stderr_is_terminal() => {
                 out::note(
                     "This administrator's certificate lasts a year and cannot be revoked: shorten it with `--expires`, or use `--for USER`",
-                )
+                );
             }
             _ => {}
         }

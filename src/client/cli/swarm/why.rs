@@ -74,7 +74,7 @@ impl Why {
         };
         let cluster = self.cluster.connect(session).await?.ok_or_else(missing)?;
         let namespace = self.namespace.as_ref().unwrap_or(&cluster.namespace);
-        orc_controllers::why::explain_placement(
+        orc_scheduler::why::explain_placement(
             &*cluster.objects,
             name,
             namespace,

@@ -86,7 +86,21 @@ fn words_of_tests(path: &std::path::Path, words: &mut BTreeSet<String>) {
 #[test]
 fn every_field_is_tested_or_unsupported() {
     let mut words = BTreeSet::new();
-    for directory in ["../controllers", "../../../tests/e2e"] {
+    for directory in [
+        "../controllers",
+        "../kubelet",
+        "../reconcile",
+        "../scheduler",
+        "../swarm-api",
+        "../volumes",
+        "../../routing/ingress-controller",
+        "../../../tests/e2e",
+        "../../../tests/simulation",
+    ] {
+        assert!(
+            std::path::Path::new(directory).is_dir(),
+            "{directory} is missing"
+        );
         words_of_tests(directory.as_ref(), &mut words);
     }
     let mut pending = vec![

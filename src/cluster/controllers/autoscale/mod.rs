@@ -9,8 +9,7 @@ mod run;
 mod scrape;
 
 pub(crate) use requests::METRIC as REQUESTS_METRIC;
-#[cfg(feature = "ingress")]
-pub(crate) use requests::RequestRate;
+pub use requests::RequestRate;
 pub use requests::RequestRates;
 pub(crate) use run::label_settings;
 pub use run::{MetricSources, autoscale};

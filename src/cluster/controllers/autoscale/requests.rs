@@ -11,12 +11,12 @@ pub(crate) const METRIC: &str = "requests-per-second";
 
 /// The rate of a Service, Ingress or HTTPRoute over all nodes.
 #[derive(Debug, Clone)]
-pub(crate) struct RequestRate {
+pub struct RequestRate {
     /// `KIND/NAMESPACE/NAME`, with the kind in lower case.
-    pub(crate) name: String,
+    pub name: String,
     /// The selector, if this is a Service.
-    pub(crate) selector: BTreeMap<String, String>,
-    pub(crate) per_second: f64,
+    pub selector: BTreeMap<String, String>,
+    pub per_second: f64,
 }
 
 /// The latest rates: the ingress controller writes them, and the autoscaler reads them.
@@ -24,8 +24,7 @@ pub(crate) struct RequestRate {
 pub struct RequestRates(Mutex<Vec<RequestRate>>);
 
 impl RequestRates {
-    #[cfg(any(test, feature = "ingress"))]
-    pub(crate) fn set(&self, rates: Vec<RequestRate>) {
+    pub fn set(&self, rates: Vec<RequestRate>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = rates;
     }
 

@@ -14,6 +14,12 @@ use orc_kube::{
     LabelSelector, ListOptions, Object, ObjectKind, Objects, Patch, Scope, Subresource, Target,
     WriteOptions,
 };
+use orc_reconcile::conditions::{ConditionUpdate, Conditions};
+use orc_reconcile::events::EventQueue;
+use orc_reconcile::informer::kind_of;
+use orc_reconcile::object::{ResourceExt, to_kube};
+use orc_reconcile::operation::EventSpec;
+use orc_reconcile::reference::Ref;
 use serde_json::{Value, json};
 
 use crate::autoscale::custom::{self, MetricsApi, Reading};
@@ -21,12 +27,6 @@ use crate::autoscale::measure::{Tolerance, propose};
 use crate::autoscale::policy::History;
 use crate::autoscale::requests::{METRIC as REQUESTS_METRIC, RequestRates};
 use crate::autoscale::scrape::Scraper;
-use crate::control::conditions::{ConditionUpdate, Conditions};
-use crate::events::EventQueue;
-use crate::informer::kind_of;
-use crate::object::{ResourceExt, to_kube};
-use crate::operation::EventSpec;
-use crate::reference::Ref;
 
 const NAME: &str = "horizontal-pod-autoscaler";
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);

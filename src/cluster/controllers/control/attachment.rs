@@ -15,15 +15,16 @@ use k8s_openapi::api::storage::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::Time;
 use orc_host::volume::csi::unique_name;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::{ResourceExt, from_kube};
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::volume::{claims, csi};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
+use crate::control::Controller;
 use crate::control::pod_gc::is_out_of_service;
-use crate::control::{Controller, pods};
-use crate::object::{ResourceExt, from_kube};
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
-use crate::volume::{claims, csi};
 
 /// How long a node must be down before a volume that no pod needs there is detached without an unmount.
 const FORCE_DETACH_AFTER: Duration = Duration::from_secs(360);

@@ -5,16 +5,16 @@ use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler;
 use orc_base::Time;
 use orc_host::swarm::autoscale::Autoscale;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::{Value, json};
 
 use crate::autoscale::{REQUESTS_METRIC, label_settings};
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::ownership::controller_reference;
 use crate::control::replica_set::owners_of;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 /// The annotation with the spec that the autoscaler was generated from. Users may add a `behavior`.
 const SETTINGS_ANNOTATION: &str = "orc.dev/autoscale";

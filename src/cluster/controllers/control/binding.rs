@@ -11,17 +11,18 @@ use orc_kube::volume_keys::{
     DATA_DELETED, INITIALIZED, IS_DEFAULT_CLASS, LOCAL_PROVISIONER, NODE_LABEL, PV_PROTECTION,
     PVC_PROTECTION, SERVICE_VOLUMES,
 };
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::diff_patch;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, EventSpec, Operation};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::volume::claims::{self, SELECTED_NODE, is_bound, is_reserved_for};
+use orc_reconcile::volume::csi;
+use orc_reconcile::volume::record::affinity_by_name;
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
-use crate::control::conditions::diff_patch;
-use crate::control::{Controller, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, EventSpec, Operation};
-use crate::reference::{Kind, Ref};
-use crate::volume::claims::{self, SELECTED_NODE, is_bound, is_reserved_for};
-use crate::volume::csi;
-use crate::volume::record::affinity_by_name;
+use crate::control::Controller;
 
 /// The annotations that external provisioners wait for.
 const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";

@@ -9,16 +9,16 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 use orc_base::Time;
 use orc_base::schedule::Schedule;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{Conditions, diff_patch};
+use orc_reconcile::object::{ResourceExt, from_kube, to_kube};
+use orc_reconcile::operation::{Action, Decision, EventSpec, Operation};
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::control::conditions::{Conditions, diff_patch};
 use crate::control::ownership::controller_reference;
 use crate::control::replica_set::owners_of;
-use crate::object::{ResourceExt, from_kube, to_kube};
-use crate::operation::{Action, Decision, EventSpec, Operation};
-use crate::reference::{Kind, Ref};
 
 /// The CronJob controller.
 #[derive(Debug, Default)]

@@ -11,24 +11,24 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetSpec};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec, Taint, Toleration};
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::diff_patch;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::predicates::{matches_node_affinity, tolerated};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::templates::{REVISION_HASH, template_hash};
+use orc_reconcile::{names, pods};
 use orc_swarm::keys::DRAINED;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::control::conditions::diff_patch;
 use crate::control::ownership::{claim_objects, controller_reference};
 use crate::control::replacement::{self, Feasibility};
 use crate::control::replica_set::owners_of;
-pub(crate) use crate::control::revisions::REVISION_HASH;
 use crate::control::revisions::RevisionHistory;
 use crate::control::rollout::{bounds, resolve};
-use crate::control::{names, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
-use crate::sched::predicates::{matches_node_affinity, tolerated};
 
 /// The delay before a terminated daemon pod is replaced.
 const FAILED_POD_DELAY: Duration = Duration::from_secs(10);
@@ -121,13 +121,6 @@ impl Controller for DaemonSetController {
     }
 }
 
-/// The `controller-revision-hash` of the current template.
-pub(crate) fn template_hash(set: &DaemonSet) -> String {
-    let collisions = set.status.as_ref().and_then(|s| s.collision_count);
-    let template = set.spec.as_ref().map(|spec| &spec.template);
-    names::short_hash(&template, collisions).unwrap_or_default()
-}
-
 /// A DaemonSet and its pods, grouped by node.
 struct DaemonSetState<'w> {
     object_ref: &'w Ref,
@@ -165,7 +158,7 @@ impl<'w> DaemonSetState<'w> {
             (entry.should_run, entry.may_stay) = (should_run, may_stay);
         }
         for pod in owned {
-            let Some(name) = pods::node(pod).or_else(|| target_node(pod)) else {
+            let Some(name) = pods::node(pod).or_else(|| pods::target_node(pod)) else {
                 continue;
             };
             let Some(entry) = nodes.get_mut(name) else {
@@ -486,22 +479,4 @@ fn pin_to_node(spec: &mut Value, node: &str) {
         }
         None => spec["tolerations"] = json!(defaults),
     }
-}
-
-/// The node that a pod is pinned to by its affinity.
-pub(crate) fn target_node(pod: &Pod) -> Option<&str> {
-    let affinity = pod
-        .spec
-        .as_ref()?
-        .affinity
-        .as_ref()?
-        .node_affinity
-        .as_ref()?;
-    let required = affinity
-        .required_during_scheduling_ignored_during_execution
-        .as_ref()?;
-    let term = required.node_selector_terms.first()?;
-    let fields = term.match_fields.as_ref()?;
-    let field = fields.iter().find(|field| field.key == "metadata.name")?;
-    field.values.as_ref()?.first().map(String::as_str)
 }

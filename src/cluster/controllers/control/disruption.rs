@@ -8,14 +8,15 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
 use orc_kube::selector::{self, Labels};
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::object::{ResourceExt, from_kube};
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
-use crate::control::conditions::{ConditionUpdate, Conditions, diff_patch};
-use crate::control::{Controller, pods};
-use crate::object::{ResourceExt, from_kube};
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
+use crate::control::Controller;
 
 /// How long an evicted pod counts as disrupted although its deletion has not been seen.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(120);

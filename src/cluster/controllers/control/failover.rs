@@ -7,12 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::cache::Cache;
-use crate::control::{pods, slots};
-use crate::object::ResourceExt;
-use crate::sched::{Assignments, PodInfo, decide};
-use crate::volume::placement::pod_info_with_volumes;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::{pods, slots};
+use orc_scheduler::volume::placement::pod_info_with_volumes;
+use orc_scheduler::{Assignments, PodInfo, decide};
 use orc_swarm::keys::{AT_MOST_ONE, DRAINED};
 
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";

@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change, Metadata};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, DeletionPropagation, Preconditions};
+use orc_reconcile::reference::Ref;
 use serde_json::json;
 
-use crate::cache::{Cache, Change, Metadata};
 use crate::control::Controller;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, DeletionPropagation, Preconditions};
-use crate::reference::Ref;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -147,7 +147,7 @@ fn collect_dependent(
         // An owner may only be missing from the cache, so this patch also verifies that it is gone.
         let action = Action::Patch {
             target: object_ref.clone(),
-            subresource: crate::operation::PatchSubresource::Main,
+            subresource: orc_reconcile::operation::PatchSubresource::Main,
             preconditions: Preconditions::unchanged(metadata),
             patch,
         };

@@ -8,15 +8,15 @@ use k8s_openapi::api::core::v1::{
 };
 use orc_base::Time;
 use orc_kube::node_keys::{ADDRESS, CLOUD_PROVIDER};
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, is_node_ready};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
 use orc_swarm::keys::PROXY_PORTS;
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::control::conditions::{ConditionUpdate, Conditions, is_node_ready};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -63,8 +63,7 @@ fn tcp_ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
 }
 
 /// Whether a Service holds this port on the nodes, or is about to.
-#[cfg(feature = "ingress")]
-pub(crate) fn holds_tcp_port(service: &Service, number: u16, has_cloud_provider: bool) -> bool {
+pub fn holds_tcp_port(service: &Service, number: u16, has_cloud_provider: bool) -> bool {
     let (number, is_balanced) = (
         i32::from(number),
         !has_cloud_provider && managed_spec(service).is_some() && !is_pending(service),

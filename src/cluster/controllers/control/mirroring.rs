@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::names;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Decision;
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
+use crate::control::Controller;
 use crate::control::ownership::controller_reference;
 use crate::control::service::{MANAGED_BY_LABEL, SERVICE_NAME_LABEL, sync_slices};
-use crate::control::{Controller, names};
-use crate::object::ResourceExt;
-use crate::operation::Decision;
-use crate::reference::{Kind, Ref};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";

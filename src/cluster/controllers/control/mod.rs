@@ -7,7 +7,6 @@
 pub mod attachment;
 pub mod autoscaled;
 pub mod binding;
-pub mod conditions;
 pub mod crd;
 pub mod cron_job;
 pub mod daemon_set;
@@ -33,27 +32,15 @@ pub mod stateful_set;
 pub mod update;
 pub mod volume;
 
-mod names;
 mod ownership;
-pub(crate) mod pods;
 pub(crate) mod replacement;
 mod revisions;
 mod rollout;
-pub(crate) mod slots;
-
-#[cfg(test)]
-pub(crate) use deployment::rollout_bounds;
-#[cfg(test)]
-pub(crate) use pods::is_ready;
-pub(crate) use pods::{is_active, phase};
-#[cfg(test)]
-pub(crate) use replica_set::desired_replicas;
 
 use orc_base::Time;
-
-use crate::cache::{Cache, Change};
-use crate::operation::Decision;
-use crate::reference::Ref;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::operation::Decision;
+use orc_reconcile::reference::Ref;
 
 /// A stateless reconciler.
 pub trait Controller: Send + Sync {

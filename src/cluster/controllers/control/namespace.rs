@@ -3,14 +3,14 @@
 
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ServiceAccount};
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, PatchSubresource, Preconditions};
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::control::conditions::{ConditionUpdate, Conditions, diff_patch};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, PatchSubresource, Preconditions};
-use crate::reference::{Kind, Ref};
 
 const FINALIZER: &str = "kubernetes";
 const DEFAULT_ACCOUNT: &str = "default";

@@ -12,25 +12,22 @@ use std::time::Duration;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use orc_base::Time;
-use serde_json::{Value, json};
-
-use crate::cache::{Cache, Change};
-use crate::control::conditions::{
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{
     ConditionUpdate, Conditions, is_node_ready as is_ready, node_condition as condition,
 };
+use orc_reconcile::heartbeat::{MAX_MISSED_HEARTBEATS, NODE_LEASE_NAMESPACE};
+use orc_reconcile::object::{ResourceExt, from_kube, to_kube};
+use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::pods;
+use orc_reconcile::predicates::tolerated;
+use orc_reconcile::reference::{Kind, Ref};
+use orc_swarm::keys::DRAINED;
+use serde_json::{Value, json};
+
 use crate::control::disruption::covers;
 use crate::control::failover::{NOT_READY, UNREACHABLE, movable_pods};
-use crate::control::{Controller, pods, relocation};
-use crate::object::{ResourceExt, from_kube, to_kube};
-use crate::operation::{Action, Decision, EventSpec};
-use crate::reference::{Kind, Ref};
-use crate::sched::predicates::tolerated;
-use orc_swarm::keys::DRAINED;
-
-/// How many heartbeats a node may miss before it is considered down.
-pub const MAX_MISSED_HEARTBEATS: u32 = 4;
-/// The namespace of node Leases.
-pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
+use crate::control::{Controller, relocation};
 
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
 /// The conditions that cause a `NoSchedule` taint while they are `True`, with the taint's key.

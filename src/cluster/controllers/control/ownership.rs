@@ -8,11 +8,10 @@ use std::sync::Arc;
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use orc_kube::selector;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::Ref;
 use serde_json::{Value, json};
-
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::Ref;
 
 /// The controller `ownerReferences` entry for `owner`.
 pub(crate) fn controller_reference(owner_ref: &Ref, owner: &impl ResourceExt) -> Value {

@@ -13,16 +13,17 @@ use orc_base::Time;
 use orc_host::container::Mount;
 use orc_host::swarm::STACK;
 use orc_host::swarm::claims::{StorageRequest, claim_name, storage_request};
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::volume::{claims, inventory, mounts, service_claims};
 use orc_swarm::keys::NAME;
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
+use crate::control::Controller;
 use crate::control::ownership::controller_reference;
-use crate::control::{Controller, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
-use crate::volume::{claims, inventory, mounts, service_claims};
 
 /// How often a task that waits for a storage class, or for the removal of conflicting data, is checked.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

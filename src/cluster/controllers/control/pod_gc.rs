@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::{ResourceExt, from_kube};
+use orc_reconcile::operation::{Action, Decision, DeletionPropagation, Preconditions};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
 
-use crate::cache::{Cache, Change};
-use crate::control::{Controller, pods};
-use crate::object::{ResourceExt, from_kube};
-use crate::operation::{Action, Decision, DeletionPropagation, Preconditions};
-use crate::reference::{Kind, Ref};
+use crate::control::Controller;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long an evicted replica is kept for diagnosis. Without a limit, a memory leak would accumulate them.

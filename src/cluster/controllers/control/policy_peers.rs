@@ -9,16 +9,17 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
 use orc_kube::kinds::POLICY_PEERS;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
-use crate::control::{Controller, pods};
+use crate::control::Controller;
 use crate::network::policy::{
     ResolvedPeers, block, named_port_key, peer_key, peer_selects, pod_address, protocol,
 };
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 /// Writes the resolved addresses to an annotation of each NetworkPolicy.
 #[derive(Debug, Default)]

@@ -13,22 +13,24 @@ use orc_base::Time;
 use orc_host::container::Mount;
 use orc_host::swarm::ServiceSpec;
 use orc_kube::Object;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::is_node_ready;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::templates;
+use orc_reconcile::volume::mounts;
+use orc_reconcile::{pods, slots};
+use orc_scheduler::volume::placement::pod_info_with_volumes;
+use orc_scheduler::{Assignments, decide};
 use orc_swarm::keys::{APPLIED, DRAINED, RELOCATING, SERVICE};
 use orc_swarm::lower::strategy::default_policy;
+use orc_swarm_api::applied::Applied;
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
-use crate::control::conditions::is_node_ready;
+use crate::control::Controller;
 use crate::control::disruption::covers;
 use crate::control::replica_set::{desired_replicas, owners_of};
-use crate::control::{Controller, deployment, pods, slots};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
-use crate::sched::{Assignments, decide};
-use crate::swarm::applied::Applied;
-use crate::volume::mounts;
-use crate::volume::placement::pod_info_with_volumes;
 
 /// How long a replacement may take to become available. Then a drain continues, and rebalancing gives up.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -226,7 +228,7 @@ impl Replicas<'_> {
     fn is_stable(&self, decision: &mut Decision) -> bool {
         let is_complete = |owner: &Deployment| {
             let replicas = owner.spec.as_ref().and_then(|spec| spec.replicas);
-            deployment::is_newest(owner, self.set)
+            templates::is_newest(owner, self.set)
                 && replicas == i32::try_from(self.staying.len()).ok()
         };
         self.relocating.is_empty()

@@ -8,21 +8,19 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_base::Time;
 use orc_host::swarm::UPDATE_BLOCKED_PREFIX;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::conditions::UPDATE_BLOCKED;
+use orc_reconcile::conditions::{ConditionUpdate, Conditions};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::pods;
+use orc_reconcile::reference::Ref;
+use orc_scheduler::volume::placement;
+use orc_scheduler::{Assignments, PodInfo, decide, preempt};
 use orc_swarm::keys::SLOT;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cache::Cache;
-use crate::control::conditions::{ConditionUpdate, Conditions};
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, EventSpec};
-use crate::reference::Ref;
-use crate::sched::{Assignments, PodInfo, decide, preempt};
-use crate::volume::placement;
-
-/// The condition type.
-pub(crate) const UPDATE_BLOCKED: &str = "UpdateBlocked";
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// `Err` holds the reason why an update must wait.

@@ -12,18 +12,19 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use orc_base::Time;
 use orc_kube::selector;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::volume::mounts::{has_slot_volumes, may_have_volumes};
+use orc_reconcile::{names, pods, slots};
+use orc_swarm::keys::{MOVED_FROM, SLOT};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::control::conditions::{ConditionUpdate, Conditions, diff_patch};
+use crate::control::failover;
 use crate::control::ownership::{claim_objects, controller_reference};
-use crate::control::{failover, names, pods, slots};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, EventSpec};
-use crate::reference::{Kind, Ref};
-use crate::volume::mounts::{has_slot_volumes, may_have_volumes};
-use orc_swarm::keys::{MOVED_FROM, SLOT};
 
 /// The annotation with the replica count of the owning Deployment.
 pub(crate) const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
@@ -158,7 +159,7 @@ fn selects(set: &ReplicaSet, labels: &selector::Labels) -> bool {
     spec.is_some_and(|spec| selector::matches(&spec.selector, labels))
 }
 
-pub(crate) fn desired_replicas(set: &ReplicaSet) -> i32 {
+pub fn desired_replicas(set: &ReplicaSet) -> i32 {
     set.spec
         .as_ref()
         .and_then(|spec| spec.replicas)

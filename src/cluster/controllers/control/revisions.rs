@@ -3,19 +3,17 @@
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use orc_kube::selector::Labels;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::names;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::Ref;
+use orc_reconcile::templates::REVISION_HASH;
 use orc_swarm::keys::is_orc_annotation;
 use serde::Deserialize as _;
 use serde_json::json;
 
-use crate::cache::Cache;
-use crate::control::names;
 use crate::control::ownership::controller_reference;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::Ref;
-
-/// The label that identifies the template of a pod or a revision.
-pub(crate) const REVISION_HASH: &str = "controller-revision-hash";
 
 /// The revision history of a DaemonSet or StatefulSet, with its current template.
 pub(super) struct RevisionHistory<'w, T> {

@@ -3,13 +3,13 @@
 use k8s_openapi::api::rbac::v1::ClusterRole;
 use orc_base::Time;
 use orc_kube::selector;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 /// The ClusterRole aggregation controller.
 #[derive(Debug, Default)]

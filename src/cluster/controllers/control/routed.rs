@@ -5,16 +5,16 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use orc_base::Time;
 use orc_host::ingress::settings::{ROUTE, RouteSettings, Tls, entries};
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
 use orc_swarm::keys::INGRESS_CLASS;
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::ownership::controller_reference;
 use crate::control::replica_set::owners_of;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 /// The annotation with the route that an Ingress was generated from.
 const SOURCE_ANNOTATION: &str = "orc.dev/made-from";

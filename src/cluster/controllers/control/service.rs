@@ -11,16 +11,17 @@ use k8s_openapi::api::core::v1::{Endpoints, Node, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::{names, pods};
 use orc_swarm::extras::{Extras, compose, expand, variables};
 use orc_swarm::keys::{NETWORKS, TASK_NAMES};
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
+use crate::control::Controller;
 use crate::control::ownership::controller_reference;
-use crate::control::{Controller, names, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 pub(super) const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 pub(super) const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";

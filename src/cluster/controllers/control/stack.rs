@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, DeletionPropagation, Preconditions};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_swarm::keys::{CREATED_FOR, EMPTY_SINCE};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, DeletionPropagation, Preconditions};
-use crate::reference::{Kind, Ref};
-use orc_swarm::keys::{CREATED_FOR, EMPTY_SINCE};
 
 /// How long an empty namespace is kept.
 const EMPTY_NAMESPACE_TTL: Duration = Duration::from_secs(10);

@@ -11,20 +11,21 @@ use k8s_openapi::api::core::v1::{
     PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Pod, Volume,
 };
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::diff_patch;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::templates::REVISION_HASH;
+use orc_reconcile::{names, pods};
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
-use crate::control::conditions::diff_patch;
 use crate::control::ownership::{claim_objects, controller_reference};
 use crate::control::replacement::{self, Feasibility};
 use crate::control::replica_set::owners_of;
-use crate::control::revisions::{self, REVISION_HASH, RevisionHistory};
+use crate::control::revisions::{self, RevisionHistory};
 use crate::control::rollout::resolve;
-use crate::control::{names, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 /// The maximum number of pods created in one reconciliation.
 const MAX_BURST: usize = 500;

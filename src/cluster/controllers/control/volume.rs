@@ -10,24 +10,25 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use orc_base::Time;
 use orc_host::swarm::volumes::VolumeState;
-use serde_json::json;
-
-use crate::cache::{Cache, Change};
-use crate::control::conditions::is_node_ready;
-use crate::control::failover::has_fixed_node;
-use crate::control::{Controller, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, Operation};
-use crate::reference::{Kind, Ref};
-use crate::sched::predicates::matches_node_affinity;
-use crate::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
-use crate::volume::mounts::{self, Sharing, VolumeUse};
-use crate::volume::placement::unconfirmed_node;
-use crate::volume::record::{
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::is_node_ready;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, Operation};
+use orc_reconcile::pods;
+use orc_reconcile::predicates::matches_node_affinity;
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
+use orc_reconcile::volume::mounts::{self, Sharing, VolumeUse};
+use orc_reconcile::volume::record::{
     self, CLAIM_NAMESPACE, MoveLease, MovePhase, NODE_UID, NodeStatus, PROJECT, REPORTED, RESTORED,
     RETAINED, VolumeRecord, is_claimed,
 };
-use crate::volume::restore::{CONFLICTS, Conflicts, newer_copy, successor};
+use orc_reconcile::volume::restore::{CONFLICTS, Conflicts, newer_copy, successor};
+use orc_scheduler::volume::placement::unconfirmed_node;
+use serde_json::json;
+
+use crate::control::Controller;
+use crate::control::failover::has_fixed_node;
 
 /// How long a node stays assigned to a volume that no task has created.
 const RESERVATION_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,12 +6,11 @@
 use orc_base::{Error, Result};
 use orc_kube::kinds::CORE_EVENT;
 use orc_kube::{DeleteOptions, ListOptions, Objects, Reason, Scope, Write, WriteOptions, Written};
+use orc_reconcile::informer::{into_cached_value, version_of};
+use orc_reconcile::operation::{Action, EventSpec, Operation};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::write::{target, write};
 use serde_json::Value;
-
-use crate::informer::{into_cached_value, version_of};
-use crate::operation::{Action, EventSpec, Operation};
-use crate::reference::{Kind, Ref};
-use crate::write::{target, write};
 
 /// The maximum number of operations in one transaction.
 const MAX_BATCH: usize = 64;

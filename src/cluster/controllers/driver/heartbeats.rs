@@ -9,11 +9,10 @@ use std::time::Duration;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::heartbeat::{MAX_MISSED_HEARTBEATS, NODE_LEASE_NAMESPACE};
+use orc_reconcile::reference::Kind;
 use serde_json::Value;
-
-use crate::cache::{Cache, Change};
-use crate::control::node::{MAX_MISSED_HEARTBEATS, NODE_LEASE_NAMESPACE};
-use crate::reference::Kind;
 
 /// The upper limit of the extended tolerance, in grace periods: 40 s by default.
 const MAX_GRACE_PERIODS: u32 = 5;

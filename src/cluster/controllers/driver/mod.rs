@@ -22,10 +22,15 @@ use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::Node;
 use orc_base::{Clock, Result, Time};
 use orc_kube::Objects;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::events::EventQueue;
+use orc_reconcile::informer::{self, CacheUpdate, Informers, WatchSpec};
+use orc_reconcile::operation::{Action, EventSpec, Operation};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_scheduler::SCHEDULER_NAME;
 use serde_json::Value;
 use tracing::Instrument as _;
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::attachment::AttachmentController;
 use crate::control::autoscaled::AutoscaleLabelController;
@@ -58,11 +63,7 @@ use crate::driver::heartbeats::{Heartbeats, is_renewal};
 use crate::driver::queue::{Key, WorkQueue};
 use crate::driver::scheduling::SchedulingQueue;
 use crate::driver::slow::{FinishedWrites, SlowWrites};
-use crate::events::EventQueue;
-use crate::informer::{self, CacheUpdate, Informers, WatchSpec};
 use crate::metrics;
-use crate::operation::{Action, EventSpec, Operation};
-use crate::reference::{Kind, Ref};
 
 /// The configuration of the controllers and the scheduler.
 #[derive(Debug, Clone, Default)]
@@ -394,7 +395,7 @@ impl Driver {
         if batch.is_empty() {
             return false;
         }
-        let executor = Executor::new(&*self.objects, scheduling::SCHEDULER_NAME);
+        let executor = Executor::new(&*self.objects, SCHEDULER_NAME);
         let scheduled = self.scheduler.schedule(&self.cache, batch, now);
         let tried = scheduled.bindings.len();
         let bound = executor.bind(scheduled.bindings).await;
@@ -410,13 +411,12 @@ impl Driver {
         }
         self.scheduler.revert_bindings(&bound.unbound, now);
         self.finish(FinishedWrites {
-            manager: scheduling::SCHEDULER_NAME,
+            manager: SCHEDULER_NAME,
             key: None,
             creates: false,
             outcome: bound,
         });
-        self.execute(scheduling::SCHEDULER_NAME, None, scheduled.updates)
-            .await;
+        self.execute(SCHEDULER_NAME, None, scheduled.updates).await;
         true
     }
 
@@ -425,7 +425,7 @@ impl Driver {
         let change = match update {
             CacheUpdate::Upsert(kind, object) => self.store_if_newer(kind, &object),
             CacheUpdate::Deleted { target, uid } => {
-                let same = |metadata: &Arc<crate::cache::Metadata>| {
+                let same = |metadata: &Arc<orc_reconcile::cache::Metadata>| {
                     uid.is_empty() || metadata.meta.uid.as_deref() == Some(uid.as_str())
                 };
                 let is_cached = self.cache.metadata(&target).is_some_and(same);

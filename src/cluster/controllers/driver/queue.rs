@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Time;
-
-use crate::reference::Ref;
+use orc_reconcile::reference::Ref;
 
 /// A controller's index, and the object to reconcile.
 pub(crate) type Key = (usize, Ref);

@@ -12,19 +12,20 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod};
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, EventSpec, Operation};
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::volume::claims;
+use orc_scheduler::SCHEDULER_NAME;
+use orc_scheduler::depends_on;
+use orc_scheduler::volume::{claim_placement, placement};
+use orc_scheduler::{Assignments, PodInfo, decide, preempt};
 use serde_json::json;
 
-use crate::cache::{Cache, Change};
-use crate::control::conditions::{ConditionUpdate, Conditions, diff_patch};
 use crate::control::failover::running_predecessor;
-use crate::depends_on;
-use crate::object::ResourceExt;
-use crate::operation::{Action, EventSpec, Operation};
-use crate::reference::{Kind, Ref};
-use crate::sched::{Assignments, PodInfo, decide, preempt};
-use crate::volume::{claim_placement, claims, placement};
 
-pub(crate) const SCHEDULER_NAME: &str = "default-scheduler";
 /// The maximum number of pods scheduled in one batch.
 const MAX_BATCH: usize = 256;
 /// When an unschedulable pod is retried even though nothing has changed.
@@ -399,7 +400,7 @@ fn needs_scheduling(pod: &Pod) -> bool {
         .node_name
         .as_deref()
         .is_some_and(|node| !node.is_empty());
-    ours && !gated && !bound && crate::control::is_active(pod)
+    ours && !gated && !bound && orc_reconcile::pods::is_active(pod)
 }
 
 /// Sets the pod's `PodScheduled` condition to false. `None` if it is already up to date.

@@ -8,13 +8,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use orc_base::task::Tasks;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cache::Cache;
 use crate::network::slices::is_ready;
-use crate::object::ResourceExt;
 
 const MAX_CONNECTIONS: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);

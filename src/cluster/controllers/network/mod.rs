@@ -6,7 +6,7 @@
 
 mod health;
 pub(crate) mod overlays;
-pub(crate) mod policy;
+pub mod policy;
 mod slices;
 mod table;
 pub(crate) mod tracker;
@@ -18,17 +18,17 @@ use k8s_openapi::api::core::v1::Node;
 use orc_base::{Result, Time};
 use orc_kube::kinds::{ENDPOINT_SLICE, NETWORK_POLICY, NODE, POD, SERVICE};
 use orc_kube::{FieldSelector, Objects};
+use orc_reconcile::events::EventQueue;
+use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::EventSpec;
+use orc_reconcile::reference::Ref;
 use tokio::time::{Instant, sleep_until};
 
-use crate::events::EventQueue;
-use crate::informer::{CacheUpdate, Informers, WatchSpec};
 pub use crate::network::health::HealthChecks;
 pub use crate::network::table::NodeAddressing;
 use crate::network::tracker::Tracker;
 pub use crate::network::tracker::Update;
-use crate::object::ResourceExt;
-use crate::operation::EventSpec;
-use crate::reference::Ref;
 
 /// A full update takes time proportional to the number of service ports, so new Services wait this long per
 /// port for the next one, up to `MAX_UPDATE_DELAY`.

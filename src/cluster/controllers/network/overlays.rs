@@ -11,6 +11,7 @@ use orc_host::network::cluster::{AttachedContainer, STACK, Segment, ServicePort}
 use orc_host::network::endpoints::SegmentChange;
 use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::node_keys::ATTACHED;
+use orc_reconcile::object::ResourceExt;
 use orc_swarm::keys::{
     ALIASES, INTERNAL_NETWORKS, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP, SERVICE, TASK_NAMES,
 };
@@ -19,7 +20,6 @@ use orc_swarm::names::is_original;
 use crate::network::slices::{
     addresses, annotation_list, endpoint_tiers, is_compose, is_ready, is_terminating,
 };
-use crate::object::ResourceExt;
 
 /// The overlay networks by name.
 #[derive(Default)]

@@ -13,10 +13,9 @@ use orc_base::subnet::split_cidr;
 use orc_host::network::policy::{AllowRule, IpBlock, Peers, PodPolicy, Policies, PortRange};
 use orc_kube::kinds::POLICY_PEERS;
 use orc_kube::selector::{self, Labels};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
 use serde_json::json;
-
-use crate::cache::Cache;
-use crate::object::ResourceExt;
 
 /// The content of the [`POLICY_PEERS`] annotation. Each key is the JSON of the resolved peer, so an entry
 /// stays valid when other parts of the policy change, and a peer that is not resolved yet allows nothing.
@@ -35,7 +34,7 @@ pub(crate) fn protocol(port: &NetworkPolicyPort) -> &str {
 }
 
 /// Returns `None` for a block of the other IP family.
-pub(crate) fn block<A: FromStr>(ip_block: &IPBlock) -> Option<IpBlock<A>> {
+pub fn block<A: FromStr>(ip_block: &IPBlock) -> Option<IpBlock<A>> {
     Some(IpBlock {
         subnet: split_cidr(&ip_block.cidr)?,
         except: ip_block
@@ -84,13 +83,13 @@ fn add(cache: &Cache, policy: &NetworkPolicy, pods: &mut BTreeMap<String, PodPol
 }
 
 /// One policy with its resolved peers.
-pub(crate) struct Rules<'a> {
+pub struct Rules<'a> {
     spec: &'a NetworkPolicySpec,
     resolved: ResolvedPeers,
 }
 
 impl<'a> Rules<'a> {
-    pub(crate) fn from_policy(policy: &'a NetworkPolicy) -> Option<Self> {
+    pub fn from_policy(policy: &'a NetworkPolicy) -> Option<Self> {
         let text = policy.annotations().get(POLICY_PEERS);
         Some(Self {
             spec: policy.spec.as_ref()?,
@@ -101,7 +100,7 @@ impl<'a> Rules<'a> {
     }
 
     /// `pod` must be in the policy's namespace.
-    pub(crate) fn selects(&self, pod: &Pod) -> bool {
+    pub fn selects(&self, pod: &Pod) -> bool {
         self.spec
             .pod_selector
             .as_ref()
@@ -109,13 +108,13 @@ impl<'a> Rules<'a> {
     }
 
     /// Returns `None` if the policy does not isolate ingress.
-    pub(crate) fn ingress(&self, pod: &Pod) -> Option<Vec<AllowRule>> {
+    pub fn ingress(&self, pod: &Pod) -> Option<Vec<AllowRule>> {
         self.has_policy_type("Ingress")
             .then(|| self.ingress_from(pod, |_| true))
     }
 
     /// The traffic allowed by the ingress rules that have no peers, or a peer that passes `filter`.
-    pub(crate) fn ingress_from(
+    pub fn ingress_from(
         &self,
         pod: &Pod,
         filter: impl Fn(&NetworkPolicyPeer) -> bool,
@@ -139,7 +138,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Returns `None` if the policy does not isolate egress.
-    pub(crate) fn egress(&self) -> Option<Vec<AllowRule>> {
+    pub fn egress(&self) -> Option<Vec<AllowRule>> {
         let rules = self.spec.egress.iter().flatten();
         let all = rules.flat_map(|rule| {
             allowed(
@@ -162,9 +161,9 @@ impl<'a> Rules<'a> {
 }
 
 /// The IP address that identifies a pod in policies. `None` for terminated and host-network pods.
-pub(crate) fn pod_address(pod: &Pod) -> Option<Ipv4Addr> {
+pub fn pod_address(pod: &Pod) -> Option<Ipv4Addr> {
     let has_own_ip =
-        !crate::control::pods::is_terminated(pod) && pod.spec.as_ref()?.host_network != Some(true);
+        !orc_reconcile::pods::is_terminated(pod) && pod.spec.as_ref()?.host_network != Some(true);
     pod.status
         .as_ref()?
         .pod_ip
@@ -175,7 +174,7 @@ pub(crate) fn pod_address(pod: &Pod) -> Option<Ipv4Addr> {
 }
 
 /// Whether the selectors of a peer in `policy` match a pod with these labels, in a namespace with this name and labels.
-pub(crate) fn peer_selects(
+pub fn peer_selects(
     policy: &NetworkPolicy,
     peer: &NetworkPolicyPeer,
     namespace: (&str, Option<&Labels>),
@@ -249,7 +248,7 @@ fn allowed(
             }
             (Some(IntOrString::String(name)), Some(pod)) => {
                 all.extend(
-                    crate::control::pods::named_port(pod, name, protocol(port))
+                    orc_reconcile::pods::named_port(pod, name, protocol(port))
                         .into_iter()
                         .flat_map(|number| with_ports(range(number, number))),
                 );

@@ -6,8 +6,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use orc_host::network::cluster::Ipv6Prefix;
 use orc_host::swarm::COMPOSE;
-
-use crate::object::ResourceExt;
+use orc_reconcile::object::ResourceExt;
 
 /// The items of a comma-separated annotation.
 pub(super) fn annotation_list<'s>(

@@ -12,13 +12,13 @@ use orc_host::network::cluster::{
     Member, NameTarget, NodePortClients, PortName, ServiceName, ServicePort,
 };
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_swarm::keys::{ALIASES, LOOPBACK_PORTS, SERVICE};
 
-use crate::cache::Cache;
 use crate::network::overlays::{Overlays, stable_address, virtual_port};
 use crate::network::policy::policies;
 use crate::network::slices::{IpFamily, annotation_list, endpoint_tiers, is_ready};
-use crate::object::ResourceExt;
-use orc_swarm::keys::{ALIASES, LOOPBACK_PORTS, SERVICE};
 
 /// The DNS label for the tasks of a Swarm service, as in `tasks.web`.
 const TASKS: &str = "tasks";

@@ -9,14 +9,14 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use orc_host::network::cluster::ClusterNetwork;
 use orc_host::network::endpoints::{EndpointChanges, ServiceChanges};
+use orc_reconcile::cache::{Cache, Change, Metadata};
+use orc_reconcile::informer::{self, CacheUpdate};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::reference::Kind;
 use orc_swarm::keys::NETWORKS;
 
-use crate::cache::{Cache, Change, Metadata};
-use crate::informer::{self, CacheUpdate};
 use crate::network::overlays::Overlays;
 use crate::network::table::{self, FamilyRecords, NodeAddressing, ServiceRecords};
-use crate::object::ResourceExt;
-use crate::reference::Kind;
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 

@@ -1,11 +1,12 @@
 //! Tests of attachment, scheduling and ephemeral claims. The expected steps follow the Kubernetes documentation.
 
-use super::state::cache;
+use orc_reconcile::fake::cache;
+use orc_scheduler::volume::placement::pod_info_with_volumes;
+
 use super::stateful::steps;
 use crate::control::attachment::AttachmentController;
 use crate::control::binding::PersistentVolumeController;
 use crate::control::pod_claims::PodClaimsController;
-use crate::volume::placement::pod_info_with_volumes;
 
 const POD: &str =
     r#"pod default/p spec:volumes=[{"name":"v","persistentVolumeClaim":{"claimName":"c"}}]"#;

@@ -1,6 +1,5 @@
 //! Controller tests: the cluster state goes in as text, and the operations come out as text.
 
-mod agent;
 mod cron_job;
 mod csi;
 mod daemon_set;
@@ -12,21 +11,16 @@ mod node;
 mod owners;
 mod pod_gc;
 mod replica_set;
-mod sched;
 mod service;
-mod sim;
-mod state;
 mod stateful;
-mod swarm;
 mod volume;
-mod why;
 
 use std::path::Path;
 
 use orc_base::Time;
+use orc_reconcile::fake::{NOW, cache, reference};
 
 use crate::control::Controller;
-use crate::tests::state::{NOW, cache, reference};
 
 /// Reconciles `subject` and returns the operations, one per line.
 fn decide(controller: &dyn Controller, subject: &str, state: &str) -> String {

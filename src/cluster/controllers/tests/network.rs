@@ -5,16 +5,16 @@ use orc_host::network::cluster::{
     ClusterNetwork, Ipv6Prefix, NameTarget, NodePortClients, ServicePort,
 };
 use orc_kube::node_keys::ADDRESS;
+use orc_reconcile::fake::{object, reference};
+use orc_reconcile::informer::CacheUpdate;
+use orc_reconcile::operation::Action;
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::json;
 
-use super::state::{object, reference};
 use crate::control::Controller as _;
 use crate::control::service::EndpointsController;
-use crate::informer::CacheUpdate;
 use crate::network::tracker::Tracker;
 use crate::network::{NodeAddressing, Update};
-use crate::operation::Action;
-use crate::reference::{Kind, Ref};
 
 /// The tracker of `n1` in a two-node cluster with the objects in `state`.
 fn tracker(state: &str) -> Tracker {

@@ -1,9 +1,10 @@
 //! ReplicaSet controller tests.
 
+use orc_reconcile::operation::Action;
+
 use super::{cache, check, decide, reference};
 use crate::control::Controller;
 use crate::control::replica_set::ReplicaSetController;
-use crate::operation::Action;
 
 const SETTLED: &str = "status:replicas=2 status:fullyLabeledReplicas=2 status:readyReplicas=2 \
     status:availableReplicas=2 status:observedGeneration=1";

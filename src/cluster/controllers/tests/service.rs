@@ -16,8 +16,10 @@ fn endpoints_reflect_pod_readiness() {
         pod default/e label:app=web phase=Pending
         pod default/f label:app=other ip=10.0.0.6 phase=Running ready";
     check(&CONTROLLER, "svc default/web", state, "?create");
+    use orc_reconcile::operation::Action;
+
     use crate::control::Controller;
-    use crate::operation::Action;
+
     let decision = CONTROLLER.decide(
         &super::cache(state),
         &super::reference("svc default/web"),

@@ -1,12 +1,13 @@
 //! Tests of StatefulSets and their volumes. The expected steps follow the Kubernetes documentation.
 
+use orc_reconcile::fake::{cache, reference};
+use orc_reconcile::operation::{Action, PatchSubresource};
+use orc_scheduler::volume::placement::pod_info_with_volumes;
+
 use super::now;
-use super::state::{cache, reference};
 use crate::control::Controller;
 use crate::control::binding::PersistentVolumeController;
 use crate::control::stateful_set::StatefulSetController;
-use crate::operation::{Action, PatchSubresource};
-use crate::volume::placement::pod_info_with_volumes;
 
 /// The writes in the form `create db-0`, excluding those to ControllerRevisions and to the StatefulSet
 /// itself.

@@ -1,16 +1,16 @@
 //! Volume controller tests.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::informer;
+use orc_reconcile::reference::Kind;
+use orc_reconcile::volume::inventory::ANNOTATION;
+use orc_reconcile::volume::restore::CONFLICTS;
 use serde_json::json;
 
 use super::{now, reference};
-use crate::cache::Cache;
 use crate::control::Controller;
 use crate::control::volume::VolumeController;
-use crate::informer;
-use crate::reference::Kind;
-use crate::volume::inventory::ANNOTATION;
-use crate::volume::restore::CONFLICTS;
 
 /// After a restore, `pvc-1` was on both n1 and n2, and a pod from the backup waits on n1.
 #[test]

@@ -9,10 +9,10 @@ use orc_host::container::{Container, ContainerSpec};
 use orc_host::image::Image;
 use orc_host::swarm::STACK;
 use orc_host::swarm::slot_volumes::{self, attach, origin};
+use orc_reconcile::slots;
 use orc_swarm::keys::SERVICE;
 
-use crate::agent::execute::context::OperationContext;
-use crate::control::slots;
+use crate::execute::context::OperationContext;
 
 /// The label of a task's container whose anonymous volumes are removed with it.
 const DISPOSABLE_LABEL: &str = "orc.dev/disposable-volumes";

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use orc_host::image::Image;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::pod_state::PodState;
-use crate::agent::shared::Shared;
+use crate::desired::{DesiredPod, PodContainer};
+use crate::pod_state::PodState;
+use crate::shared::Shared;
 
 /// Everything that an operation needs to run.
 pub(crate) struct OperationContext {

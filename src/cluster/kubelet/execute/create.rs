@@ -8,23 +8,23 @@ use orc_host::swarm::volumes::local_volume;
 use orc_host::volume::VolumeContent;
 use orc_kube::Target;
 use orc_kube::kinds::NODE;
+use orc_reconcile::volume::inventory::{self, Inventory};
+use orc_reconcile::volume::mounts::may_have_volumes;
+use orc_volumes::adopt::check_host_project;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::desired::{DesiredPod, PodContainer, Role};
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::hooks::Hooks;
-use crate::agent::execute::inputs::gather_inputs;
-use crate::agent::execute::inspect::inspect_attempt;
-use crate::agent::execute::outcome::{Failure, Outcome};
-use crate::agent::execute::{anonymous_volumes, orphans, restored};
-use crate::agent::images::mounted;
-use crate::agent::naming;
-use crate::agent::probe::handler::HandlerTarget;
-use crate::agent::translate::container::{ContainerContext, TranslatedContainer};
-use crate::agent::translate::{container, devices, env};
-use crate::volume::adopt::check_host_project;
-use crate::volume::inventory::{self, Inventory};
-use crate::volume::mounts::may_have_volumes;
+use crate::attempt::Attempt;
+use crate::desired::{DesiredPod, PodContainer, Role};
+use crate::execute::context::OperationContext;
+use crate::execute::hooks::Hooks;
+use crate::execute::inputs::gather_inputs;
+use crate::execute::inspect::inspect_attempt;
+use crate::execute::outcome::{Failure, Outcome};
+use crate::execute::{anonymous_volumes, orphans, restored};
+use crate::images::mounted;
+use crate::naming;
+use crate::probe::handler::HandlerTarget;
+use crate::translate::container::{ContainerContext, TranslatedContainer};
+use crate::translate::{container, devices, env};
 
 /// Creates and starts a container, and runs its `postStart` hooks.
 pub(crate) async fn start(

@@ -15,17 +15,17 @@ use orc_host::volume::csi::{
 };
 use orc_kube::kinds::{CSI_DRIVER, NODE, PERSISTENT_VOLUME_CLAIM, VOLUME_ATTACHMENT};
 use orc_kube::{Patch, Reason, Subresource, Target, WriteOptions};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::volume::{claims, csi};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::config::AgentDeps;
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::token;
-use crate::agent::translate::inputs::SourceKind;
-use crate::agent::translate::volumes::{self, Backing};
-use crate::agent::{naming, sources};
-use crate::object::ResourceExt;
-use crate::volume::{claims, csi};
+use crate::config::AgentDeps;
+use crate::desired::DesiredPod;
+use crate::execute::token;
+use crate::translate::inputs::SourceKind;
+use crate::translate::volumes::{self, Backing};
+use crate::{naming, sources};
 
 /// How long one attempt waits for the attachment. The pod's deletion waits for the attempt.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(15);

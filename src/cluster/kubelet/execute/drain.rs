@@ -9,12 +9,12 @@ use std::time::Duration;
 use orc_base::Result;
 use orc_kube::kinds::ENDPOINT_SLICE;
 use orc_kube::{LabelSelector, ListOptions, Scope};
+use orc_reconcile::object::ResourceExt;
 use serde_json::Value;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::status::phase::addresses;
-use crate::object::ResourceExt;
+use crate::desired::DesiredPod;
+use crate::execute::context::OperationContext;
+use crate::status::phase::addresses;
 
 /// How long the EndpointSlices may take to reflect the deletion.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(5);

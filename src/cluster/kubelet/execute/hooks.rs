@@ -6,8 +6,8 @@ use orc_base::Result;
 use orc_host::exec::ExecSpec;
 use orc_host::swarm;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::probe::handler::{Handler, HandlerTarget, run_exec, run_handler};
+use crate::desired::{DesiredPod, PodContainer};
+use crate::probe::handler::{Handler, HandlerTarget, run_exec, run_handler};
 
 /// The hooks for one lifecycle event of a container.
 pub(crate) struct Hooks<'w> {

@@ -5,10 +5,10 @@ use orc_host::container::Content;
 use orc_host::volume::{Access, VolumeFile};
 use orc_identity::{Key, Settings};
 use orc_kube::pki::workload::SigningRequest;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::config::Peers;
-use crate::agent::desired::DesiredPod;
-use crate::object::ResourceExt;
+use crate::config::Peers;
+use crate::desired::DesiredPod;
 
 /// Generates a key and has a manager issue its certificate.
 pub(super) async fn files(

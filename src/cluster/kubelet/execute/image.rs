@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use orc_base::Result;
 use orc_host::image::Image;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::outcome::Failure;
-use crate::agent::images::credentials::credentials;
-use crate::agent::images::mounted;
-use crate::agent::images::source::Source;
-use crate::agent::sources;
-use crate::agent::translate::inputs::SourceKind;
-use crate::object::ResourceExt;
+use crate::desired::DesiredPod;
+use crate::execute::context::OperationContext;
+use crate::execute::outcome::Failure;
+use crate::images::credentials::credentials;
+use crate::images::mounted;
+use crate::images::source::Source;
+use crate::sources;
+use crate::translate::inputs::SourceKind;
 
 /// Ensures that the container's image is present, according to its pull policy.
 pub(crate) async fn image(

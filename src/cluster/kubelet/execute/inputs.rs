@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use orc_base::Result;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::sources;
-use crate::agent::status::phase::addresses;
-use crate::agent::translate::inputs::{PodInputs, SourceKind};
-use crate::object::ResourceExt;
+use crate::desired::DesiredPod;
+use crate::execute::context::OperationContext;
+use crate::sources;
+use crate::status::phase::addresses;
+use crate::translate::inputs::{PodInputs, SourceKind};
 
 /// `names` lists the ConfigMaps and Secrets to read.
 pub(crate) async fn gather_inputs(

@@ -6,9 +6,9 @@ use orc_host::Host;
 use orc_host::container::Exit;
 use orc_host::stream::LogOptions;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::desired::DesiredPod;
-use crate::agent::naming;
+use crate::attempt::Attempt;
+use crate::desired::DesiredPod;
+use crate::naming;
 
 /// Limits on the log tail that serves as the termination message under `FallbackToLogsOnError`.
 const MAX_LOG_LINES: usize = 80;

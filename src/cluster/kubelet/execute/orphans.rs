@@ -13,8 +13,8 @@ use orc_kube::pod_rules::is_static;
 use orc_kube::{FieldSelector, ListOptions, Scope};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent::execute::context::OperationContext;
-use crate::agent::naming::{self, UID};
+use crate::execute::context::OperationContext;
+use crate::naming::{self, UID};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -6,8 +6,8 @@ use orc_base::{Error, Result, Time};
 use orc_host::container::sandbox::Sandbox;
 use orc_host::image::Image;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::projected::Projected;
+use crate::attempt::Attempt;
+use crate::projected::Projected;
 
 /// A failed operation, with the reason to report in the pod status.
 #[derive(Debug, Clone)]

@@ -2,9 +2,9 @@
 
 use orc_base::{Error, Result};
 
-use crate::agent::execute::context::OperationContext;
-use crate::agent::probe::handler::{Handler, HandlerTarget, run_handler};
-use crate::agent::probe::schedule::{ProbeKind, seconds};
+use crate::execute::context::OperationContext;
+use crate::probe::handler::{Handler, HandlerTarget, run_handler};
+use crate::probe::schedule::{ProbeKind, seconds};
 
 /// Runs one probe. `None` if the container, the probe or the sandbox no longer exists.
 pub(crate) async fn probe(

@@ -12,14 +12,14 @@ use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::volume::{VolumeContent, VolumeFile, VolumeSpec};
 use orc_kube::pki::workload;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::inputs::gather_inputs;
-use crate::agent::execute::outcome::Failure;
-use crate::agent::execute::{identity, storage, token};
-use crate::agent::projected::{Projected, TokenRequest};
-use crate::agent::translate::content;
-use crate::agent::translate::volumes::{self, Backing};
+use crate::desired::DesiredPod;
+use crate::execute::context::OperationContext;
+use crate::execute::inputs::gather_inputs;
+use crate::execute::outcome::Failure;
+use crate::execute::{identity, storage, token};
+use crate::projected::{Projected, TokenRequest};
+use crate::translate::content;
+use crate::translate::volumes::{self, Backing};
 
 /// Creates the pod's volumes and writes their projected content.
 pub(crate) async fn volumes(ctx: &OperationContext) -> Option<Result<Projected, Failure>> {

@@ -7,12 +7,12 @@ use orc_host::container::RemoveOptions;
 use orc_host::volume::csi;
 use orc_kube::kinds::POD;
 use orc_kube::{DeleteOptions, Deleted, Reason, Target};
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::execute::anonymous_volumes;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::naming;
-use crate::agent::pod_state::DesiredState;
-use crate::object::ResourceExt;
+use crate::execute::anonymous_volumes;
+use crate::execute::context::OperationContext;
+use crate::naming;
+use crate::pod_state::DesiredState;
 
 /// Removes a container. Its anonymous volumes are removed too, unless they are preserved or the managers may
 /// have lost the pod.

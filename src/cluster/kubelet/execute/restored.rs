@@ -9,12 +9,12 @@ use orc_host::container::ContainerSpec;
 use orc_host::swarm::volumes::local_volume;
 use orc_kube::Target;
 use orc_kube::kinds::NODE;
+use orc_reconcile::volume::record::RETAINED;
+use orc_reconcile::volume::restore::{CONFLICTS, Conflicts, describe_conflict};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::agent::execute::context::OperationContext;
-use crate::agent::naming;
-use crate::volume::record::RETAINED;
-use crate::volume::restore::{CONFLICTS, Conflicts, describe_conflict};
+use crate::execute::context::OperationContext;
+use crate::naming;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,9 +1,9 @@
 //! Dispatches a pod operation to the function that executes it.
 
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::outcome::Outcome;
-use crate::agent::execute::{create, image, probe, projection, remove, sandbox, stop};
-use crate::agent::lifecycle::operation::Operation;
+use crate::execute::context::OperationContext;
+use crate::execute::outcome::Outcome;
+use crate::execute::{create, image, probe, projection, remove, sandbox, stop};
+use crate::lifecycle::operation::Operation;
 
 /// Executes an operation. Returns `None` if it is no longer needed.
 pub(crate) async fn execute(ctx: OperationContext, operation: &Operation) -> Option<Outcome> {

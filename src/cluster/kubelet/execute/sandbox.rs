@@ -3,10 +3,10 @@
 use orc_base::{Kind, Result};
 use orc_host::container::sandbox::Sandbox;
 
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::outcome::Failure;
-use crate::agent::reject;
-use crate::agent::translate::sandbox;
+use crate::execute::context::OperationContext;
+use crate::execute::outcome::Failure;
+use crate::reject;
+use crate::translate::sandbox;
 
 /// Creates the pod's sandbox, or reuses the one left by an interrupted start.
 pub(crate) async fn sandbox(ctx: &OperationContext) -> Option<Result<Sandbox, Failure>> {

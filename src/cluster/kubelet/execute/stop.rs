@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use orc_base::{Error, Kind, Result, Time};
 use orc_host::container::stop::StopOptions;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::desired::Role;
-use crate::agent::execute::context::OperationContext;
-use crate::agent::execute::drain;
-use crate::agent::execute::hooks::Hooks;
-use crate::agent::probe::handler::HandlerTarget;
-use crate::object::ResourceExt;
+use crate::desired::Role;
+use crate::execute::context::OperationContext;
+use crate::execute::drain;
+use crate::execute::hooks::Hooks;
+use crate::probe::handler::HandlerTarget;
 
 /// The grace period that remains if the `preStop` hook used up all the time.
 const MIN_GRACE_PERIOD: Duration = Duration::from_secs(2);

@@ -3,15 +3,15 @@
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use orc_base::Result;
 use orc_host::volume::csi::GroupChange;
+use orc_reconcile::object::ResourceExt;
 use serde_json::json;
 
-use crate::agent::claims;
-use crate::agent::desired::DesiredPod;
-use crate::agent::execute::csi::CsiVolume;
-use crate::agent::projected::Projected;
-use crate::agent::shared::Shared;
-use crate::agent::translate::volumes::{self, Backing};
-use crate::object::ResourceExt;
+use crate::claims;
+use crate::desired::DesiredPod;
+use crate::execute::csi::CsiVolume;
+use crate::projected::Projected;
+use crate::shared::Shared;
+use crate::translate::volumes::{self, Backing};
 
 /// Sets up a claim or an inline CSI volume. A later call republishes and expands it, and reports failures only as
 /// Events, so that the pod's tokens are still renewed.

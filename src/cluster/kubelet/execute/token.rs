@@ -2,11 +2,11 @@
 
 use orc_base::{Context, Result};
 use orc_kube::Object;
+use orc_reconcile::object::ResourceExt;
 use serde_json::json;
 
-use crate::agent::config::Peers;
-use crate::agent::desired::DesiredPod;
-use crate::object::ResourceExt;
+use crate::config::Peers;
+use crate::desired::DesiredPod;
 
 pub(super) fn account(desired: &DesiredPod) -> &str {
     desired

@@ -8,7 +8,7 @@ use orc_host::image::Credentials;
 use orc_notation::reference::{registry_host, resolve_registry};
 use serde_json::Value;
 
-use crate::agent::translate::inputs::SourceData;
+use crate::translate::inputs::SourceData;
 
 /// The credentials that match the image's registry, in the order of the Secrets.
 pub(crate) fn credentials<'s>(

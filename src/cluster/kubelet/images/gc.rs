@@ -13,12 +13,12 @@ use orc_host::image::Image;
 use orc_host::storage::prune;
 use orc_host::storage::{CachePrune, CacheUsage, UsageQuery};
 use orc_host::swarm::STACK;
+use orc_swarm_api::read::service_groups;
+use orc_volumes::images::MIN_COPIES;
 
-use crate::agent::images::ledger::Entry;
-use crate::agent::images::pull::peer_images;
-use crate::agent::shared::Shared;
-use crate::images::MIN_COPIES;
-use crate::swarm::read::service_groups;
+use crate::images::ledger::Entry;
+use crate::images::pull::peer_images;
+use crate::shared::Shared;
 
 /// The kubelet's `imageMinimumGCAge`.
 const MIN_AGE: Duration = Duration::from_secs(120);

@@ -116,6 +116,7 @@ mod tests {
 
     #[test]
     fn format_1_is_read() {
+        crate::fixtures::assert_round_trip::<Stored>("records/cluster-images.json");
         let file = concat!(
             env!("CARGO_MANIFEST_DIR"),
             "/../../../tests/fixtures/cluster-images-1/cluster-images.json"

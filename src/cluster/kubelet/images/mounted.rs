@@ -6,7 +6,7 @@ use orc_host::container::{ContainerSpec, Mount, NetworkMode, RemoveOptions};
 use orc_host::volume::project_files::{CONTENT_DIR, SEED_LABEL, mounted_image};
 use orc_swarm::extras::Extras;
 
-use crate::agent::images::pull::ImagePuller;
+use crate::images::pull::ImagePuller;
 
 const PULL_POLICY: &str = "IfNotPresent";
 

@@ -15,12 +15,10 @@ use orc_kube::{ListOptions, Scope};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use crate::agent::config::AgentDeps;
-use crate::agent::images::fan_out::FanOut;
-use crate::agent::images::ledger::ImageLedger;
-use crate::agent::images::source::{
-    PeerImages, Source, built_image_id, id_by_digest, is_pulled, sources,
-};
+use crate::config::AgentDeps;
+use crate::images::fan_out::FanOut;
+use crate::images::ledger::ImageLedger;
+use crate::images::source::{PeerImages, Source, built_image_id, id_by_digest, is_pulled, sources};
 
 const MAX_CONCURRENT_PULLS: usize = 4;
 /// How long a transfer may go without progress.

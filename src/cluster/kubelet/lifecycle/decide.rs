@@ -2,10 +2,10 @@
 
 use orc_base::Time;
 
-use crate::agent::lifecycle::operation::Decision;
-use crate::agent::lifecycle::outcome::{PodOutcome, outcome};
-use crate::agent::lifecycle::{sync, terminate};
-use crate::agent::pod_state::{DesiredState, PodState};
+use crate::lifecycle::operation::Decision;
+use crate::lifecycle::outcome::{PodOutcome, outcome};
+use crate::lifecycle::{sync, terminate};
+use crate::pod_state::{DesiredState, PodState};
 
 /// Returns the next operations for a pod. Keeps no state.
 pub(crate) fn decide(state: &PodState, now: Time) -> Decision {

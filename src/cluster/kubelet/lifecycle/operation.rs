@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use orc_base::Time;
 
-use crate::agent::pod_state::OperationKey;
-use crate::agent::probe::schedule::ProbeKind;
+use crate::pod_state::OperationKey;
+use crate::probe::schedule::ProbeKind;
 
 /// In all variants, `container` is the container's name in the pod spec, and `id` is the engine's container
 /// ID.

@@ -4,9 +4,9 @@
 
 use orc_base::Time;
 
-use crate::agent::desired::{DesiredPod, PodContainer, Role, duration_from_secs};
-use crate::agent::pod_state::PodState;
-use crate::agent::restart::{self, RestartDecision};
+use crate::desired::{DesiredPod, PodContainer, Role, duration_from_secs};
+use crate::pod_state::PodState;
+use crate::restart::{self, RestartDecision};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PodOutcome {

@@ -1,11 +1,11 @@
 //! In-place resize: detects when a running container's CPU or memory differs from the pod spec.
 
 use orc_host::container::Resources;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::translate::resources::resources;
-use crate::object::ResourceExt;
+use crate::attempt::Attempt;
+use crate::desired::{DesiredPod, PodContainer};
+use crate::translate::resources::resources;
 
 /// A pending change of resource limits.
 pub(crate) struct Resize {

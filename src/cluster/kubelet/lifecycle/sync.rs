@@ -6,15 +6,15 @@ use std::time::Duration;
 use orc_base::Time;
 use orc_host::container::sandbox::Sandbox;
 
-use crate::agent::attempt::{Attempt, Health};
-use crate::agent::desired::{DesiredPod, PodContainer, Role, duration_from_secs};
-use crate::agent::lifecycle::operation::{Decision, Operation};
-use crate::agent::lifecycle::outcome::{self, deadline};
-use crate::agent::lifecycle::resize;
-use crate::agent::pod_state::{InFlight, OperationKey, PodState};
-use crate::agent::probe::schedule::ProbeKind;
-use crate::agent::restart::RestartDecision;
-use crate::agent::translate::volumes;
+use crate::attempt::{Attempt, Health};
+use crate::desired::{DesiredPod, PodContainer, Role, duration_from_secs};
+use crate::lifecycle::operation::{Decision, Operation};
+use crate::lifecycle::outcome::{self, deadline};
+use crate::lifecycle::resize;
+use crate::pod_state::{InFlight, OperationKey, PodState};
+use crate::probe::schedule::ProbeKind;
+use crate::restart::RestartDecision;
+use crate::translate::volumes;
 
 /// Attempts kept per container: the latest, and the previous one for its logs.
 const MAX_KEPT_ATTEMPTS: usize = 2;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use orc_base::Time;
 
-use crate::agent::attempt::Attempt;
-use crate::agent::desired::{DesiredPod, Role};
-use crate::agent::lifecycle::operation::{Decision, Operation};
-use crate::agent::lifecycle::sync;
-use crate::agent::pod_state::{InFlight, OperationKey, PodState};
-use crate::agent::probe::schedule::ProbeKind;
+use crate::attempt::Attempt;
+use crate::desired::{DesiredPod, Role};
+use crate::lifecycle::operation::{Decision, Operation};
+use crate::lifecycle::sync;
+use crate::pod_state::{InFlight, OperationKey, PodState};
+use crate::probe::schedule::ProbeKind;
 
 /// The grace period for a pod that is gone from the API, as after a forced deletion.
 const FORCED_GRACE_PERIOD: Duration = Duration::from_secs(2);

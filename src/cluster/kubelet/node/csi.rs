@@ -13,7 +13,7 @@ use orc_kube::{Object, Patch, Reason, Scope, Target, WriteOptions};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::agent::shared::Shared;
+use crate::shared::Shared;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use orc_kube::kinds::LEASE;
 use orc_kube::{Object, Patch, Reason, Scope, Target, WriteOptions, format_micro_time};
+use orc_reconcile::heartbeat::{MAX_MISSED_HEARTBEATS, NODE_LEASE_NAMESPACE};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::agent::shared::Shared;
-use crate::control::node::{MAX_MISSED_HEARTBEATS, NODE_LEASE_NAMESPACE};
+use crate::shared::Shared;
 
 /// Starts a renewal every period. Slow renewals overlap: if they were cancelled, a slow manager would receive
 /// none.

@@ -9,15 +9,15 @@ use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter, RemoveOptions};
 use orc_kube::kinds::POD;
 use orc_kube::{FieldSelector, ListOptions, Scope};
+use orc_reconcile::informer::into_cached_value;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods;
+use orc_scheduler::PodInfo;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::node::limits::Resource;
-use crate::agent::shared::Shared;
-use crate::agent::{eviction, naming, reject};
-use crate::control::pods;
-use crate::informer::into_cached_value;
-use crate::object::ResourceExt;
-use crate::sched::PodInfo;
+use crate::desired::DesiredPod;
+use crate::node::limits::Resource;
+use crate::shared::Shared;
+use crate::{eviction, naming, reject};
 
 /// The priority of `system-cluster-critical`. Static pods count as higher.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;

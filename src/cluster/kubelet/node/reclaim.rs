@@ -9,10 +9,10 @@ use orc_host::system::Info;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::agent::images::gc::collect;
-use crate::agent::node::limits::Resource;
-use crate::agent::node::pressure;
-use crate::agent::shared::Shared;
+use crate::images::gc::collect;
+use crate::node::limits::Resource;
+use crate::node::pressure;
+use crate::shared::Shared;
 
 /// The interval between image collections while no new image arrives, normally and close to disk pressure.
 const GC_INTERVAL: Duration = Duration::from_secs(60);

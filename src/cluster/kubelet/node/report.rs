@@ -8,15 +8,15 @@ use k8s_openapi::api::core::v1::Node;
 use orc_base::{Context as _, Error, Kind as Failure, Result};
 use orc_kube::kinds::NODE;
 use orc_kube::{FieldSelector, Patch, Subresource, Target, WriteOptions};
+use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec, into_cached_value, version_of};
+use orc_reconcile::reference::Kind;
+use orc_reconcile::volume::inventory::{self, Inventory};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
-use crate::agent::node::limits::Resource;
-use crate::agent::node::status::{self, HostSnapshot};
-use crate::agent::shared::Shared;
-use crate::informer::{CacheUpdate, Informers, WatchSpec, into_cached_value, version_of};
-use crate::reference::Kind;
-use crate::volume::inventory::{self, Inventory};
+use crate::node::limits::Resource;
+use crate::node::status::{self, HostSnapshot};
+use crate::shared::Shared;
 
 /// The delay before retrying after an API error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

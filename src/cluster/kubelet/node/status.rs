@@ -12,9 +12,9 @@ use orc_kube::json::fields;
 use orc_kube::{Quantity, format_time};
 use serde_json::{Map, Value, json};
 
-use crate::agent::config::AgentDeps;
-use crate::agent::node::limits::Resource;
-use crate::agent::shared::Capacity;
+use crate::config::AgentDeps;
+use crate::node::limits::Resource;
+use crate::shared::Capacity;
 
 /// The maximum number of images in the status. The newest are listed.
 const MAX_REPORTED_IMAGES: usize = 1000;

@@ -15,7 +15,7 @@ use orc_host::Host;
 use orc_host::container::sandbox::{Connection, Destination};
 use orc_host::exec::ExecSpec;
 
-use crate::agent::probe::http;
+use crate::probe::http;
 
 /// How much of a command's output is kept.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;

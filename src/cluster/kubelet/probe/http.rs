@@ -11,7 +11,7 @@ use orc_base::{Error, Result};
 use orc_host::container::sandbox::Connection;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::agent::probe::tls;
+use crate::probe::tls;
 
 /// Maximum number of response headers. hyper limits their total size to about 400 KiB.
 const MAX_HEADERS: usize = 1000;

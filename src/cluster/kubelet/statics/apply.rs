@@ -6,12 +6,12 @@ use std::sync::Arc;
 use orc_kube::{Object, format_time, pod_rules};
 use tokio::sync::mpsc;
 
-use crate::agent::config::Manifests;
-use crate::agent::desired::DesiredPod;
-use crate::agent::pod_state::DesiredState;
-use crate::agent::pod_workers::PodWorkers;
-use crate::agent::shared::Shared;
-use crate::agent::statics::state::{PodsByName, set_and_bump_version};
+use crate::config::Manifests;
+use crate::desired::DesiredPod;
+use crate::pod_state::DesiredState;
+use crate::pod_workers::PodWorkers;
+use crate::shared::Shared;
+use crate::statics::state::{PodsByName, set_and_bump_version};
 
 /// Runs until the manifest channel closes.
 pub(crate) async fn watch_manifests(

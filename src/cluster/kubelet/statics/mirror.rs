@@ -9,8 +9,8 @@ use orc_kube::{
 };
 use serde_json::json;
 
-use crate::agent::shared::Shared;
-use crate::agent::status::patch::patch;
+use crate::shared::Shared;
+use crate::status::patch::patch;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 

@@ -9,12 +9,12 @@ use orc_kube::format_time;
 use orc_swarm::keys::UNHEALTHY;
 use serde_json::{Value, json};
 
-use crate::agent::attempt::{Attempt, Health};
-use crate::agent::desired::{DesiredPod, PodContainer, Role};
-use crate::agent::lifecycle::resize;
-use crate::agent::lifecycle::sync::has_started;
-use crate::agent::pod_state::PodState;
-use crate::agent::status::containers::is_ready;
+use crate::attempt::{Attempt, Health};
+use crate::desired::{DesiredPod, PodContainer, Role};
+use crate::lifecycle::resize;
+use crate::lifecycle::sync::has_started;
+use crate::pod_state::PodState;
+use crate::status::containers::is_ready;
 
 /// This condition is present only while it is true.
 pub(super) const RESIZING: &str = "PodResizeInProgress";

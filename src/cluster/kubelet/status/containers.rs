@@ -2,15 +2,15 @@
 
 use orc_base::Time;
 use orc_kube::format_time;
+use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::agent::attempt::{Attempt, AttemptState, Health};
-use crate::agent::desired::{DesiredPod, PodContainer, Role};
-use crate::agent::lifecycle::outcome::{self, PodOutcome};
-use crate::agent::lifecycle::resize;
-use crate::agent::pod_state::{Backoff, InFlight, OperationKey, PodState};
-use crate::agent::restart::RestartDecision;
-use crate::object::ResourceExt;
+use crate::attempt::{Attempt, AttemptState, Health};
+use crate::desired::{DesiredPod, PodContainer, Role};
+use crate::lifecycle::outcome::{self, PodOutcome};
+use crate::lifecycle::resize;
+use crate::pod_state::{Backoff, InFlight, OperationKey, PodState};
+use crate::restart::RestartDecision;
 
 /// The container's `state` in the API.
 enum ContainerState<'k> {

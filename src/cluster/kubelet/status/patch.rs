@@ -5,7 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::agent::status::conditions::RESIZING;
+use crate::status::conditions::RESIZING;
 
 /// The fields that the agent clears when it no longer sets them.
 const CLEARABLE_FIELDS: [&str; 2] = ["reason", "message"];

@@ -6,11 +6,11 @@ use orc_base::Time;
 use orc_kube::format_time;
 use serde_json::{Value, json};
 
-use crate::agent::attempt::{Attempt, AttemptState};
-use crate::agent::desired::{DesiredPod, Role};
-use crate::agent::lifecycle::outcome::{PodOutcome, outcome};
-use crate::agent::pod_state::PodState;
-use crate::agent::status::{conditions, containers};
+use crate::attempt::{Attempt, AttemptState};
+use crate::desired::{DesiredPod, Role};
+use crate::lifecycle::outcome::{PodOutcome, outcome};
+use crate::pod_state::PodState;
+use crate::status::{conditions, containers};
 
 /// `node` is the node's address, and `since` is when the agent first saw the pod.
 pub(crate) fn status(

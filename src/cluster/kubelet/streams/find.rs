@@ -9,8 +9,8 @@ use orc_host::container::sandbox::Sandbox;
 use orc_kube::Object;
 use orc_kube::streams::ContainerTarget;
 
-use crate::agent::attempt::{Attempt, AttemptState};
-use crate::agent::naming;
+use crate::attempt::{Attempt, AttemptState};
+use crate::naming;
 
 /// The attempts of the target container, oldest first.
 pub(crate) async fn attempts(host: &dyn Host, target: &ContainerTarget) -> Result<Vec<Attempt>> {

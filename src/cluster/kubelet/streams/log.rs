@@ -10,11 +10,11 @@ use orc_host::stream::{Bytes, LogLine, LogOptions as Wanted, Stream};
 use orc_kube::streams::{ContainerTarget, LogOptions, LogStream};
 use std::sync::Arc;
 
-use crate::agent::attempt::{Attempt, AttemptState, LIFECYCLE_EVENTS};
-use crate::agent::desired::DesiredPod;
-use crate::agent::naming;
-use crate::agent::restart::{self, RestartDecision};
-use crate::agent::streams::find;
+use crate::attempt::{Attempt, AttemptState, LIFECYCLE_EVENTS};
+use crate::desired::DesiredPod;
+use crate::naming;
+use crate::restart::{self, RestartDecision};
+use crate::streams::find;
 
 pub(crate) async fn open(
     host: Arc<dyn Host>,

@@ -12,9 +12,9 @@ use orc_kube::streams::{
     Connection, ContainerTarget, LogOptions, LogStream, NodeStreams, ProcessIo,
 };
 
-use crate::agent::probe::handler::exit_code;
-use crate::agent::run::Agent;
-use crate::agent::streams::{copy, find, log};
+use crate::probe::handler::exit_code;
+use crate::run::Agent;
+use crate::streams::{copy, find, log};
 
 /// How long an exec with a TTY waits for the initial terminal size.
 const INITIAL_SIZE_TIMEOUT: Duration = Duration::from_millis(200);

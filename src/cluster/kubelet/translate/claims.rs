@@ -3,10 +3,10 @@
 use orc_base::{Error, Result};
 use orc_host::container::{Device, Mount};
 use orc_host::swarm::claims::{CLAIM_DRIVER, claim_name};
+use orc_reconcile::volume::claims;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::translate::volumes::{Backing, Claims, engine_volume};
-use crate::volume::claims;
+use crate::desired::{DesiredPod, PodContainer};
+use crate::translate::volumes::{Backing, Claims, engine_volume};
 
 pub(super) fn devices(container: &PodContainer, backings: &Claims) -> Result<Vec<Device>> {
     let all = container.spec.volume_devices.iter().flatten();

@@ -9,13 +9,13 @@ use orc_host::image::{Healthcheck, Image};
 use orc_host::volume::VolumeSpec;
 use orc_kube::pod_rules::RUNTIME_HANDLER;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::naming::AttemptMeta;
-use crate::agent::translate::env::{self, Variables};
-use crate::agent::translate::expand::expand;
-use crate::agent::translate::inputs::PodInputs;
-use crate::agent::translate::volumes::{self, Mounts};
-use crate::agent::translate::{claims, resources, security};
+use crate::desired::{DesiredPod, PodContainer};
+use crate::naming::AttemptMeta;
+use crate::translate::env::{self, Variables};
+use crate::translate::expand::expand;
+use crate::translate::inputs::PodInputs;
+use crate::translate::volumes::{self, Mounts};
+use crate::translate::{claims, resources, security};
 use orc_swarm::extras::variables;
 
 /// The run-time context of a new container.

@@ -10,11 +10,11 @@ use orc_host::container::{ContainerSpec, Content};
 use orc_host::volume::{Access, VolumeFile};
 use orc_swarm::extras::{Payloads, render, variables};
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::projected::TokenRequest;
-use crate::agent::translate::inputs::{PodInputs, SourceKind};
-use crate::agent::translate::volumes::{fs_group, mounts_of};
-use crate::agent::translate::{downward_api, env};
+use crate::desired::{DesiredPod, PodContainer};
+use crate::projected::TokenRequest;
+use crate::translate::inputs::{PodInputs, SourceKind};
+use crate::translate::volumes::{fs_group, mounts_of};
+use crate::translate::{downward_api, env};
 
 /// The ConfigMap with the API server's CA certificate, present in every namespace.
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";

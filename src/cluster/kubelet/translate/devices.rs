@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use orc_kube::Quantity;
 
-use crate::agent::desired::{DesiredPod, PodContainer, Role};
+use crate::desired::{DesiredPod, PodContainer, Role};
 
 /// A container's use of one extended resource. Devices belong to the pod, so a restart keeps them, and later
 /// containers reuse those of an init container.

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector};
 use orc_base::{Context, Error, Result};
 use orc_kube::Quantity;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::desired::DesiredPod;
-use crate::agent::translate::inputs::PodInputs;
-use crate::object::ResourceExt;
+use crate::desired::DesiredPod;
+use crate::translate::inputs::PodInputs;
 
 /// The value of a `fieldRef` path.
 pub(crate) fn field(desired: &DesiredPod, inputs: &PodInputs, path: &str) -> Result<String> {

@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::EnvVar;
 use orc_base::{Error, Result};
 use orc_kube::names;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::translate::downward_api;
-use crate::agent::translate::expand::expand;
-use crate::agent::translate::inputs::{PodInputs, SourceData, SourceKind};
+use crate::desired::{DesiredPod, PodContainer};
+use crate::translate::downward_api;
+use crate::translate::expand::expand;
+use crate::translate::inputs::{PodInputs, SourceData, SourceKind};
 
 /// Variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use orc_base::{Error, Result};
 
-use crate::agent::desired::DesiredPod;
+use crate::desired::DesiredPod;
 
 /// The kinds of object that a pod reads its configuration from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,7 +82,7 @@ impl PodInputs {
             Some(value) => Ok(Some(value)),
             None if optional => Ok(None),
             None => {
-                let namespace = crate::object::ResourceExt::namespace(&desired.pod);
+                let namespace = orc_reconcile::object::ResourceExt::namespace(&desired.pod);
                 let kind = match source_kind {
                     SourceKind::ConfigMap => "ConfigMap",
                     SourceKind::Secret => "Secret",

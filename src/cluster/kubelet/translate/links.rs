@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Service;
-
-use crate::object::ResourceExt;
+use orc_reconcile::object::ResourceExt;
 
 /// The variables for a pod in `namespace`. The `kubernetes` Service is always included, the namespace's own
 /// Services only if `enabled`.

@@ -8,7 +8,7 @@ use orc_base::{Context, Result};
 use orc_host::container::Resources;
 use orc_kube::Quantity;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
+use crate::desired::{DesiredPod, PodContainer};
 
 /// The kernel's smallest quota is 1 ms per period of 100 ms.
 const MIN_NANO_CPUS: u64 = 10_000_000;

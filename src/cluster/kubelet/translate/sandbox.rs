@@ -8,13 +8,13 @@ use k8s_openapi::api::core::v1::PodSpec;
 use orc_base::{Context, Error, Result};
 use orc_host::container::sandbox::{DnsPolicy, SandboxSpec};
 use orc_host::network::{EndpointSpec, Port, PortBinding, Protocol};
-
-use crate::agent::config::Settings;
-use crate::agent::desired::DesiredPod;
-use crate::agent::naming;
-use crate::agent::translate::resources::pod_resources;
-use crate::object::ResourceExt;
+use orc_reconcile::object::ResourceExt;
 use orc_swarm::extras::variables;
+
+use crate::config::Settings;
+use crate::desired::DesiredPod;
+use crate::naming;
+use crate::translate::resources::pod_resources;
 
 /// The maximum length of a hostname in bytes.
 const MAX_HOSTNAME: usize = 63;

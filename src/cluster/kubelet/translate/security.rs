@@ -10,9 +10,9 @@ use orc_base::{Error, Result};
 use orc_host::container::ContainerSpec;
 use orc_host::container::isolation::{SecurityModules, UNCONFINED};
 use orc_host::image::ImageConfig;
+use orc_reconcile::object::ResourceExt;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::object::ResourceExt;
+use crate::desired::{DesiredPod, PodContainer};
 
 pub(crate) fn apply_security_context(
     desired: &DesiredPod,

@@ -12,13 +12,13 @@ use orc_host::container::{Mount, Submounts};
 use orc_host::volume::{Access, STAYS, VolumeSpec, csi};
 use orc_kube::Quantity;
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::volume::mounts::may_have_volumes;
 
-use crate::agent::desired::{DesiredPod, PodContainer};
-use crate::agent::naming;
-use crate::agent::translate::env::Variables;
-use crate::agent::translate::expand::expand;
-use crate::object::ResourceExt;
-use crate::volume::mounts::may_have_volumes;
+use crate::desired::{DesiredPod, PodContainer};
+use crate::naming;
+use crate::translate::env::Variables;
+use crate::translate::expand::expand;
 
 /// Volume driver options.
 type Options = BTreeMap<String, String>;

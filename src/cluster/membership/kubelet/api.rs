@@ -6,8 +6,8 @@ use std::sync::Arc;
 use orc_apiserver::server::kubelet::Endpoints;
 use orc_apiserver::server::state::Metrics;
 use orc_base::{Error, Result};
-use orc_controllers::agent::PodSnapshot;
 use orc_engine::Engine;
+use orc_kubelet::PodSnapshot;
 use serde_json::json;
 use tokio::net::TcpListener;
 

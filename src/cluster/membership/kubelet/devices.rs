@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Result};
-use orc_controllers::agent::DeviceShare;
 use orc_engine::Engine;
 use orc_host::Sandboxes as _;
 use orc_host::container::device_request::DeviceRequest;
 use orc_host::container::{ContainerSpec, Device, Mount, Submounts};
 use orc_host::volume::csi::CsiNode as _;
+use orc_kubelet::DeviceShare;
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::kubelet::containers::pod_containers;

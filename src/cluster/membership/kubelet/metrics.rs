@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use orc_base::Result;
-use orc_controllers::agent::PodSnapshot;
 use orc_host::container::stats::ContainerStats;
 use orc_kube::json::text;
+use orc_kubelet::PodSnapshot;
 
 use crate::kubelet::containers::pod_containers;
 use crate::kubelet::summary::Sources;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Result;
-use orc_controllers::agent::{DeviceShare, NodeServices};
 use orc_engine::Engine;
 use orc_host::container::ContainerSpec;
+use orc_kubelet::{DeviceShare, NodeServices};
 
 use crate::kubelet::devices::{self, DevicePlugins};
 use crate::kubelet::logs::PodLogs;

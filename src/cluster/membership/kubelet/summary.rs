@@ -8,13 +8,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use orc_base::task::blocking;
 use orc_base::{Clock, Result, Time};
-use orc_controllers::agent::{Agent, PodSnapshot, VolumeLocation};
 use orc_engine::Engine;
 use orc_host::Volumes as _;
 use orc_host::container::stats::{ContainerStats, Stats};
 use orc_kube::format_time;
 use orc_kube::json::text;
 use orc_kube::usage::{NodeUsage, UsageSource};
+use orc_kubelet::{Agent, PodSnapshot, VolumeLocation};
 use orc_telemetry::machine::Machine;
 use serde_json::{Value, json};
 

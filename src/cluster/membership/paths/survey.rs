@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
 use orc_base::{Result, Time};
-use orc_controllers::control::node::NODE_LEASE_NAMESPACE;
 use orc_docker_api::Client;
 use orc_docker_api::health::{Health as _, ProbeTarget};
 use orc_host::Networks as _;
@@ -15,6 +14,7 @@ use orc_host::network::cluster::POD_NETWORK;
 use orc_kube::kinds::{LEASE, NODE};
 use orc_kube::{Object, Patch, Subresource, Target, WriteOptions, format_time};
 use orc_net::cluster::overlay;
+use orc_reconcile::heartbeat::NODE_LEASE_NAMESPACE;
 use serde_json::{Value, json};
 
 use crate::adapters::address;

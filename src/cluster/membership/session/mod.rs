@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use orc_apiserver::server::session::{Handler, Session};
 use orc_base::{Clock, Result};
-use orc_controllers::swarm::{Swarm, Tenant};
 use orc_docker_api::Client;
 use orc_docker_api::server::listen::{Options, serve_scoped};
 use orc_kube::Objects;
 use orc_kube::streams::Connection;
+use orc_swarm_api::{Swarm, Tenant};
 
 use view::ScopedDaemon;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use orc_apiserver::server::session::Session;
 use orc_base::Result;
-use orc_controllers::swarm::Swarm;
 use orc_docker_api::Client;
 use orc_kube::{ObjectKind, Target};
+use orc_swarm_api::Swarm;
 
 #[derive(Clone)]
 pub(super) struct ScopedDaemon {

@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use orc_base::Clock;
 use orc_kube::adapter::{Adapter, Request, Response};
 use orc_kube::{Objects, Reason, Status};
+use orc_marathon::id::PathId;
 use serde_json::json;
 
 use crate::http;
 use crate::marathon::context::{Context, Failure, Result, reply};
-use crate::marathon::id::PathId;
 use crate::marathon::plan::Change;
 use crate::marathon::{apps, controller, deployments, events, groups, state, tasks, view};
 

@@ -1,13 +1,13 @@
 //! `/v2/apps`.
 
 use orc_kube::{LabelSelector, Status};
+use orc_marathon::app::{App, id_of};
+use orc_marathon::id::PathId;
+use orc_marathon::input::ensure;
 use serde_json::{Value, json};
 
 use crate::http;
-use crate::input::ensure;
-use crate::marathon::app::{App, id_of};
 use crate::marathon::context::{Context, Failure, Result, parameters, reply};
-use crate::marathon::id::PathId;
 use crate::marathon::plan::Change;
 use crate::marathon::state::{self, Revision, StoredApp};
 use crate::marathon::view;

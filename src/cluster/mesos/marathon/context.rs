@@ -2,12 +2,12 @@
 
 use orc_kube::adapter::{Request, Response};
 use orc_kube::{Reason, Status, Write, WriteOptions};
+use orc_marathon::id::PathId;
+use orc_marathon::input::{Invalid, remove_nulls};
+use orc_marathon::lower::APP;
 use serde_json::{Value, json};
 
 use crate::http;
-use crate::input::{Invalid, remove_nulls};
-use crate::marathon::id::PathId;
-use crate::marathon::lower::APP;
 use crate::marathon::plan::{Change, Planner};
 use crate::marathon::state::{Apps, FIELD_MANAGER, StoredApp};
 

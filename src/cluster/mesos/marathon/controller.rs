@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use orc_kube::kinds::DEPLOYMENT;
 use orc_kube::{Object, Objects, Patch, Result, Target, Write, WriteOptions};
+use orc_marathon::lower::APP;
 use serde_json::{Value, json};
 
-use crate::marathon::lower::APP;
 use crate::marathon::state::{STEP, Step, annotation, is_rolled_out};
 use crate::pods;
 

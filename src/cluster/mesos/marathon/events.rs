@@ -9,10 +9,10 @@ use orc_base::Clock;
 use orc_kube::adapter::Request;
 use orc_kube::kinds::{DEPLOYMENT, POD, SERVICE};
 use orc_kube::{Object, WatchEvent};
+use orc_marathon::lower::APP;
 use serde_json::{Value, json};
 
 use crate::marathon::context::{Result, parameters};
-use crate::marathon::lower::APP;
 use crate::marathon::state::{StoredApp, is_rolled_out, timestamp};
 use crate::marathon::view::{self, merged};
 use crate::{http, pods};

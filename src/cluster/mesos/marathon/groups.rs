@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use orc_marathon::app::id_of;
+use orc_marathon::group::flatten;
+use orc_marathon::id::PathId;
+use orc_marathon::input::{Invalid, ensure};
 use serde_json::{Value, json};
 
-use crate::input::{Invalid, ensure};
-use crate::marathon::app::id_of;
 use crate::marathon::context::{Context, Failure, Result, reply};
-use crate::marathon::group::flatten;
-use crate::marathon::id::PathId;
 use crate::marathon::plan::Change;
 use crate::marathon::state::StoredApp;
 use crate::marathon::view;

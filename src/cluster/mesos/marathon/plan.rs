@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_kube::kinds::{DEPLOYMENT, SERVICE};
 use orc_kube::{Object, Patch, Target, Write};
+use orc_marathon::app::App;
+use orc_marathon::id::PathId;
+use orc_marathon::input::{Invalid, ensure};
+use orc_marathon::lower::{VERSION, lower};
 use serde_json::json;
 
-use crate::input::{Invalid, ensure};
-use crate::marathon::app::App;
-use crate::marathon::id::PathId;
-use crate::marathon::lower::{VERSION, lower};
 use crate::marathon::state::{Action, Apps, HISTORY, History, Revision, STEP, Step, StoredApp};
 use crate::pods;
 

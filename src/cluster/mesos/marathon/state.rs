@@ -6,12 +6,12 @@ use orc_base::Time;
 use orc_kube::json::text;
 use orc_kube::kinds::{DEPLOYMENT, POD, SERVICE};
 use orc_kube::{Object, Objects, Result};
+use orc_marathon::app::App;
+use orc_marathon::id::PathId;
+use orc_marathon::lower::{APP, VERSION};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::marathon::app::App;
-use crate::marathon::id::PathId;
-use crate::marathon::lower::{APP, VERSION};
 use crate::pods;
 
 /// The annotation with the [`History`].

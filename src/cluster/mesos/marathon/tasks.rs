@@ -2,12 +2,12 @@
 
 use orc_kube::Object;
 use orc_kube::kinds::POD;
+use orc_marathon::id::PathId;
+use orc_marathon::input::decode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::input::decode;
 use crate::marathon::context::{Context, Failure, Result, parameters, reply};
-use crate::marathon::id::PathId;
 use crate::marathon::plan::Change;
 use crate::marathon::state::StoredApp;
 use crate::marathon::view;

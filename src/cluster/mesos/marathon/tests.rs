@@ -2,10 +2,10 @@
 
 use orc_base::Time;
 use orc_kube::{Object, kinds};
+use orc_marathon::group::manifests;
+use orc_marathon::input::Invalid;
 use serde_json::{Value, json};
 
-use crate::input::Invalid;
-use crate::marathon::group::manifests;
 use crate::marathon::state::StoredApp;
 use crate::marathon::view::merged;
 

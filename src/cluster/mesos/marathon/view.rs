@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use orc_kube::Object;
 use orc_kube::json::text;
+use orc_marathon::lower::VERSION;
+use orc_marathon::ports::ports;
 use serde_json::{Value, json};
 
-use crate::marathon::lower::VERSION;
-use crate::marathon::ports::ports;
 use crate::marathon::state::{Step, StoredApp, timestamp};
 use crate::pods;
 

@@ -7,10 +7,10 @@ use async_trait::async_trait;
 use orc_base::Clock;
 use orc_kube::adapter::{Adapter, Permission, Request, Response};
 use orc_kube::{Objects, Reason, Result, Status};
+use orc_marathon::input::{Invalid, decode, ensure};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::http;
-use crate::input::{Invalid, decode, ensure};
 use crate::scheduler::master::{self, Message, STREAM_ID};
 use crate::scheduler::settings::Settings;
 use crate::scheduler::wire::Call;

@@ -6,8 +6,8 @@ use futures_util::{StreamExt as _, stream};
 use orc_base::Time;
 use orc_kube::kinds::POD;
 use orc_kube::{Object, Objects, Result, Scope, Status, Write, WriteOptions};
+use orc_marathon::input::ensure;
 
-use crate::input::ensure;
 use crate::pods;
 use crate::scheduler::cluster::Cluster;
 use crate::scheduler::framework::{Offer, Subscription, seconds};

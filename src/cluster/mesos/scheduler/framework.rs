@@ -107,7 +107,7 @@ impl Subscription {
     pub(super) fn send(&mut self, kind: &str, message: Value) {
         let mut event = json!({ "type": kind });
         event[kind.to_ascii_lowercase()] = message;
-        crate::input::remove_nulls(&mut event);
+        orc_marathon::input::remove_nulls(&mut event);
         // Only ASCII, because mesoshttp takes the length for a number of characters.
         let mut record = String::new();
         for unit in event.to_string().encode_utf16() {

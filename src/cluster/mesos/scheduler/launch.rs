@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Pod, PodSpec, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_kube::Object;
+use orc_marathon::container::{self, CheckTiming, DockerNetwork, PodBuilder};
+use orc_marathon::input::{Invalid, decode, ensure};
 use serde_json::json;
 
-use crate::container::{self, CheckTiming, DockerNetwork, PodBuilder};
-use crate::input::{Invalid, decode, ensure};
 use crate::scheduler::framework::{Offer, name_prefix};
 use crate::scheduler::resources::{NAMES, Scalars};
 use crate::scheduler::task::{TASK, TaskRecord};

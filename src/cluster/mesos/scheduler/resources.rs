@@ -3,8 +3,7 @@
 use std::ops::{Add, Sub};
 
 use orc_kube::resources::ResourceList;
-
-use crate::container::MIB;
+use orc_marathon::container::MIB;
 
 pub(super) const NAMES: [&str; 3] = ["cpus", "mem", "disk"];
 

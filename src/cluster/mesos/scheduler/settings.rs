@@ -33,7 +33,7 @@ impl Settings {
         let keys = match value {
             Value::Bool(false) => return Ok(None),
             Value::Bool(true) => Keys::default(),
-            _ => crate::input::decode(value.clone())
+            _ => orc_marathon::input::decode(value.clone())
                 .map_err(|error| Error::invalid(error.to_string()))?,
         };
         let offer_timeout = units::parse_duration(keys.offer_timeout.as_deref().unwrap_or("30s"))

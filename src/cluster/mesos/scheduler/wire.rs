@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use orc_marathon::container::{DockerNetwork, Parameter, VolumeMode};
+use orc_marathon::input::{Invalid, OtherFields, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::container::{DockerNetwork, Parameter, VolumeMode};
-use crate::input::{Invalid, OtherFields, ensure};
 
 const MAX_ROLES: usize = 100;
 

@@ -8,17 +8,17 @@ use orc_kube::selector;
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
 
 use crate::cache::Cache;
-use crate::control::pods;
 use crate::object::ResourceExt;
+use crate::pods;
+use crate::predicates::term_matches;
 use crate::reference::Kind;
-use crate::sched::predicates::term_matches;
 use crate::volume::csi::bytes;
 
 /// The annotation that tells an external provisioner for which node a claim is. It removes it if that fails.
-pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 
 /// Whether a change to an object of this kind can make a pod schedulable.
-pub(crate) fn is_storage(kind: Kind) -> bool {
+pub fn is_storage(kind: Kind) -> bool {
     [
         Kind::of::<PersistentVolume>(),
         Kind::of::<PersistentVolumeClaim>(),
@@ -30,11 +30,11 @@ pub(crate) fn is_storage(kind: Kind) -> bool {
     .contains(&kind)
 }
 
-pub(crate) fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+pub fn volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| &spec.volumes).flatten()
 }
 
-pub(crate) fn claim_name<'p>(pod: &Pod, volume: &'p Volume) -> Option<Cow<'p, str>> {
+pub fn claim_name<'p>(pod: &Pod, volume: &'p Volume) -> Option<Cow<'p, str>> {
     if volume.ephemeral.is_some() {
         return Some(format!("{}-{}", pod.name(), volume.name).into());
     }
@@ -43,12 +43,12 @@ pub(crate) fn claim_name<'p>(pod: &Pod, volume: &'p Volume) -> Option<Cow<'p, st
     ))
 }
 
-pub(crate) fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
+pub fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
     volumes(pod).filter_map(|volume| claim_name(pod, volume))
 }
 
 /// An ephemeral volume must not use another claim that happens to have its name.
-pub(crate) fn may_use(pod: &Pod, volume: &Volume, claim: &PersistentVolumeClaim) -> bool {
+pub fn may_use(pod: &Pod, volume: &Volume, claim: &PersistentVolumeClaim) -> bool {
     volume.ephemeral.is_none()
         || claim
             .controller()
@@ -56,7 +56,7 @@ pub(crate) fn may_use(pod: &Pod, volume: &Volume, claim: &PersistentVolumeClaim)
 }
 
 /// Those of a pod's claims that exist.
-pub(crate) fn pod_claims<'c>(
+pub fn pod_claims<'c>(
     cache: &'c Cache,
     pod: &'c Pod,
 ) -> impl Iterator<Item = &'c PersistentVolumeClaim> {
@@ -69,7 +69,7 @@ pub(crate) fn pod_claims<'c>(
 }
 
 /// The scheduled pods that use a claim.
-pub(crate) fn users<'w>(
+pub fn users<'w>(
     cache: &'w Cache,
     claim: &'w PersistentVolumeClaim,
 ) -> impl Iterator<Item = &'w Pod> {
@@ -83,21 +83,18 @@ pub(crate) fn users<'w>(
     })
 }
 
-pub(crate) fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
+pub fn class_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.spec.as_ref()?.storage_class_name.as_deref()
 }
 
-pub(crate) fn class<'w>(
-    cache: &'w Cache,
-    claim: &PersistentVolumeClaim,
-) -> Option<&'w StorageClass> {
+pub fn class<'w>(cache: &'w Cache, claim: &PersistentVolumeClaim) -> Option<&'w StorageClass> {
     cache
         .storage_classes
         .get("", class_name(claim)?)
         .map(|class| &**class)
 }
 
-pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
+pub fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim
         .spec
         .as_ref()?
@@ -106,7 +103,7 @@ pub(crate) fn volume_name(claim: &PersistentVolumeClaim) -> Option<&str> {
         .filter(|name| !name.is_empty())
 }
 
-pub(crate) fn bound_volume<'c>(
+pub fn bound_volume<'c>(
     cache: &'c Cache,
     claim: &PersistentVolumeClaim,
 ) -> Option<&'c PersistentVolume> {
@@ -114,17 +111,14 @@ pub(crate) fn bound_volume<'c>(
 }
 
 /// `None` for a local class, whose volume is created once the pod is bound.
-pub(crate) fn selected_node<'c>(
-    cache: &'c Cache,
-    claim: &PersistentVolumeClaim,
-) -> Option<&'c Node> {
+pub fn selected_node<'c>(cache: &'c Cache, claim: &PersistentVolumeClaim) -> Option<&'c Node> {
     let node = cache
         .nodes
         .get("", claim.annotations().get(SELECTED_NODE)?)?;
     (class(cache, claim)?.provisioner != LOCAL_PROVISIONER).then_some(node)
 }
 
-pub(crate) fn requested_bytes(claim: &PersistentVolumeClaim) -> i64 {
+pub fn requested_bytes(claim: &PersistentVolumeClaim) -> i64 {
     bytes(
         claim
             .spec
@@ -133,7 +127,7 @@ pub(crate) fn requested_bytes(claim: &PersistentVolumeClaim) -> i64 {
     )
 }
 
-pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
     claim
         .status
         .as_ref()
@@ -142,13 +136,13 @@ pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 
 /// Whether binding waits until a pod is scheduled. Local volumes always wait, regardless of
 /// `volumeBindingMode`.
-pub(crate) fn waits_for_pod(class: &StorageClass) -> bool {
+pub fn waits_for_pod(class: &StorageClass) -> bool {
     class.provisioner == LOCAL_PROVISIONER
         || class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 
 /// The reason why no local volume can be provisioned for a claim of a local class, if there is one.
-pub(crate) fn unprovisionable_reason(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+pub fn unprovisionable_reason(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     if spec
         .access_modes
@@ -170,7 +164,7 @@ pub(crate) fn unprovisionable_reason(claim: &PersistentVolumeClaim) -> Option<&'
 }
 
 /// Whether a volume's `claimRef` names this claim.
-pub(crate) fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
+pub fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let reference = volume
         .spec
         .as_ref()
@@ -185,7 +179,7 @@ pub(crate) fn is_reserved_for(volume: &PersistentVolume, claim: &PersistentVolum
     })
 }
 
-pub(crate) fn is_reachable(volume: &PersistentVolume, node: &Node) -> bool {
+pub fn is_reachable(volume: &PersistentVolume, node: &Node) -> bool {
     let required = volume
         .spec
         .as_ref()
@@ -199,7 +193,7 @@ pub(crate) fn is_reachable(volume: &PersistentVolume, node: &Node) -> bool {
 }
 
 /// The volumes that an unbound claim can bind to: one reserved for it first, then by increasing size.
-pub(crate) fn candidates<'w>(
+pub fn candidates<'w>(
     cache: &'w Cache,
     claim: &PersistentVolumeClaim,
 ) -> Vec<&'w PersistentVolume> {

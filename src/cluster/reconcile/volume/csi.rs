@@ -11,22 +11,22 @@ use crate::cache::Cache;
 use crate::object::ResourceExt;
 
 /// `None` for orc's own volumes, which have no driver.
-pub(crate) fn source(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
+pub fn source(volume: &PersistentVolume) -> Option<&CSIPersistentVolumeSource> {
     let source = volume.spec.as_ref()?.csi.as_ref()?;
     (![LOCAL_PROVISIONER, SERVICE_VOLUMES].contains(&source.driver.as_str())).then_some(source)
 }
 
-pub(crate) fn bytes(size: Option<&resource::Quantity>) -> i64 {
+pub fn bytes(size: Option<&resource::Quantity>) -> i64 {
     size.and_then(|size| size.0.parse().ok())
         .map_or(0, Quantity::value)
 }
 
 /// Kubernetes' name for a VolumeAttachment, or its ID for an inline volume. Some drivers compute them too.
-pub(crate) fn hashed_name(parts: &[&str]) -> String {
+pub fn hashed_name(parts: &[&str]) -> String {
     format!("csi-{}", Digest::of(parts.concat().as_bytes()).hex())
 }
 
-pub(crate) fn attachment_name(source: &CSIPersistentVolumeSource, node: &str) -> String {
+pub fn attachment_name(source: &CSIPersistentVolumeSource, node: &str) -> String {
     hashed_name(&[&source.volume_handle, &source.driver, node])
 }
 
@@ -34,27 +34,23 @@ fn driver_spec<'c>(cache: &'c Cache, driver: &str) -> Option<&'c CSIDriverSpec> 
     Some(&cache.csi_drivers.get("", driver)?.spec)
 }
 
-pub(crate) fn needs_attach(cache: &Cache, driver: &str) -> bool {
+pub fn needs_attach(cache: &Cache, driver: &str) -> bool {
     driver_spec(cache, driver).is_none_or(|spec| spec.attach_required != Some(false))
 }
 
 /// Whether only one node at a time may use the volume.
-pub(crate) fn is_single_node(volume: &PersistentVolume) -> bool {
+pub fn is_single_node(volume: &PersistentVolume) -> bool {
     let modes = volume.spec.iter().flat_map(|spec| &spec.access_modes);
     !modes.flatten().any(|mode| mode.ends_with("Many"))
 }
 
-pub(crate) fn registration<'c>(
-    cache: &'c Cache,
-    node: &str,
-    driver: &str,
-) -> Option<&'c CSINodeDriver> {
+pub fn registration<'c>(cache: &'c Cache, node: &str, driver: &str) -> Option<&'c CSINodeDriver> {
     let drivers = &cache.csi_nodes.get("", node)?.spec.drivers;
     drivers.iter().find(|registered| registered.name == driver)
 }
 
 /// Whether a provisioner is a CSI driver, and so has to run on the nodes that use its volumes.
-pub(crate) fn is_driver(cache: &Cache, provisioner: &str) -> bool {
+pub fn is_driver(cache: &Cache, provisioner: &str) -> bool {
     driver_spec(cache, provisioner).is_some()
         || cache
             .nodes
@@ -62,7 +58,7 @@ pub(crate) fn is_driver(cache: &Cache, provisioner: &str) -> bool {
             .any(|node| registration(cache, node.name(), provisioner).is_some())
 }
 
-pub(crate) fn volume_limit(cache: &Cache, node: &str, driver: &str) -> Option<usize> {
+pub fn volume_limit(cache: &Cache, node: &str, driver: &str) -> Option<usize> {
     usize::try_from(
         registration(cache, node, driver)?
             .allocatable
@@ -72,7 +68,7 @@ pub(crate) fn volume_limit(cache: &Cache, node: &str, driver: &str) -> Option<us
     .ok()
 }
 
-pub(crate) fn is_allowed_topology(class: &StorageClass, node: &Node) -> bool {
+pub fn is_allowed_topology(class: &StorageClass, node: &Node) -> bool {
     let terms = class.allowed_topologies.as_deref().unwrap_or_default();
     terms.is_empty()
         || terms.iter().any(|term| {
@@ -86,7 +82,7 @@ pub(crate) fn is_allowed_topology(class: &StorageClass, node: &Node) -> bool {
 }
 
 /// True if the driver reports no capacities.
-pub(crate) fn has_capacity(cache: &Cache, class: &StorageClass, node: &Node, needed: i64) -> bool {
+pub fn has_capacity(cache: &Cache, class: &StorageClass, node: &Node, needed: i64) -> bool {
     driver_spec(cache, &class.provisioner).is_none_or(|spec| spec.storage_capacity != Some(true))
         || cache.storage_capacities.all().any(|pool| {
             pool.storage_class_name == class.name()

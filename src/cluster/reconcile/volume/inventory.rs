@@ -8,24 +8,24 @@ use orc_host::swarm::volumes::is_local;
 use orc_host::volume::Volume;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::naming::UID;
 use crate::object::ResourceExt;
+use orc_host::network::cluster::POD_UID;
 
 pub const ANNOTATION: &str = "orc.dev/volumes";
 /// Kubernetes allows 256 KiB for all annotations of an object.
 const MAX_BYTES: usize = 200 << 10;
-pub(super) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 /// A node's volume report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inventory {
     /// Maps each volume to its project, or to an empty string.
-    pub(crate) volumes: BTreeMap<String, String>,
+    pub volumes: BTreeMap<String, String>,
     /// Volumes that disappeared while the daemon was not running, and so were not removed through orc. The
     /// node does not recreate them until the controller takes them off this list.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) missing: BTreeSet<String>,
+    pub missing: BTreeSet<String>,
     /// Whether some volumes did not fit into the annotation.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     truncated: bool,
@@ -34,7 +34,7 @@ pub struct Inventory {
     pub polled: bool,
     /// Whether the report comes from a backup, and the node has not reported since.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) restored: bool,
+    pub restored: bool,
 }
 
 impl Inventory {
@@ -44,7 +44,7 @@ impl Inventory {
     }
 
     /// Builds the next report. `restarted` means that an earlier daemon process wrote this one.
-    pub(crate) fn next(self, volumes: &[Volume], restarted: bool) -> Self {
+    pub fn next(self, volumes: &[Volume], restarted: bool) -> Self {
         let mut missing = self.missing;
         if restarted {
             missing.extend(self.volumes.into_keys());
@@ -53,7 +53,7 @@ impl Inventory {
             missing.remove(&volume.name);
         }
         let named = volumes.iter().filter(|volume| {
-            !volume.anonymous && !volume.labels.contains_key(UID) && is_local(&volume.options)
+            !volume.anonymous && !volume.labels.contains_key(POD_UID) && is_local(&volume.options)
         });
         let mut bytes: usize = missing.iter().map(|name| name.len() + 3).sum();
         let mut inventory = Self {
@@ -78,7 +78,7 @@ impl Inventory {
     }
 
     /// Like `from_node`, but also `None` if the node has not reported since a restore.
-    pub(crate) fn current(node: &Node) -> Option<Self> {
+    pub fn current(node: &Node) -> Option<Self> {
         Self::from_node(node).filter(|inventory| !inventory.restored)
     }
 
@@ -93,12 +93,12 @@ impl Inventory {
     }
 
     /// Whether the cluster expects this volume on the node to contain data.
-    pub(crate) fn expects(&self, volume: &str) -> bool {
+    pub fn expects(&self, volume: &str) -> bool {
         self.volumes.contains_key(volume) || self.missing.contains(volume)
     }
 
     /// Whether the node definitely does not have the volume.
-    pub(crate) fn lacks(&self, volume: &str) -> bool {
+    pub fn lacks(&self, volume: &str) -> bool {
         !self.truncated && !self.volumes.contains_key(volume)
     }
 }
@@ -114,7 +114,7 @@ pub fn is_outdated(node: &Node) -> bool {
 }
 
 /// Whether a node has not reported since a restore, and so may have any volume.
-pub(crate) fn is_unconfirmed(node: &Node) -> bool {
+pub fn is_unconfirmed(node: &Node) -> bool {
     // A substring search avoids parsing every node's inventory for each new volume.
     node.annotations()
         .get(ANNOTATION)
@@ -122,7 +122,7 @@ pub(crate) fn is_unconfirmed(node: &Node) -> bool {
 }
 
 /// Whether a node runs 0.1.0 or 0.2.0, which report the same version.
-pub(crate) fn predates_0_3(node: &Node) -> bool {
+pub fn predates_0_3(node: &Node) -> bool {
     let info = node
         .status
         .as_ref()
@@ -131,7 +131,7 @@ pub(crate) fn predates_0_3(node: &Node) -> bool {
 }
 
 /// The Compose project or stack named in a volume's labels.
-pub(crate) fn project(labels: &BTreeMap<String, String>) -> String {
+pub fn project(labels: &BTreeMap<String, String>) -> String {
     let project = labels.get(COMPOSE_PROJECT).or(labels.get(STACK));
     project.cloned().unwrap_or_default()
 }

@@ -7,8 +7,8 @@ use orc_host::swarm::volumes::{PER_NODE, local_volume};
 use orc_host::swarm::{ServiceMode, ServiceSpec};
 
 use crate::cache::Cache;
-use crate::control::pods;
 use crate::object::ResourceExt;
+use crate::pods;
 use crate::volume::claims;
 use crate::volume::inventory::project;
 use crate::volume::record::VolumeRecord;
@@ -16,22 +16,22 @@ use orc_swarm::extras::variables::{self, Variables as Answers};
 use orc_swarm::extras::{Extras, expand, is_template};
 use orc_swarm::keys::{EXTRAS, SERVICE};
 
-pub(crate) const SLOT_VARIABLE: &str = ".Task.Slot";
+pub const SLOT_VARIABLE: &str = ".Task.Slot";
 /// The maximum number of a service's slots whose volumes are checked before deployment.
 const MAX_SLOTS: u64 = 1000;
 
 /// A task's use of one volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct VolumeUse {
-    pub(crate) volume: String,
-    pub(crate) project: String,
-    pub(crate) sharing: Sharing,
-    pub(crate) is_anonymous: bool,
+pub struct VolumeUse {
+    pub volume: String,
+    pub project: String,
+    pub sharing: Sharing,
+    pub is_anonymous: bool,
 }
 
 /// Which tasks of a service see the same data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Sharing {
+pub enum Sharing {
     /// All tasks share it, so they run on one node.
     Service,
     /// Only the tasks of one slot share it.
@@ -46,7 +46,7 @@ pub(crate) enum Sharing {
 
 impl Sharing {
     /// Whether only one node has the current data.
-    pub(crate) fn has_one_copy(self) -> bool {
+    pub fn has_one_copy(self) -> bool {
         !matches!(self, Self::Nodes(_) | Self::PerNode)
     }
 
@@ -59,18 +59,18 @@ impl Sharing {
 }
 
 /// The name of a pod's service, for use in messages.
-pub(crate) fn service_name(pod: &Pod) -> &str {
+pub fn service_name(pod: &Pod) -> &str {
     pod.labels().get(SERVICE).map_or(pod.name(), String::as_str)
 }
 
 /// A cheap check that avoids parsing the extras annotation of most pods.
-pub(crate) fn may_have_volumes(pod: &impl ResourceExt) -> bool {
+pub fn may_have_volumes(pod: &impl ResourceExt) -> bool {
     pod.annotations()
         .get(EXTRAS)
         .is_some_and(|extras| extras.contains("\"mounts\""))
 }
 
-pub(crate) fn pod_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
+pub fn pod_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
     let mut uses = extras_volumes(cache, pod);
     uses.extend(claims::pod_claims(cache, pod).filter_map(|claim| {
         let record = VolumeRecord::provisioned(cache, claims::volume_name(claim)?)?;
@@ -96,7 +96,7 @@ fn extras(pod: &Pod) -> Option<(Answers, Vec<Mount>)> {
 }
 
 /// The mounts of a task that are not in its pod spec.
-pub(crate) fn extras_mounts(pod: &Pod) -> Vec<Mount> {
+pub fn extras_mounts(pod: &Pod) -> Vec<Mount> {
     extras(pod).unwrap_or_default().1
 }
 
@@ -112,19 +112,19 @@ fn extras_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
     resolve(mounts.iter(), &values, sharing(cache, pod))
 }
 
-pub(crate) fn has_data(cache: &Cache, pod: &Pod) -> bool {
+pub fn has_data(cache: &Cache, pod: &Pod) -> bool {
     claims::claim_names(pod).next().is_some() || !pod_volumes(cache, pod).is_empty()
 }
 
 /// Whether a pod mounts per-slot anonymous volumes.
-pub(crate) fn has_slot_volumes(pod: &Pod) -> bool {
+pub fn has_slot_volumes(pod: &Pod) -> bool {
     pod.annotations()
         .get(EXTRAS)
         .is_some_and(|extras| extras.contains(ANONYMOUS))
 }
 
 /// Whether a pod that has not terminated mounts `volume`.
-pub(crate) fn uses_volume(cache: &Cache, pod: &Pod, volume: &str) -> bool {
+pub fn uses_volume(cache: &Cache, pod: &Pod, volume: &str) -> bool {
     !pods::is_terminated(pod)
         && pod_volumes(cache, pod)
             .iter()
@@ -132,7 +132,7 @@ pub(crate) fn uses_volume(cache: &Cache, pod: &Pod, volume: &str) -> bool {
 }
 
 /// The volumes of all slots of a service that is not deployed yet.
-pub(crate) fn service_volumes(spec: &ServiceSpec) -> Vec<VolumeUse> {
+pub fn service_volumes(spec: &ServiceSpec) -> Vec<VolumeUse> {
     let (replicas, slots) = match spec.mode {
         ServiceMode::Replicated(replicas) => (replicas, 1..replicas.min(MAX_SLOTS) + 1),
         ServiceMode::ReplicatedJob { concurrent, .. } => (concurrent, 0..1),
@@ -158,7 +158,7 @@ pub(crate) fn service_volumes(spec: &ServiceSpec) -> Vec<VolumeUse> {
 
 /// Returns `before` plus the anonymous volumes that `after` adopts from its tasks, so that a rollback keeps
 /// using them. `None` if there are none.
-pub(crate) fn with_adopted(before: &ServiceSpec, after: &ServiceSpec) -> Option<ServiceSpec> {
+pub fn with_adopted(before: &ServiceSpec, after: &ServiceSpec) -> Option<ServiceSpec> {
     let adopt = |mounts: &mut Vec<Mount>, from: &[Mount]| {
         for mount in from {
             if let Some(volumes) =

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::cache::Cache;
-use crate::control::conditions::is_node_ready;
+use crate::conditions::is_node_ready;
 use crate::object::ResourceExt;
 use crate::operation::Action;
 use crate::reference::Ref;
@@ -30,32 +30,32 @@ use orc_swarm::keys::DRAINED;
 /// The name of the CSI driver and of the storage class. The volume handle is the volume's name.
 const DRIVER: &str = orc_kube::volume_keys::SERVICE_VOLUMES;
 /// Volume names are global, and a stack's namespace is deleted with its last service.
-pub(crate) const CLAIM_NAMESPACE: &str = "default";
+pub const CLAIM_NAMESPACE: &str = "default";
 
 const STATE: &str = "orc.dev/state";
-pub(crate) const PROJECT: &str = "orc.dev/project";
+pub const PROJECT: &str = "orc.dev/project";
 /// Distinguishes a removed node from a new one that joins under the same name.
-pub(crate) const NODE_UID: &str = "orc.dev/node-uid";
+pub const NODE_UID: &str = "orc.dev/node-uid";
 /// Set once the node has reported the volume.
-pub(crate) const REPORTED: &str = "orc.dev/reported";
+pub const REPORTED: &str = "orc.dev/reported";
 /// Set after a restore until the current copy is known. Lists the nodes that had a copy in the backup.
-pub(crate) const RESTORED: &str = "orc.dev/restored";
+pub const RESTORED: &str = "orc.dev/restored";
 /// On a record: it existed at the time of a restore and no task has used it since, so a service missing from
 /// the backup may need it. On a Node: its records have not been marked yet.
-pub(crate) const RETAINED: &str = "orc.dev/kept";
+pub const RETAINED: &str = "orc.dev/kept";
 const MOVE: &str = "orc.dev/move";
 
 /// A move in progress. It is a lease: the controller removes it when it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MoveLease {
-    pub(crate) id: String,
-    pub(crate) to: String,
-    pub(crate) expires: Time,
-    pub(crate) phase: MovePhase,
+pub struct MoveLease {
+    pub id: String,
+    pub to: String,
+    pub expires: Time,
+    pub phase: MovePhase,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum MovePhase {
+pub enum MovePhase {
     /// Tasks keep running.
     Copying,
     /// Tasks are stopped, and no new one is scheduled.
@@ -66,7 +66,7 @@ pub(crate) enum MovePhase {
 
 /// The status of the node that holds a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeStatus {
+pub enum NodeStatus {
     Ready,
     Paused,
     Drained,
@@ -75,7 +75,7 @@ pub(crate) enum NodeStatus {
 }
 
 impl NodeStatus {
-    pub(crate) fn from_node(node: &Node) -> Self {
+    pub fn from_node(node: &Node) -> Self {
         let spec = node.spec.as_ref();
         let mut taints = spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         if !is_node_ready(node) {
@@ -89,11 +89,11 @@ impl NodeStatus {
         }
     }
 
-    pub(crate) fn is_reachable(self) -> bool {
+    pub fn is_reachable(self) -> bool {
         !matches!(self, Self::Down | Self::Removed)
     }
 
-    pub(crate) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
             Self::Paused => "paused",
@@ -106,17 +106,17 @@ impl NodeStatus {
 
 /// A PersistentVolume that orc manages.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct VolumeRecord<'w> {
-    pub(crate) object: &'w PersistentVolume,
-    pub(crate) volume: &'w str,
-    pub(crate) node: &'w str,
+pub struct VolumeRecord<'w> {
+    pub object: &'w PersistentVolume,
+    pub volume: &'w str,
+    pub node: &'w str,
     /// Whether it was provisioned for a claim.
-    pub(crate) is_provisioned: bool,
+    pub is_provisioned: bool,
 }
 
 impl<'w> VolumeRecord<'w> {
     /// Returns `None` for a user-created PersistentVolume.
-    pub(crate) fn read(object: &'w PersistentVolume) -> Option<Self> {
+    pub fn read(object: &'w PersistentVolume) -> Option<Self> {
         let spec = object.spec.as_ref()?;
         let source = spec.csi.as_ref()?;
         if source.driver == LOCAL_PROVISIONER && source.volume_handle == object.name() {
@@ -151,29 +151,29 @@ impl<'w> VolumeRecord<'w> {
         })
     }
 
-    pub(crate) fn all(cache: &'w Cache) -> impl Iterator<Item = Self> {
+    pub fn all(cache: &'w Cache) -> impl Iterator<Item = Self> {
         cache.volumes.all().filter_map(|object| Self::read(object))
     }
 
     /// The copies of a volume.
-    pub(crate) fn copies_of(cache: &'w Cache, volume: &str) -> Vec<Self> {
+    pub fn copies_of(cache: &'w Cache, volume: &str) -> Vec<Self> {
         Self::all(cache)
             .filter(|record| record.volume == volume)
             .collect()
     }
 
-    pub(crate) fn find(cache: &'w Cache, volume: &str, node: &str) -> Option<Self> {
+    pub fn find(cache: &'w Cache, volume: &str, node: &str) -> Option<Self> {
         let provisioned = Self::provisioned(cache, volume).filter(|record| record.node == node);
         provisioned.or_else(|| Self::read(cache.volumes.get("", &object_name(volume, node))?))
     }
 
     /// The bound copy of a volume that was provisioned for a claim.
-    pub(crate) fn provisioned(cache: &'w Cache, volume: &str) -> Option<Self> {
+    pub fn provisioned(cache: &'w Cache, volume: &str) -> Option<Self> {
         Self::read(cache.volumes.get("", volume)?).filter(|record| record.is_provisioned)
     }
 
     /// The claim that the volume was provisioned for. The claim may have been deleted.
-    pub(crate) fn provisioned_for(self) -> Option<&'w ObjectReference> {
+    pub fn provisioned_for(self) -> Option<&'w ObjectReference> {
         self.object
             .spec
             .as_ref()?
@@ -182,11 +182,11 @@ impl<'w> VolumeRecord<'w> {
             .filter(|_| self.is_provisioned)
     }
 
-    pub(crate) fn is_restored(self) -> bool {
+    pub fn is_restored(self) -> bool {
         !self.annotation(RESTORED).is_empty()
     }
 
-    pub(crate) fn annotation(self, key: &str) -> &'w str {
+    pub fn annotation(self, key: &str) -> &'w str {
         self.object
             .annotations()
             .get(key)
@@ -194,21 +194,21 @@ impl<'w> VolumeRecord<'w> {
     }
 
     /// An unknown state, written by a newer release, counts as bound to be safe.
-    pub(crate) fn state(self) -> VolumeState {
+    pub fn state(self) -> VolumeState {
         let mut states = VolumeState::ALL.into_iter();
         let state = states.find(|state| state.as_str() == self.annotation(STATE));
         state.unwrap_or(VolumeState::Bound)
     }
 
-    pub(crate) fn is_reported(self) -> bool {
+    pub fn is_reported(self) -> bool {
         !self.annotation(REPORTED).is_empty()
     }
 
-    pub(crate) fn move_lease(self) -> Option<MoveLease> {
+    pub fn move_lease(self) -> Option<MoveLease> {
         serde_json::from_str(self.annotation(MOVE)).ok()
     }
 
-    pub(crate) fn node_status(self, cache: &Cache) -> NodeStatus {
+    pub fn node_status(self, cache: &Cache) -> NodeStatus {
         let node = cache.nodes.get("", self.node);
         // A provisioned volume gets the UID when its node first reports it, which release 0.2.0 never does.
         let uid = self.annotation(NODE_UID);
@@ -217,7 +217,7 @@ impl<'w> VolumeRecord<'w> {
     }
 
     /// Whether its node reports that the data has disappeared.
-    pub(crate) fn is_missing(self, cache: &Cache) -> bool {
+    pub fn is_missing(self, cache: &Cache) -> bool {
         let inventory = cache
             .nodes
             .get("", self.node)
@@ -227,22 +227,22 @@ impl<'w> VolumeRecord<'w> {
 
     /// Any other volume that a running node stops reporting was removed deliberately, and its record is
     /// dropped.
-    pub(crate) fn is_missing_from(self, inventory: &Inventory) -> bool {
+    pub fn is_missing_from(self, inventory: &Inventory) -> bool {
         let is_expected = (self.is_provisioned || self.is_restored()) && self.is_reported();
         inventory.missing.contains(self.volume) || is_expected && inventory.lacks(self.volume)
     }
 
     /// Whether the data is permanently unavailable.
-    pub(crate) fn is_lost(self, cache: &Cache) -> bool {
+    pub fn is_lost(self, cache: &Cache) -> bool {
         self.node_status(cache) == NodeStatus::Removed || self.is_missing(cache)
     }
 
-    pub(crate) fn target(self) -> Ref {
+    pub fn target(self) -> Ref {
         Ref::new::<PersistentVolume>("", self.object.name())
     }
 
     /// Patches the object if it is unchanged. An empty value removes an annotation.
-    pub(crate) fn patch(self, state: VolumeState, annotations: &[(&str, &str)]) -> Action {
+    pub fn patch(self, state: VolumeState, annotations: &[(&str, &str)]) -> Action {
         let mut patch = if self.is_provisioned {
             json!({})
         } else {
@@ -258,14 +258,14 @@ impl<'w> VolumeRecord<'w> {
     }
 
     /// Sets the state, and starts, renews or ends a move.
-    pub(crate) fn with_move(self, state: VolumeState, lease: Option<&MoveLease>) -> Action {
+    pub fn with_move(self, state: VolumeState, lease: Option<&MoveLease>) -> Action {
         let text = lease.map(|lease| json!(lease).to_string());
         self.patch(state, &[(MOVE, &text.unwrap_or_default())])
     }
 
     /// Binds the copy on `node` instead of this one, which gets `source_state`. The actions must run in one
     /// transaction.
-    pub(crate) fn switch_to(
+    pub fn switch_to(
         self,
         cache: &'w Cache,
         node: &Node,
@@ -311,12 +311,12 @@ impl<'w> VolumeRecord<'w> {
     }
 
     /// Deletes the object if it is unchanged. The data is not touched.
-    pub(crate) fn delete(self) -> Action {
+    pub fn delete(self) -> Action {
         Action::delete_unchanged(self.target(), self.object)
     }
 
     /// The claim for a volume that is in use. The garbage collector deletes it together with the volume.
-    pub(crate) fn claim(self) -> PersistentVolumeClaim {
+    pub fn claim(self) -> PersistentVolumeClaim {
         let name = self.object.name().to_owned();
         let owner = OwnerReference {
             api_version: "v1".into(),
@@ -348,13 +348,7 @@ impl<'w> VolumeRecord<'w> {
 }
 
 /// Creates the record of a volume on a node, or sets the state of the existing one.
-pub(crate) fn put(
-    cache: &Cache,
-    volume: &str,
-    project: &str,
-    node: &Node,
-    state: VolumeState,
-) -> Action {
+pub fn put(cache: &Cache, volume: &str, project: &str, node: &Node, state: VolumeState) -> Action {
     match VolumeRecord::find(cache, volume, node.name()) {
         Some(record) if record.annotation(NODE_UID) == node.uid() => record.patch(state, &[]),
         Some(record) => record.patch(state, &[(NODE_UID, node.uid()), (REPORTED, "")]),
@@ -371,7 +365,7 @@ fn create(volume: &str, project: &str, node: &Node, state: VolumeState) -> Actio
 }
 
 /// The node affinity of a provisioned volume.
-pub(crate) fn affinity_by_name(node: &str) -> VolumeNodeAffinity {
+pub fn affinity_by_name(node: &str) -> VolumeNodeAffinity {
     affinity(NodeSelectorTerm {
         match_expressions: None,
         match_fields: Some(vec![equals("metadata.name", node)]),
@@ -444,7 +438,7 @@ fn object_name(volume: &str, node: &str) -> String {
     name.trim_start_matches('.').to_owned()
 }
 
-pub(crate) fn is_claimed(state: VolumeState) -> bool {
+pub fn is_claimed(state: VolumeState) -> bool {
     matches!(state, VolumeState::Bound | VolumeState::PerNode)
 }
 
@@ -459,7 +453,7 @@ fn claim_ref(name: &str, state: VolumeState) -> Option<ObjectReference> {
 }
 
 /// The status of a bound claim.
-pub(crate) fn bound_status() -> Value {
+pub fn bound_status() -> Value {
     json!({ "phase": "Bound", "accessModes": access_modes(), "capacity": capacity() })
 }
 

@@ -7,65 +7,20 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
-use orc_base::Result;
 use orc_host::swarm::volumes::VolumeState;
-use orc_kube::Objects;
-use serde_json::json;
 
 use crate::cache::Cache;
-use crate::informer;
 use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::reference::Ref;
-use crate::swarm::commit::commit;
-use crate::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
+use crate::volume::inventory::{Inventory, is_unconfirmed};
 use crate::volume::record::{RESTORED, RETAINED, VolumeRecord};
-use crate::volume::remote::RECORD_KINDS;
 
 /// The annotation of a Node that holds its [`Conflicts`].
-pub(crate) const CONFLICTS: &str = "orc.dev/volume-conflicts";
+pub const CONFLICTS: &str = "orc.dev/volume-conflicts";
 /// The volumes on which no pod may start, each with the result of [`newer_copy`].
-pub(crate) type Conflicts = BTreeMap<String, String>;
-
-/// Marks the bound volumes as unconfirmed. Must run before any node can read the restored objects.
-pub async fn mark_restored(objects: &dyn Objects) -> Result<()> {
-    let cache = informer::read(objects, RECORD_KINDS).await?;
-    let bound =
-        Vec::from_iter(VolumeRecord::all(&cache).filter(|copy| copy.state() == VolumeState::Bound));
-    let mut actions = Vec::new();
-    for copy in &bound {
-        let nodes = Vec::from_iter(
-            VolumeRecord::copies_of(&cache, copy.volume)
-                .iter()
-                .map(|copy| copy.node),
-        );
-        actions.push(copy.patch(VolumeState::Bound, &[(RESTORED, &nodes.join(","))]));
-    }
-    for node in cache.nodes.all() {
-        let Some(mut inventory) = Inventory::from_node(node) else {
-            continue;
-        };
-        // The node's next report removes the volumes that it has from `missing`, even in release 0.2.0.
-        for copy in bound.iter().filter(|copy| copy.node == node.name()) {
-            inventory.volumes.remove(copy.volume);
-            inventory.missing.insert(copy.volume.to_owned());
-        }
-        inventory.restored = true;
-        let patch = json!({ "metadata": { "annotations": { ANNOTATION: inventory.to_text(), RETAINED: "true" } } });
-        actions.push(Action::patch(
-            Ref::new::<Node>("", node.name()),
-            &**node,
-            patch,
-        ));
-    }
-    for action in actions {
-        commit(objects, &[action]).await?;
-    }
-    Ok(())
-}
+pub type Conflicts = BTreeMap<String, String>;
 
 /// The node whose copy replaces a lost one.
-pub(crate) fn successor<'w>(cache: &'w Cache, lost: VolumeRecord<'_>) -> Option<&'w Node> {
+pub fn successor<'w>(cache: &'w Cache, lost: VolumeRecord<'_>) -> Option<&'w Node> {
     let mut nodes = Vec::new();
     for node in cache.nodes.all().filter(|node| node.name() != lost.node) {
         let state = VolumeRecord::find(cache, lost.volume, node.name()).map(VolumeRecord::state);
@@ -95,7 +50,7 @@ fn has_new_copy(node: &Node, bound: VolumeRecord<'_>) -> bool {
 
 /// A node that acquired a copy between the backup and the restore, while the bound copy also still exists. A
 /// move or an import may have left either one stale, and only the user knows which.
-pub(crate) fn newer_copy<'w>(cache: &'w Cache, bound: VolumeRecord<'_>) -> Option<&'w str> {
+pub fn newer_copy<'w>(cache: &'w Cache, bound: VolumeRecord<'_>) -> Option<&'w str> {
     if !bound.is_restored() || bound.state() != VolumeState::Bound || bound.is_lost(cache) {
         return None;
     }
@@ -111,7 +66,7 @@ pub(crate) fn newer_copy<'w>(cache: &'w Cache, bound: VolumeRecord<'_>) -> Optio
     Some(node.name())
 }
 
-pub(crate) fn describe_conflict(volume: &str, node: &str, newer: &str) -> String {
+pub fn describe_conflict(volume: &str, node: &str, newer: &str) -> String {
     format!(
         "volume {volume} was on node {node} at the time of the backup, and is now also on node {newer}: remove the outdated copy with `orc volume rm` on its node"
     )
@@ -120,9 +75,12 @@ pub(crate) fn describe_conflict(volume: &str, node: &str, newer: &str) -> String
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::core::v1::PersistentVolume;
+    use serde_json::json;
 
     use super::*;
+    use crate::informer;
     use crate::reference::Kind;
+    use crate::volume::inventory::ANNOTATION;
 
     #[test]
     fn successor_needs_single_new_copy_and_all_reports() {

@@ -15,8 +15,8 @@ use orc_swarm::keys::NAME;
 use orc_swarm::names::NamespacedName;
 
 use crate::cache::Cache;
-use crate::control::pods;
 use crate::object::ResourceExt;
+use crate::pods;
 use crate::volume::record::VolumeRecord;
 use crate::volume::{claims, mounts};
 
@@ -25,7 +25,7 @@ fn all(cache: &Cache) -> impl Iterator<Item = (&String, &PersistentVolumeClaim)>
     live.filter_map(|claim| Some((claim.annotations().get(NAME)?, &**claim)))
 }
 
-pub(crate) fn find<'c>(cache: &'c Cache, volume: &str) -> Option<&'c PersistentVolumeClaim> {
+pub fn find<'c>(cache: &'c Cache, volume: &str) -> Option<&'c PersistentVolumeClaim> {
     all(cache)
         .find(|(name, _)| *name == volume)
         .map(|(_, claim)| claim)
@@ -35,7 +35,7 @@ fn title(claim: &PersistentVolumeClaim) -> String {
     format!("{}/{}", claim.namespace(), claim.name())
 }
 
-pub(super) fn list(cache: &Cache) -> impl Iterator<Item = ClusterVolume> {
+pub fn list(cache: &Cache) -> impl Iterator<Item = ClusterVolume> {
     all(cache).map(|(name, claim)| {
         let users = claims::users(cache, claim).filter(|pod| !pods::is_terminated(pod));
         let services = BTreeSet::from_iter(users.map(|pod| mounts::service_name(pod).to_owned()));
@@ -52,7 +52,7 @@ pub(super) fn list(cache: &Cache) -> impl Iterator<Item = ClusterVolume> {
 }
 
 /// Fails if a task in `namespace` would not get the data that the mount's volume has.
-pub(crate) fn check(cache: &Cache, namespace: &str, mount: &Mount) -> Result<()> {
+pub fn check(cache: &Cache, namespace: &str, mount: &Mount) -> Result<()> {
     if let Some((volume, request)) = storage_request(mount)? {
         return conflict(cache, namespace, volume, &request).map_or(Ok(()), |text| {
             Err(Error::conflict(format!("volume {volume} {text}")))
@@ -122,12 +122,12 @@ fn conflict(
     })
 }
 
-pub(crate) fn can_expand(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
+pub fn can_expand(cache: &Cache, claim: &PersistentVolumeClaim) -> bool {
     claims::class(cache, claim).is_some_and(|class| class.allow_volume_expansion == Some(true))
 }
 
 /// Checks a service before it is deployed, and returns warnings.
-pub(super) fn check_service(cache: &Cache, spec: &ServiceSpec) -> Result<Vec<String>> {
+pub fn check_service(cache: &Cache, spec: &ServiceSpec) -> Result<Vec<String>> {
     // A service without a name gets one later.
     let key = NamespacedName::from_docker_name("service", &spec.labels)?;
     let mut warnings = Vec::new();

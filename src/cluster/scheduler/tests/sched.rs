@@ -1,9 +1,9 @@
 //! Scheduler tests: placements, rejection messages and invariants.
 
+use orc_reconcile::fake::object;
 use proptest::prelude::*;
 
-use super::state::object;
-use crate::sched::{Assignments, PodInfo, Resources, decide, why};
+use crate::{Assignments, PodInfo, Resources, decide, unschedulable};
 
 /// Parses `text` into a scheduler cache and the pending pods, in input order.
 fn parse_state(text: &str) -> (Assignments, Vec<PodInfo>) {
@@ -96,7 +96,7 @@ fn explains_every_node_and_the_smallest_change() {
          pod default/b node=n3 memory=7Gi
          pod default/new memory=2Gi",
     );
-    let explanation = why::explain(&mut assignments, &pending[0]);
+    let explanation = unschedulable::explain(&mut assignments, &pending[0]);
     assert_eq!(
         explanation.to_string(),
         "0 of 3 nodes fit: 2 lack memory (need 2 GiB), 1 is drained\n  \

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Event;
+use orc_reconcile::fake::cache;
 use serde_json::{Value, json};
 
-use super::state::cache;
 use crate::why::explain::explain_pods;
 use crate::why::find::{NameQuery, find};
 

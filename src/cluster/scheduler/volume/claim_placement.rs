@@ -8,19 +8,19 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::pods;
+use orc_reconcile::reference::Ref;
+use orc_reconcile::volume::claims::{
+    self, SELECTED_NODE, bound_volume, candidates, is_bound, is_reachable, pod_claims,
+};
+use orc_reconcile::volume::csi;
 use orc_swarm::keys::SERVICE;
 use serde_json::json;
 
-use crate::cache::Cache;
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::reference::Ref;
-use crate::sched::{CLAIM_PREFIX, PodInfo};
-use crate::volume::claims::{
-    self, SELECTED_NODE, bound_volume, candidates, is_bound, is_reachable, pod_claims,
-};
-use crate::volume::csi;
+use crate::{CLAIM_PREFIX, PodInfo};
 
 /// Restricts `pod_info` to the nodes that can serve the pod's claims, or returns why the pod must wait.
 pub(crate) fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(), String> {
@@ -192,7 +192,7 @@ fn is_within_limit(cache: &Cache, pod: &Pod, node: &str, name: &str) -> bool {
 }
 
 /// Asks external provisioners for the pod's missing volumes. The pod can be bound if there are none.
-pub(crate) fn select_node(cache: &Cache, pod: &Pod, node: &str) -> Vec<Action> {
+pub fn select_node(cache: &Cache, pod: &Pod, node: &str) -> Vec<Action> {
     let mut seen = BTreeSet::new();
     let missing = pod_claims(cache, pod).filter(|claim| {
         seen.insert(claim.name())

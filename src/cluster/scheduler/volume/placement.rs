@@ -7,22 +7,23 @@ use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use orc_host::swarm::volumes::VolumeState;
-
-use crate::cache::Cache;
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::Action;
-use crate::sched::PodInfo;
-use crate::sched::predicates::matches_node_affinity;
-use crate::volume::inventory::is_unconfirmed;
-use crate::volume::mounts::{self, Sharing, VolumeUse};
-use crate::volume::record::{self, MovePhase, NodeStatus, VolumeRecord};
-use crate::volume::restore::{describe_conflict, newer_copy};
-use crate::volume::{claim_placement, claims, service_claims};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Action;
+use orc_reconcile::pods;
+use orc_reconcile::predicates::matches_node_affinity;
+use orc_reconcile::volume::inventory::is_unconfirmed;
+use orc_reconcile::volume::mounts::{self, Sharing, VolumeUse};
+use orc_reconcile::volume::record::{self, MovePhase, NodeStatus, VolumeRecord};
+use orc_reconcile::volume::restore::{describe_conflict, newer_copy};
+use orc_reconcile::volume::{claims, service_claims};
 use orc_swarm::keys::SLOT;
 
+use crate::PodInfo;
+use crate::volume::claim_placement;
+
 /// A pod's scheduling requirements including its volumes, or the reason why it must wait.
-pub(crate) fn pod_info_with_volumes(cache: &Cache, pod: &Pod) -> Result<PodInfo, String> {
+pub fn pod_info_with_volumes(cache: &Cache, pod: &Pod) -> Result<PodInfo, String> {
     let mut pod_info = PodInfo::new(pod);
     // The replacement of a scheduled pod gets its own ephemeral volumes.
     let mut pod = Cow::Borrowed(pod);
@@ -39,7 +40,7 @@ pub(crate) fn pod_info_with_volumes(cache: &Cache, pod: &Pod) -> Result<PodInfo,
 }
 
 /// Restricts `pod_info` to the nodes that hold the pod's volumes.
-pub(crate) fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(), String> {
+pub fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(), String> {
     let Some(spec) = &pod.spec else {
         return Ok(());
     };
@@ -93,7 +94,7 @@ pub(crate) fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Res
 }
 
 /// A reachable node that has not reported its volumes since a restore.
-pub(crate) fn unconfirmed_node(cache: &Cache) -> Option<&str> {
+pub fn unconfirmed_node(cache: &Cache) -> Option<&str> {
     let mut nodes = cache.nodes.all();
     let node =
         nodes.find(|node| is_unconfirmed(node) && NodeStatus::from_node(node).is_reachable())?;
@@ -173,7 +174,7 @@ fn is_stopping(cache: &Cache, pod: &Pod) -> bool {
 
 /// The copies of which a task must use one. An empty list means that it may start on any node, with an empty
 /// volume.
-pub(crate) fn sources<'w>(
+pub fn sources<'w>(
     cache: &'w Cache,
     used: &VolumeUse,
     spec: &PodSpec,
@@ -237,7 +238,7 @@ pub(crate) fn sources<'w>(
 }
 
 /// The reason why a task cannot use this copy, phrased to follow "node n1, which".
-pub(crate) fn unusable_reason(
+pub fn unusable_reason(
     cache: &Cache,
     copy: VolumeRecord<'_>,
     spec: &PodSpec,
@@ -265,7 +266,7 @@ pub(crate) fn unusable_reason(
 }
 
 /// If a task can use none of its sources, a message such as `volume db_data is on node n1, which is down`.
-pub(crate) fn blocked_reason(
+pub fn blocked_reason(
     cache: &Cache,
     sources: &[VolumeRecord<'_>],
     spec: &PodSpec,
@@ -286,7 +287,7 @@ pub(crate) fn blocked_reason(
 }
 
 /// The volumes whose records may change when this pod is scheduled.
-pub(crate) fn contended_volumes(cache: &Cache, pod: &Pod) -> Vec<String> {
+pub fn contended_volumes(cache: &Cache, pod: &Pod) -> Vec<String> {
     let is_bound = |volume: &str| {
         VolumeRecord::copies_of(cache, volume)
             .iter()
@@ -304,7 +305,7 @@ pub(crate) fn contended_volumes(cache: &Cache, pod: &Pod) -> Vec<String> {
 }
 
 /// Records that a pod's volumes are on the node to which it is being bound.
-pub(crate) fn bind(cache: &Cache, pod: &Pod, node: &str) -> Vec<Action> {
+pub fn bind(cache: &Cache, pod: &Pod, node: &str) -> Vec<Action> {
     let Some(node) = cache.nodes.get("", node) else {
         return Vec::new();
     };

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::{is_ready, is_terminated, node, phase};
+use orc_reconcile::reference::Ref;
 
-use crate::cache::Cache;
-use crate::control::pods::{is_ready, is_terminated, node, phase};
+use crate::SCHEDULER_NAME;
 use crate::depends_on;
-use crate::driver::scheduling;
-use crate::object::ResourceExt;
-use crate::reference::Ref;
-use crate::sched::{Assignments, PodInfo, why};
 use crate::volume::placement::pod_info_with_volumes;
 use crate::why::trace::trace;
+use crate::{Assignments, PodInfo, unschedulable};
 
 /// The maximum number of warnings shown per object.
 const MAX_WARNINGS: usize = 3;
@@ -132,7 +132,7 @@ fn pending_reason(cache: &Cache, assignments: &mut Assignments, pod: &Pod) -> St
     let gates = spec.scheduling_gates.unwrap_or_default();
     let other = spec
         .scheduler_name
-        .filter(|name| name != scheduling::SCHEDULER_NAME && !name.is_empty());
+        .filter(|name| name != SCHEDULER_NAME && !name.is_empty());
     if let Some(gate) = gates.first() {
         return format!(" for scheduling gate {} to be removed", gate.name);
     }
@@ -142,7 +142,7 @@ fn pending_reason(cache: &Cache, assignments: &mut Assignments, pod: &Pod) -> St
     match depends_on::unmet_dependencies(cache, pod) {
         Some(missing) => missing.trim_start_matches("waiting").to_owned(),
         None => match pod_info_with_volumes(cache, pod) {
-            Ok(pod_info) => format!(": {}", why::explain(assignments, &pod_info)),
+            Ok(pod_info) => format!(": {}", unschedulable::explain(assignments, &pod_info)),
             Err(reason) => format!(": {reason}"),
         },
     }
@@ -171,7 +171,7 @@ fn explain_scheduled(
     }
     assignments.remove_pod(pod.uid());
     let pod_info = pod_info_with_volumes(cache, pod).unwrap_or_else(|_| PodInfo::new(pod));
-    let why = why::explain(assignments, &pod_info);
+    let why = unschedulable::explain(assignments, &pod_info);
     assignments.set_pod(pod);
     let choice = format!("\nif scheduled again, {}", why.to_string().trim_end());
     (format!("is running on {node}"), trace + &choice, true)

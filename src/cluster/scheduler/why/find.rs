@@ -7,11 +7,10 @@ use k8s_openapi::api::core::v1::Pod;
 use orc_base::{Error, Result};
 use orc_kube::ObjectKind;
 use orc_kube::kinds::{KINDS, POD};
-
-use crate::cache::Cache;
-use crate::informer::kind_of;
-use crate::object::ResourceExt;
-use crate::reference::Ref;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::informer::kind_of;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::reference::Ref;
 use orc_swarm::id;
 use orc_swarm::keys::{SERVICE, SLOT};
 

@@ -2,7 +2,7 @@
 //!
 //! `explain_placement` reads the cluster once, and the rest is pure: `find` resolves a name to pods, `trace`
 //! lists a pod's lifecycle stages, and `explain` formats the result. Node rejections come from the scheduler
-//! itself ([`crate::sched::why`]), so they match what it would decide now.
+//! itself ([`crate::unschedulable`]), so they match what it would decide now.
 
 pub(crate) mod explain;
 pub(crate) mod find;

@@ -10,9 +10,9 @@ use orc_kube::kinds::{
     STATEFUL_SET, STORAGE_CLASS,
 };
 use orc_kube::{ListOptions, ObjectKind, Objects, Scope};
+use orc_reconcile::informer;
+use orc_reconcile::object::ResourceExt;
 
-use crate::informer;
-use crate::object::ResourceExt;
 use crate::why::explain::{explain_pods, without_pods};
 use crate::why::find::{NameQuery, find, workload};
 

@@ -6,8 +6,7 @@ use std::fmt::Write as _;
 
 use k8s_openapi::api::core::v1::{Event, Pod};
 use k8s_openapi::jiff::Timestamp;
-
-use crate::object::ResourceExt;
+use orc_reconcile::object::ResourceExt;
 
 /// A lifecycle stage, when it was reached, and details about it.
 struct Stage {

@@ -1,7 +1,7 @@
 //! Converts a task's bind mounts, tmpfs mounts, secrets and configs to pod volumes.
 //!
 //! Named volumes stay in the extras. They are local to the node that runs the task, where `docker volume ls`
-//! lists them. `cluster/volume` pins the task to that node.
+//! lists them. `scheduler/volume` pins the task to that node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

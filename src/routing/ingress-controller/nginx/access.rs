@@ -10,10 +10,10 @@ use orc_host::ingress::table::{RateLimit, Route};
 use orc_ingress::{Builder, Owner};
 use orc_kube::json::text;
 
-use crate::ingress::nginx::annotations::{Annotations, Url, invalid};
-use crate::ingress::rules::{backend_service, paths};
-use crate::ingress::source::restricts_access;
-use crate::ingress::view::View;
+use crate::nginx::annotations::{Annotations, Url, invalid};
+use crate::rules::{backend_service, paths};
+use crate::source::restricts_access;
+use crate::view::View;
 
 /// A Service annotation listing the namespaces whose `auth-url` may point to the Service. Their clients can
 /// see its responses.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use orc_base::{Error, Result};
 use orc_kube::Object;
 
-use crate::ingress::foreign;
+use crate::foreign;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 

@@ -3,8 +3,8 @@
 use orc_base::Result;
 use orc_host::ingress::table::{Backend, Route, TextMatch};
 
-use crate::ingress::nginx::annotations::{Annotations, invalid};
-use crate::ingress::rules::escape;
+use crate::nginx::annotations::{Annotations, invalid};
+use crate::rules::escape;
 
 pub(crate) struct Canary {
     weight: u16,

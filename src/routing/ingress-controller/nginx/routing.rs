@@ -5,7 +5,7 @@ use std::time::Duration;
 use orc_base::Result;
 use orc_host::ingress::table::{Affinity, Cors, Filters, Redirect, Rewrite};
 
-use crate::ingress::nginx::annotations::{Annotations, Url, invalid};
+use crate::nginx::annotations::{Annotations, Url, invalid};
 
 const CORS_METHODS: &str = "GET, PUT, POST, DELETE, PATCH, OPTIONS";
 const CORS_HEADERS: &str = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization";

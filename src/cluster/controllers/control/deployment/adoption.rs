@@ -4,16 +4,16 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::{SlotVolumes, origin};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Operation};
+use orc_reconcile::reference::Ref;
+use orc_reconcile::{pods, slots};
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::EXTRAS;
 use serde_json::json;
 
-use crate::cache::Cache;
 use crate::control::deployment::sets::{Rollout, normalized};
-use crate::control::{pods, slots};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Operation};
-use crate::reference::Ref;
 
 /// Patches the running ReplicaSet and its pods to the Deployment's template, if that changes no container.
 pub(super) fn update_in_place(cache: &Cache, rollout: &Rollout<'_>) -> Option<Operation> {

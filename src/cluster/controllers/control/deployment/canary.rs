@@ -8,17 +8,18 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use orc_host::ingress::settings::{CANARY, Canary};
 use orc_host::swarm::{UpdateState, UpdateStatus};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::reference::Ref;
+use orc_reconcile::templates::without_hash;
 use orc_swarm::keys::{CANARY_STATE, CANARY_TESTING, UPDATE};
+use orc_swarm_api::merge::merge_patch;
 use serde_json::{Value, json};
 
-use crate::cache::Cache;
 use crate::control::deployment::scaling::{available, resize};
-use crate::control::deployment::sets::{Rollout, without_hash};
+use crate::control::deployment::sets::Rollout;
 use crate::control::replica_set::desired_replicas;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, EventSpec};
-use crate::reference::Ref;
-use crate::swarm::merge::merge_patch;
 
 fn state(set: &ReplicaSet) -> Option<&str> {
     set.annotations().get(CANARY_STATE).map(String::as_str)

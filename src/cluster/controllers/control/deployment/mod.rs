@@ -13,16 +13,16 @@ mod status;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use orc_base::Time;
 use orc_kube::selector;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::Decision;
+use orc_reconcile::reference::{Kind, Ref};
 
-use crate::cache::{Cache, Change};
 use crate::control::Controller;
 use crate::control::deployment::sets::Rollout;
 use crate::control::ownership::claim_objects;
 use crate::control::replacement::{self, Feasibility};
 use crate::control::replica_set::owners_of;
-use crate::object::ResourceExt;
-use crate::operation::Decision;
-use crate::reference::{Kind, Ref};
 
 /// The Deployment controller.
 #[derive(Debug, Default)]
@@ -145,16 +145,8 @@ fn step(cache: &Cache, rollout: &Rollout<'_>, decision: &mut Decision) -> Feasib
     Ok(())
 }
 
-/// Whether the ReplicaSet has the Deployment's current template.
-pub(crate) fn is_newest(deployment: &Deployment, set: &ReplicaSet) -> bool {
-    let current = deployment.spec.as_ref().map(|spec| &spec.template);
-    let set_template = set.spec.as_ref().and_then(|spec| spec.template.as_ref());
-    sets::without_hash(set_template) == sets::without_hash(current)
-}
-
 /// A Deployment's replicas, `maxSurge` and `maxUnavailable`.
-#[cfg(test)]
-pub(crate) fn rollout_bounds(deployment: &Deployment) -> (i32, i32, i32) {
+pub fn rollout_bounds(deployment: &Deployment) -> (i32, i32, i32) {
     let object_ref = Ref::new::<Deployment>(deployment.namespace(), deployment.name());
     let spec = deployment.spec.clone().unwrap_or_default();
     let rollout = Rollout::new(&object_ref, deployment, &spec, Vec::new());

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::pods;
+use orc_reconcile::reference::Ref;
 use serde_json::json;
 
-use crate::cache::Cache;
 use crate::control::deployment::sets::{MAX_REPLICAS, Rollout, parse_annotation};
-use crate::control::pods;
 use crate::control::replacement::{self, Feasibility};
 use crate::control::replica_set::{DESIRED_REPLICAS, desired_replicas, surplus};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::Ref;
 
 /// One step of a rolling update: scales the new set up as far as allowed, or else the old ones down.
 pub(super) fn rolling_update(

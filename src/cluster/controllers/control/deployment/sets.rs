@@ -7,22 +7,21 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_kube::selector::Labels;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::reference::Ref;
+use orc_reconcile::templates::{POD_TEMPLATE_HASH, REVISION, without_hash};
+use orc_reconcile::{names, pods};
+use orc_swarm::keys::is_orc_annotation;
 use serde_json::{Map, Value, json};
 
-use crate::cache::Cache;
 use crate::control::ownership::controller_reference;
 use crate::control::replica_set::{DESIRED_REPLICAS, desired_replicas};
 use crate::control::rollout::bounds;
-use crate::control::{names, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, EventSpec};
-use crate::reference::Ref;
-use orc_swarm::keys::is_orc_annotation;
 
-pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
 const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub(crate) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
-const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 /// The annotations that are not copied from a Deployment to its ReplicaSets.
 const UNINHERITED_ANNOTATIONS: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
@@ -278,20 +277,6 @@ pub(crate) fn old_pods_remain(cache: &Cache, rollout: &Rollout<'_>) -> bool {
 
 pub(crate) fn parse_annotation(annotations: &Labels, key: &str) -> Option<i32> {
     annotations.get(key)?.parse().ok()
-}
-
-/// A template without its `pod-template-hash` label.
-pub(crate) fn without_hash(template: Option<&PodTemplateSpec>) -> Option<PodTemplateSpec> {
-    let mut template = template.cloned()?;
-    let meta = template.metadata.get_or_insert_default();
-    if let Some(labels) = &mut meta.labels {
-        labels.remove(POD_TEMPLATE_HASH);
-        if labels.is_empty() {
-            meta.labels = None;
-        }
-    }
-    meta.creation_timestamp = None;
-    Some(template)
 }
 
 /// A template in normalized form, for comparison. Templates that differ only in empty values, or in defaults

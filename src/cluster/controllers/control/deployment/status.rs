@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{DeploymentStatus, ReplicaSet};
 use orc_base::Time;
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::object::{ResourceExt, to_kube};
+use orc_reconcile::operation::{Action, Decision};
 use serde_json::json;
 
-use crate::control::conditions::{ConditionUpdate, Conditions, diff_patch};
 use crate::control::deployment::sets::Rollout;
 use crate::control::replica_set::desired_replicas;
-use crate::object::{ResourceExt, to_kube};
-use crate::operation::{Action, Decision};
 
 /// Writes the status if it has changed.
 pub(crate) fn sync_status(rollout: &Rollout<'_>, now: Time, decision: &mut Decision) {

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::json;
 
-use crate::cache::Cache;
 use crate::control::job::indexes::{self, failure_count, index};
 use crate::control::job::policy;
 use crate::control::job::state::{JobState, TRACKING_FINALIZER};
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::{Kind, Ref};
 
 /// The maximum number of pods counted in one transaction.
 const MAX_COUNTED: usize = 100;

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::control::pods;
-use crate::object::ResourceExt;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods;
 
 /// The annotation with a pod's completion index.
 pub(crate) const INDEX: &str = "batch.kubernetes.io/job-completion-index";

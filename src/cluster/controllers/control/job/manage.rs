@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::reference::Ref;
+use orc_reconcile::{names, pods};
 use serde_json::{Value, json};
 
-use crate::cache::Cache;
 use crate::control::job::count::{self, PodCounts};
 use crate::control::job::indexes::{FAILURES, INDEX, index};
 use crate::control::job::state::{JobState, TRACKING_FINALIZER};
 use crate::control::ownership::controller_reference;
-use crate::control::{names, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision};
-use crate::reference::Ref;
 
 /// The maximum number of pods created in one reconciliation.
 const MAX_BURST: usize = 500;

@@ -20,19 +20,20 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::object::{ResourceExt, from_kube, to_kube};
+use orc_reconcile::operation::{
+    Action, Decision, DeletionPropagation, EventSpec, Operation, Preconditions,
+};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
 use serde_json::{Value, json};
 
-use crate::cache::{Cache, Change};
-use crate::control::conditions::{ConditionUpdate, Conditions, diff_patch};
+use crate::control::Controller;
 use crate::control::job::state::{JobState, TRACKING_FINALIZER};
 use crate::control::ownership::claim_objects;
 use crate::control::replica_set::owners_of;
-use crate::control::{Controller, pods};
-use crate::object::{ResourceExt, from_kube, to_kube};
-use crate::operation::{
-    Action, Decision, DeletionPropagation, EventSpec, Operation, Preconditions,
-};
-use crate::reference::{Kind, Ref};
 
 /// The failure reason when a `FailJob` rule matches.
 const POD_FAILURE_POLICY_REASON: &str = "PodFailurePolicy";

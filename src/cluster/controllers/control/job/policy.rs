@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::batch::v1::{JobSpec, PodFailurePolicyRule};
 use k8s_openapi::api::core::v1::Pod;
+use orc_reconcile::object::ResourceExt;
 
 use crate::control::job::indexes;
-use crate::object::ResourceExt;
 
 /// The action of the first rule that matches a failed pod, and a message that describes the match.
 pub(super) fn on_failure<'s>(spec: &'s JobSpec, pod: &Pod) -> Option<(&'s str, String)> {

@@ -10,18 +10,18 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::schedule::Schedule;
 use orc_host::container::SCHEDULE_LABEL;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::conditions::diff_patch;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, Operation};
+use orc_reconcile::reference::Ref;
+use orc_reconcile::{names, pods};
 use orc_swarm::keys::SERVICE;
 use serde_json::json;
 
-use crate::cache::Cache;
-use crate::control::conditions::diff_patch;
 use crate::control::job::indexes::{failure_count, index};
 use crate::control::job::manage;
 use crate::control::job::state::JobState;
-use crate::control::{names, pods};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, Operation};
-use crate::reference::Ref;
 
 /// The annotation with the time at which the last run was started or skipped.
 const LAST_RUN: &str = "orc.dev/last-schedule-time";

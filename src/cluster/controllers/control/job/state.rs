@@ -6,14 +6,14 @@ use std::time::Duration;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, JobStatus};
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::Time;
+use orc_reconcile::cache::Cache;
+use orc_reconcile::conditions::Conditions;
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::EventSpec;
+use orc_reconcile::pods;
+use orc_reconcile::reference::Ref;
 
-use crate::cache::Cache;
-use crate::control::conditions::Conditions;
 use crate::control::job::indexes::{failure_count, index as index_of};
-use crate::control::pods;
-use crate::object::ResourceExt;
-use crate::operation::EventSpec;
-use crate::reference::Ref;
 
 /// The finalizer that holds a pod until it is counted.
 pub(crate) const TRACKING_FINALIZER: &str = "batch.kubernetes.io/job-tracking";

@@ -19,22 +19,22 @@ use orc_base::{Result, Time};
 use orc_host::ingress::settings::CANARY;
 use orc_host::swarm::{FailureAction, UpdatePolicy, UpdateState, UpdateStatus};
 use orc_kube::Object;
-use serde_json::{Value, json};
-
-use crate::cache::{Cache, Change};
-use crate::control::Controller;
-use crate::control::replica_set::owners_of;
-use crate::control::update::progress::{Evaluation, UpdateProgress};
-use crate::object::ResourceExt;
-use crate::operation::{Action, Decision, EventSpec, Operation};
-use crate::reference::{Kind, Ref};
-use crate::swarm::applied::{Applied, change_count};
-use crate::swarm::plan::patch_if_changed;
-use crate::swarm::transition::{Transition, set_annotation, with_update_policy};
-use crate::swarm::view::{selects, update_status};
+use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::object::ResourceExt;
+use orc_reconcile::operation::{Action, Decision, EventSpec, Operation};
+use orc_reconcile::reference::{Kind, Ref};
 use orc_swarm::id;
 use orc_swarm::keys::{APPLIED, PREVIOUS, UPDATE};
 use orc_swarm::lower::strategy::default_policy;
+use orc_swarm_api::applied::{Applied, change_count};
+use orc_swarm_api::plan::patch_if_changed;
+use orc_swarm_api::transition::{Transition, set_annotation, with_update_policy};
+use orc_swarm_api::view::{selects, update_status};
+use serde_json::{Value, json};
+
+use crate::control::Controller;
+use crate::control::replica_set::owners_of;
+use crate::control::update::progress::{Evaluation, UpdateProgress};
 
 /// Precedes the cause while a failed update waits for its rollback.
 const UPDATE_FAILED: &str = "update failed ";

@@ -6,13 +6,15 @@ use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use orc_base::Time;
 use orc_host::swarm::{UpdatePolicy, allowed_failures};
+use orc_reconcile::cache::Cache;
+use orc_reconcile::object::{ResourceExt, from_kube};
+use orc_reconcile::pods;
+use orc_reconcile::reference::{Kind, Ref};
+use orc_reconcile::templates;
 use orc_swarm::keys::UNHEALTHY;
 
-use crate::cache::Cache;
+use crate::control::deployment;
 use crate::control::replica_set::desired_replicas;
-use crate::control::{daemon_set, deployment, pods};
-use crate::object::{ResourceExt, from_kube};
-use crate::reference::{Kind, Ref};
 
 /// The waiting reasons that do not by themselves indicate a failure.
 const BENIGN_WAITING_REASONS: [&str; 4] = [
@@ -67,7 +69,7 @@ impl<'w> UpdateProgress<'w> {
         let sets = cache.dependents(workload.uid());
         let sets = sets.filter_map(|set| cache.replica_sets.get(&set.namespace, &set.name));
         let (new, old): (Vec<&Arc<ReplicaSet>>, Vec<_>) =
-            sets.partition(|set| deployment::is_newest(workload, set));
+            sets.partition(|set| templates::is_newest(workload, set));
         let replicas = workload.spec.as_ref().and_then(|spec| spec.replicas);
         let old: i32 = old.iter().map(|set| desired_replicas(set)).sum();
         Self {
@@ -90,8 +92,8 @@ impl<'w> UpdateProgress<'w> {
     }
 
     fn from_daemon_set(cache: &'w Cache, workload: &DaemonSet) -> Self {
-        let hash = daemon_set::template_hash(workload);
-        let is_new = |pod: &&Arc<Pod>| pod.labels().get(daemon_set::REVISION_HASH) == Some(&hash);
+        let hash = templates::template_hash(workload);
+        let is_new = |pod: &&Arc<Pod>| pod.labels().get(templates::REVISION_HASH) == Some(&hash);
         let (new, old): (Vec<_>, Vec<_>) = pods_of(cache, workload.uid()).partition(is_new);
         let status = workload.status.as_ref();
         let desired = status.map_or(0, |status| status.desired_number_scheduled);

@@ -1,0 +1,15 @@
+//! Marathon's app and group definitions, and their conversion to Kubernetes objects.
+//!
+//! The client reads Marathon files with [`manifests`]. `orc-mesos` serves Marathon's API, and builds the pods
+//! of Mesos tasks with [`container`] too.
+
+pub mod app;
+mod constraints;
+pub mod container;
+pub mod group;
+pub mod id;
+pub mod input;
+pub mod lower;
+pub mod ports;
+
+pub use group::{is_definition, manifests};
