@@ -115,16 +115,21 @@ fn path(core: &Core, container: &ContainerHandle) -> PathBuf {
         .join("schedule.json")
 }
 
-#[test]
-fn reads_format_1() {
-    crate::fixtures::assert_round_trip::<Record>("records/schedule.json");
-    let path = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../../tests/fixtures/schedule-1/schedule.json"
-    );
-    let record: Record = FORMAT.read(path.as_ref(), MAX_BYTES).unwrap().unwrap();
-    assert_eq!(
-        record.next_run,
-        Some("2027-01-01T02:00:00Z".parse().unwrap())
-    );
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_format_1() {
+        crate::fixtures::assert_round_trip::<Record>("records/schedule.json");
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../../tests/fixtures/schedule-1/schedule.json"
+        );
+        let record: Record = FORMAT.read(path.as_ref(), MAX_BYTES).unwrap().unwrap();
+        assert_eq!(
+            record.next_run,
+            Some("2027-01-01T02:00:00Z".parse().unwrap())
+        );
+    }
 }
