@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::transcript::{Output, Scenario, Setup, Step};
+use orc_transcript::{Journal, Outcome, Scenario, Step};
 
 /// The files of one run. Dropping it removes them.
 pub(crate) struct ScenarioRun(PathBuf);
 
 impl ScenarioRun {
     /// Runs the scenarios one after another on a new engine.
-    pub(crate) fn new(scenarios: &[Scenario], setup: Setup) -> io::Result<Self> {
+    pub(crate) fn new(scenarios: &[Scenario], setup: &str) -> io::Result<Self> {
         static RUNS: AtomicUsize = AtomicUsize::new(0);
         let number = RUNS.fetch_add(1, Ordering::Relaxed);
         let run =
@@ -28,14 +28,17 @@ impl ScenarioRun {
         symlink(fs::canonicalize("target/images")?, run.0.join("images"))?;
         fs::copy("tests/compat/lib.sh", run.0.join("lib.sh"))?;
         for (index, scenario) in scenarios.iter().enumerate() {
-            let mut script = String::new();
-            for step in &scenario.steps {
-                fs::write(run.file(step, "sh"), format!("{}\n", step.command))?;
-                script += &format!("step {}\n", step.line);
-            }
+            let journal = Journal::new(Path::new("/run/compat"), index);
+            let mut script = journal.prelude();
+            script.extend(
+                scenario
+                    .steps
+                    .iter()
+                    .map(|step| journal.script(step.line, step)),
+            );
             fs::write(run.0.join(format!("{index:04}.scenario")), script)?;
         }
-        let root = if setup == Setup::Orc {
+        let root = if setup == "orc" {
             "/"
         } else {
             "target/compat/root"
@@ -43,7 +46,7 @@ impl ScenarioRun {
         // Not a pipe, which the host's background processes would keep open.
         let log = fs::File::create(run.0.join("host.log"))?;
         let status = Command::new("tests/compat/host.sh")
-            .args([&fs::canonicalize(root)?, &run.0, Path::new(setup.name())])
+            .args([&fs::canonicalize(root)?, &run.0, Path::new(setup)])
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -58,24 +61,9 @@ impl ScenarioRun {
         Ok(run)
     }
 
-    fn file(&self, step: &Step, extension: &str) -> PathBuf {
-        self.0.join(format!("{}.{extension}", step.line))
-    }
-
-    /// `None` if the command did not finish.
-    pub(crate) fn output(&self, step: &Step) -> Option<Output> {
-        let stdout = read(&self.file(step, "stdout"));
-        Some(Output {
-            lines: stdout
-                .lines()
-                .map(|line| line.trim_end().to_owned())
-                .collect(),
-            status: read(&self.file(step, "status")).trim().parse().ok()?,
-        })
-    }
-
-    pub(crate) fn stderr(&self, step: &Step) -> String {
-        tail(&self.file(step, "stderr"))
+    /// `scenario` is the index of the step's scenario.
+    pub(crate) fn outcome(&self, scenario: usize, step: &Step) -> Outcome {
+        Journal::new(&self.0, scenario).outcome(step.line)
     }
 
     pub(crate) fn engine_log(&self) -> String {

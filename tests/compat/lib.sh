@@ -13,14 +13,11 @@ api() {
     cat "$body"
 }
 
-# eventually COMMAND...: repeats the command for up to 60 seconds until it succeeds, and prints its last output.
-eventually() {
-    local end=$((SECONDS + 60)) output
-    until output=$(eval "$*"); do
-        [ $SECONDS -lt $end ] || { echo "$output"; return 1; }
-        sleep 0.2
-    done
-    [ -z "$output" ] || echo "$output"
+# attempt COMMAND...: runs a command that may fail, and sets $status to its exit status.
+# shellcheck disable=SC2034
+attempt() {
+    status=0
+    "$@" || status=$?
 }
 
 # Replaces IDs and timestamps, which differ between runs.
@@ -62,14 +59,6 @@ start_engine() {
         sleep 0.05
     done
     docker import --change 'CMD ["sh"]' /run/images/busybox.tar $IMG >/dev/null
-}
-
-# step NUMBER: runs one command of a scenario in the current shell.
-step() {
-    local step_path=/run/compat/$1
-    # shellcheck source=/dev/null
-    . "$step_path.sh" </dev/null >"$step_path.stdout" 2>"$step_path.stderr" 3>&1
-    echo $? >"$step_path.status"
 }
 
 # Images and a Swarm, with what is in it, stay for the next scenarios of the file.

@@ -3,7 +3,6 @@
 //! Usage, from the repository root: `compat SETUP[,SETUP]|record FILE[:TITLE]...`. See `README.md`.
 
 mod host;
-mod transcript;
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -12,9 +11,12 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use host::ScenarioRun;
-use transcript::{Output, Scenario, Setup};
+use orc_transcript::{Format, Scenario};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+/// Which client talks to which engine: both Docker's, Docker's and orc's, or both orc's.
+const SETUPS: [&str; 3] = ["docker", "engine", "orc"];
 
 /// The page with the table of deliberate differences.
 const DIFFERENCES_PAGE: &str = "docs/guides/from-docker.md";
@@ -31,14 +33,14 @@ fn main() -> Result<ExitCode> {
         files.iter().try_for_each(|file| record(file))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let setups = mode
-        .split(',')
-        .map(str::parse)
-        .collect::<std::result::Result<Vec<Setup>, _>>()?;
+    let setups = Vec::from_iter(mode.split(','));
+    if let Some(unknown) = setups.iter().find(|setup| !SETUPS.contains(setup)) {
+        return Err(format!("unknown setup {unknown:?}: use one of {SETUPS:?}").into());
+    }
     let jobs = files
         .iter()
         .flat_map(|file| setups.iter().map(move |setup| (file, *setup)));
-    let jobs = jobs.filter(|(file, setup)| *setup != Setup::Orc || !file.contains("clients/"));
+    let jobs = jobs.filter(|(file, setup)| *setup != "orc" || !file.contains("clients/"));
     let (jobs, failures) = (Mutex::new(jobs), Mutex::new(String::new()));
     let threads = std::env::var("RUST_TEST_THREADS").map_or(Ok(2), |text| text.parse())?;
     std::thread::scope(|scope| {
@@ -50,8 +52,7 @@ fn main() -> Result<ExitCode> {
                         compare(file, setup).unwrap_or_else(|error| format!("{file}: {error}\n"));
                     let result = if report.is_empty() { "ok" } else { "FAILED" };
                     println!(
-                        "test {file} on {} ({}s) ... {result}",
-                        setup.name(),
+                        "test {file} on {setup} ({}s) ... {result}",
                         started.elapsed().as_secs()
                     );
                     failures.lock().expect("lock poisoned").push_str(&report);
@@ -71,7 +72,7 @@ fn main() -> Result<ExitCode> {
 fn load(selector: &str) -> Result<(&str, String, Vec<Scenario>)> {
     let (path, title) = selector.split_once(':').unwrap_or((selector, ""));
     let text = std::fs::read_to_string(path)?;
-    let mut scenarios = transcript::parse(&text)?;
+    let mut scenarios = orc_transcript::parse(&text, Format::Recorded)?;
     scenarios.retain(|scenario| scenario.title.contains(title));
     if scenarios.is_empty() {
         return Err(format!("no scenario matches {selector:?}").into());
@@ -81,40 +82,34 @@ fn load(selector: &str) -> Result<(&str, String, Vec<Scenario>)> {
 
 fn record(selector: &str) -> Result<()> {
     let (path, text, scenarios) = load(selector)?;
-    let run = ScenarioRun::new(&scenarios, Setup::Docker)?;
+    let run = ScenarioRun::new(&scenarios, "docker")?;
     let mut outputs = Vec::new();
-    for step in scenarios.iter().flat_map(|scenario| &scenario.steps) {
-        let Some(output) = run.output(step) else {
-            println!(
-                "{path}:{}: did not finish, and is not recorded\n{}",
-                step.line,
-                run.stderr(step)
-            );
-            continue;
-        };
-        if output.status != 0 {
-            print!(
-                "{path}:{}: [{}] {}\n{}",
-                step.line,
-                output.status,
-                step.command,
-                run.stderr(step)
-            );
+    for (index, scenario) in scenarios.iter().enumerate() {
+        for step in &scenario.steps {
+            let outcome = run.outcome(index, step);
+            if let Err(report) = outcome.check(&step.expected, step.format) {
+                println!("{path}:{}\n$ {}\n{report}", step.line, step.command);
+            }
+            if outcome.finished {
+                outputs.push((step, outcome.output));
+            }
         }
-        outputs.push((step, output));
     }
-    Ok(std::fs::write(path, transcript::record(&text, &outputs))?)
+    Ok(std::fs::write(
+        path,
+        orc_transcript::record(&text, &outputs),
+    )?)
 }
 
 /// Returns a report of the differences, which is empty if there are none.
-fn compare(selector: &str, setup: Setup) -> Result<String> {
+fn compare(selector: &str, setup: &str) -> Result<String> {
     let (path, _, scenarios) = load(selector)?;
     let manual = std::fs::read_to_string(DIFFERENCES_PAGE)?;
     let run = ScenarioRun::new(&scenarios, setup)?;
     let mut report = String::new();
-    for Scenario { title, steps } in &scenarios {
+    for (index, Scenario { title, steps }) in scenarios.iter().enumerate() {
         for step in steps {
-            let location = format!("{path}:{} ({title}) on {}", step.line, setup.name());
+            let location = format!("{path}:{} ({title}) on {setup}", step.line);
             for topic in step.differences.iter().map(|difference| &difference.topic) {
                 if !manual.contains(&format!("\n| {topic} |")) {
                     writeln!(
@@ -123,40 +118,15 @@ fn compare(selector: &str, setup: Setup) -> Result<String> {
                     )?;
                 }
             }
-            let (actual, expected) = (run.output(step), step.expected(setup));
-            if actual.as_ref() == Some(expected) {
-                continue;
+            let outcome = run.outcome(index, step);
+            if let Err(problem) = outcome.check(step.expected_on(setup), step.format) {
+                writeln!(report, "{location}\n$ {}\n{problem}", step.command)?;
             }
-            writeln!(report, "{location}\n$ {}", step.command)?;
-            let Some(actual) = actual else {
-                writeln!(
-                    report,
-                    "did not finish\n{}engine log:\n{}",
-                    run.stderr(step),
-                    run.engine_log()
-                )?;
+            if !outcome.finished {
+                writeln!(report, "engine log:\n{}", run.engine_log())?;
                 break;
-            };
-            writeln!(report, "{}{}", diff(expected, &actual), run.stderr(step))?;
+            }
         }
     }
     Ok(report)
-}
-
-/// Returns the lines that appear in only one output, or both outputs in full if they differ only in order or
-/// repetition.
-fn diff(expected: &Output, actual: &Output) -> String {
-    let (expected, actual) = (expected.to_string(), actual.to_string());
-    let only = |sign: char, own: &str, other: &str| -> String {
-        let lines = own
-            .lines()
-            .filter(|line| !other.lines().any(|other| other == *line));
-        lines.map(|line| format!("{sign} {line}\n")).collect()
-    };
-    let changed = only('-', &expected, &actual) + &only('+', &actual, &expected);
-    if changed.is_empty() {
-        only('-', &expected, "") + &only('+', &actual, "")
-    } else {
-        changed
-    }
 }

@@ -1,7 +1,8 @@
 //! Tests `orc volume export` and `orc volume import` on a single host.
 
+use orc_transcript::replay;
+
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 #[test]
 fn volume_import_is_atomic() {

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use orc_transcript::replay;
+
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 /// `client` is a shell command.
 fn run_transcripts(system: &str, client: &str) {

@@ -1,11 +1,12 @@
 //! Tests that each example project prints what its `expect.txt` shows and leaks nothing.
 //!
-//! Lines that start with `$ ` are shell commands, run in a writable copy of the project's directory. The
-//! lines after a command are its expected stdout.
+//! The transcript runs in a writable copy of the project's directory.
 
 use std::path::{Path, PathBuf};
 
-use crate::support::lab::{Lab, run};
+use orc_transcript::{Format, Shell, Step};
+
+use crate::support::lab::Lab;
 
 pub(crate) fn example(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -13,18 +14,15 @@ pub(crate) fn example(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Parses an example's `expect.txt` into commands and their expected output.
-pub(crate) fn example_steps(name: &str) -> Vec<(String, String)> {
+/// The steps of an example's `expect.txt`, in a copy of the example below the shell's current directory.
+pub(crate) fn example_steps(name: &str) -> Vec<Step> {
     let text = std::fs::read_to_string(example(name).join("expect.txt")).expect("read expect.txt");
-    let mut steps: Vec<(String, String)> = Vec::new();
-    for line in text.lines() {
-        match (line.strip_prefix("$ "), steps.last_mut()) {
-            (Some(command), _) => steps.push((command.into(), String::new())),
-            (None, Some((_, output))) => *output += &format!("{line}\n"),
-            (None, None) => panic!("{name}/expect.txt does not begin with a command"),
-        }
-    }
-    steps
+    let enter = format!("$ cp -r \"$SOURCE/compose-examples/{name}\" .\n$ cd {name}");
+    println!("example {name}");
+    [&enter, &text, "$ cd .."]
+        .into_iter()
+        .flat_map(|text| orc_transcript::steps(text, Format::Stdout))
+        .collect()
 }
 
 fn check_example(lab: &Lab, name: &str) {
@@ -34,15 +32,8 @@ fn check_example(lab: &Lab, name: &str) {
 }
 
 fn run_example(lab: &Lab, name: &str) {
-    let copy = lab.path().join(name);
-    run(std::process::Command::new("cp")
-        .arg("-a")
-        .args([example(name), copy.clone()]))
-    .ok();
-    for (command, output) in example_steps(name) {
-        let printed = lab.sh(&copy, &command).ok();
-        assert_eq!(printed, output, "wrong output of `{command}` in {name}");
-    }
+    let mut bash = lab.command(["bash"]);
+    Shell::new(bash.env("SOURCE", crate::REPOSITORY), lab.path()).run(&example_steps(name));
 }
 
 #[test]

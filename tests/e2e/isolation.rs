@@ -1,8 +1,9 @@
 //! Tests rootless daemons, user namespaces, alternative OCI runtimes and known container escapes.
 
+use orc_transcript::Shell;
+
 use super::examples::{example, example_steps};
 use crate::support::lab::Lab;
-use crate::support::session;
 
 const LOGIN_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/isolation/login.sh");
 const ROOT_SHELL: &[&str] = &["bash"];
@@ -14,12 +15,15 @@ fn replay(test: &str, shell: &[&str], texts: &[&str]) {
     replay_in(&Lab::new(test), shell, texts);
 }
 
-fn replay_in(lab: &Lab, shell: &[&str], texts: &[&str]) {
+fn replay_in(lab: &Lab, shell: &[&str], texts: &[&str]) -> Shell {
     let mut shell = lab.command(shell);
     shell.env("SOURCE", env!("CARGO_MANIFEST_DIR"));
-    let all = [&[include_str!("isolation/prelude.txt")], texts].concat();
-    let all: Vec<String> = all.into_iter().map(String::from).collect();
-    session::replay(&mut shell, lab.path().into(), &all);
+    let mut shell = Shell::new(&mut shell, lab.path());
+    shell.replay(include_str!("isolation/prelude.txt"));
+    for text in texts {
+        shell.replay(text);
+    }
+    shell
 }
 
 #[test]
@@ -111,21 +115,20 @@ fn rootless_without_host_prerequisites() {
     );
 }
 
-/// Compares only the examples' stdout, as when they run as root.
 #[test]
 fn examples_run_rootless() {
     let entries = std::fs::read_dir(example("")).expect("list the examples");
-    let mut text =
-        "$ image python example/python:bookworm; image redis example/redis:7\n".to_owned();
+    let lab = Lab::new("examples-rootless");
+    let images = "$ image python example/python:bookworm\n$ image redis example/redis:7\n$ cd";
+    let mut shell = replay_in(&lab, USER_SHELL, &[images]);
     for entry in entries.flatten().filter(|entry| entry.path().is_dir()) {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        text += &format!("$ cp -r $SOURCE/compose-examples/{name} ~ && cd ~/{name}\n");
-        for (command, output) in example_steps(&name) {
+        let mut steps = example_steps(&entry.file_name().to_string_lossy());
+        for step in &mut steps {
             // Without root, routes are on unprivileged ports.
-            let command = command.replace("shop.localhost/", "shop.localhost:8443/");
-            let command = command.replace('\'', r"'\''");
-            text += &format!("$ sh -c '{command}' 2>~/errors || ! cat ~/errors\n{output}");
+            step.command = step
+                .command
+                .replace("shop.localhost/", "shop.localhost:8443/");
         }
+        shell.run(&steps);
     }
-    replay("examples-rootless", USER_SHELL, &[&text]);
 }

@@ -5,8 +5,9 @@
 
 use std::path::Path;
 
+use orc_transcript::replay;
+
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(crate::REPOSITORY).join(path)).expect(path)

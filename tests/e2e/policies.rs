@@ -2,10 +2,11 @@
 //! `policies/matrix.py` compares real packets with a model of the specification. `FIRST_SEED` and `SEEDS`
 //! choose the random policies.
 
+use orc_transcript::replay;
+
 use super::isolation::USER_SHELL;
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 fn transcript(name: &str) -> String {
     let path = format!("{}/tests/e2e/policies/{name}.txt", crate::REPOSITORY);
@@ -30,7 +31,7 @@ fn run_transcripts(lab: &Lab, shell: &[&str], texts: &[String]) {
     shell.env("SOURCE", crate::REPOSITORY);
     replay(
         &mut shell,
-        lab.path().into(),
+        lab.path(),
         &[&[transcript("prelude")], texts].concat(),
     );
 }

@@ -1,9 +1,10 @@
 //! Tests HTTP routes on a host and on a cluster, with nginx as the application, curl as the client and Pebble
 //! as the CA.
 
+use orc_transcript::replay;
+
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 pub(super) fn run_transcripts(lab: &Lab, sessions: &[&str]) {
     let texts = [include_str!("routes/prelude.txt")].iter().chain(sessions);

@@ -1,8 +1,9 @@
 //! Tests metrics, usage history, log search, network traces and the restart of unhealthy containers.
 
+use orc_transcript::replay;
+
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 fn run_on_host(session: &str) {
     let lab = Lab::with_busybox("telemetry");

@@ -5,7 +5,6 @@
 
 use crate::support::lab::{Lab, wait_until};
 use crate::support::registry::Registry;
-use crate::support::session;
 
 /// The binary is bind-mounted because the user may not be allowed into the build directory.
 const LOGIN_SCRIPT: &str = r#"set -e
@@ -24,7 +23,7 @@ const OWNS_ALL_FILES: &str = "$ find ~ ! -uid 4321";
 fn replay(lab: &Lab, text: &str) {
     let mut shell = lab.command(["unshare", "--mount", "sh", "-c", LOGIN_SCRIPT]);
     let texts = [NO_ACCESS, text, OWNS_ALL_FILES].map(String::from);
-    session::replay(&mut shell, lab.path().into(), &texts);
+    orc_transcript::replay(&mut shell, lab.path(), &texts);
 }
 
 #[test]

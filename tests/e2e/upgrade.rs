@@ -3,9 +3,10 @@
 use orc_compose::state::history::History;
 use serde_json::Value;
 
+use orc_transcript::replay;
+
 use crate::fixtures::{self, assert_preserved, documents};
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 fn lab_from_release(test: &str, release: &str) -> Lab {
     let lab = Lab::new(test);
@@ -89,14 +90,38 @@ fn released_build_cache_export_is_used() {
 }
 
 #[test]
+fn released_erofs_layer_and_backup_are_read() {
+    for release in &fixtures::RELEASES[2..] {
+        let lab = Lab::new("upgrade-backup");
+        fixtures::extract(&format!("{release}/erofs-and-backup.tar.gz"), lab.path());
+        let sh = |script: &str| lab.sh(lab.path(), script).ok();
+        let run = "orc run --rm -v /bin/busybox:/bin/cat:ro";
+        assert_eq!(sh(&format!("{run} many:1 cat /greeting /1000")), "hello\n");
+        assert_eq!(
+            sh("orc backup status --format '{{.Subject}} {{.Schedule}}'"),
+            "project/vault 0 0 29 2 *\n"
+        );
+        sh("mkdir restored && cd restored &&
+            orc backup restore -r $OLDPWD/repository --password-file $OLDPWD/vault/key");
+        let row = sh(&format!("{run} -v vault_data:/data many:1 cat /data/row"));
+        assert_eq!(row, "row\n");
+        sh("orc compose -p vault down -v");
+    }
+}
+
+#[test]
 fn released_routes_are_read() {
+    fixtures::RELEASES.into_iter().skip(1).for_each(read_routes);
+}
+
+fn read_routes(release: &str) {
     let lab = Lab::new("upgrade-routes");
-    let record = fixtures::path("d4f267e2/records/routes.json");
+    let record = fixtures::path(&format!("{release}/records/routes.json"));
     lab.script(&format!(
         "install -D {} data/ingress/routes.json; orc ps",
         record.display()
     ));
-    let recorded = documents("d4f267e2/api/project-routes.json").remove(0);
+    let recorded = documents(&format!("{release}/api/project-routes.json")).remove(0);
     assert_preserved(
         "routes",
         &recorded,
@@ -105,22 +130,43 @@ fn released_routes_are_read() {
     lab.script("orc compose -p site down --remove-orphans");
 }
 
-/// Replays transcripts of `tests/e2e`. A paragraph that starts with `# From 0.1.0:` or `# From 0.2.0:`
-/// applies only to that release.
-fn replay_upgrade(lab: &Lab, directory: &str, names: &[&str]) {
+/// The version of `ORC_PREVIOUS`.
+fn previous_version(lab: &Lab) -> Vec<u32> {
     let previous = std::env::var("ORC_PREVIOUS").expect("ORC_PREVIOUS");
-    // Both releases print the same version, so tell them apart by a command that 0.1.0 lacks.
-    let is_first = lab.exec([&previous, "volume", "move", "--help"]).code != 0;
-    let other = if is_first {
-        "# From 0.2.0:"
+    let version = parse_version(&lab.exec([&previous, "--version"]).ok());
+    // Release 0.2.0 calls itself 0.1.0, which lacks this command.
+    if version == [0, 1, 0] && lab.exec([&previous, "volume", "move", "--help"]).code == 0 {
+        vec![0, 2, 0]
     } else {
-        "# From 0.1.0:"
-    };
+        version
+    }
+}
+
+fn parse_version(text: &str) -> Vec<u32> {
+    let numbers = text.split(|c: char| !c.is_ascii_digit());
+    numbers.flat_map(str::parse).take(3).collect()
+}
+
+/// A paragraph that starts with `# From 0.2.0:` applies only to that release, one with `# Up to 0.2.0:` also
+/// to earlier ones, and one with `# Since 0.2.0:` also to later ones.
+fn applies_to(paragraph: &str, version: &[u32]) -> bool {
+    let order = version.cmp(&parse_version(paragraph));
+    match paragraph.split(|c: char| c.is_ascii_digit()).next() {
+        Some("# From ") => order.is_eq(),
+        Some("# Up to ") => order.is_le(),
+        Some("# Since ") => order.is_ge(),
+        _ => true,
+    }
+}
+
+/// Replays the paragraphs of transcripts in `tests/e2e` that apply to `ORC_PREVIOUS`.
+fn replay_upgrade(lab: &Lab, directory: &str, names: &[&str]) {
+    let version = previous_version(lab);
     let texts = names.iter().map(|name| {
         let text = std::fs::read_to_string(format!("{}/tests/e2e/{name}.txt", crate::REPOSITORY))
             .expect(name);
         text.split_inclusive("\n\n")
-            .filter(|paragraph| !paragraph.starts_with(other))
+            .filter(|paragraph| applies_to(paragraph, &version))
             .collect()
     });
     let mut shell = lab.command(["bash"]);
@@ -194,6 +240,22 @@ fn shared_host_names_survive_an_upgrade() {
         "work",
         &["routes/prelude", "ingress/prelude", "ingress/upgrade"],
     );
+}
+
+#[test]
+#[ignore = "run `make upgrade`"]
+fn erofs_layers_are_converted_after_an_upgrade() {
+    let lab = Lab::new("upgrade-erofs");
+    // Earlier releases have no EROFS layers.
+    if previous_version(&lab) >= vec![0, 3, 0] {
+        super::project::with_erofs(|| replay_upgrade(&lab, "work", &["project/layer_conversion"]));
+    }
+}
+
+#[test]
+#[ignore = "run `make upgrade`"]
+fn remote_build_works_with_an_earlier_daemon() {
+    replay_upgrade(&Lab::new("upgrade-build"), "work", &["upgrade_build"]);
 }
 
 #[test]

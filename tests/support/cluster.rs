@@ -179,6 +179,7 @@ impl SharedCluster {
 
     /// Returns the cluster, creating it if none is running.
     pub(crate) fn get(&self) -> ClusterGuard {
+        super::timing::start();
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(running) = current.upgrade() {
             return ClusterGuard(running);

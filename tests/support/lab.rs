@@ -35,6 +35,7 @@ pub(crate) struct CommandOutput {
 impl Lab {
     /// Creates a host with no images. `test` becomes part of its name.
     pub(crate) fn new(test: &str) -> Self {
+        super::timing::start();
         let directory = tempfile::Builder::new()
             .prefix("orc-lab-")
             .tempdir()

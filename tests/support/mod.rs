@@ -2,8 +2,7 @@
 //!
 //! [`lab::Lab`] is one host: a network namespace with its own data root, run root and cgroup parent, running
 //! the real `orc` binary. [`leaks`] detects leftover resources, [`registry`] runs the real `docker-registry`,
-//! [`cluster`] creates multi-node clusters, and [`session`] replays shell transcripts. Every fixture cleans
-//! up even if the test fails.
+//! and [`cluster`] creates multi-node clusters. Every fixture cleans up even if the test fails.
 
 pub(crate) mod cluster;
 pub(crate) mod disk;
@@ -11,4 +10,4 @@ pub(crate) mod lab;
 pub(crate) mod leaks;
 pub(crate) mod registry;
 pub(crate) mod server;
-pub(crate) mod session;
+mod timing;

@@ -1,14 +1,15 @@
 //! Tests the real `kubectl` against a cluster.
 //!
-//! Each test replays a terminal transcript from `kubectl/` (see `support::session`) in its own namespace and
+//! Each test replays a terminal transcript from `kubectl/` (see `tests/transcript`) in its own namespace and
 //! directory.
 
 use std::path::Path;
 
+use orc_transcript::replay;
+
 use crate::e2e::cluster::CLUSTER;
 use crate::support::cluster::{Cluster, SharedCluster};
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 /// For transcripts that change the API itself or listen on the only manager.
 static SMALL_CLUSTER: SharedCluster = SharedCluster::new("small", 1, 1);

@@ -13,9 +13,10 @@ mod watches;
 
 use std::process::Child;
 
+use orc_transcript::replay;
+
 use crate::support::cluster::Cluster;
 use crate::support::lab::wait_until;
-use crate::support::session::replay;
 
 /// Replays a shell session on the lab's host, with the helpers of `lab.txt`.
 #[track_caller]

@@ -1,9 +1,9 @@
 //! Tests Compose files on a cluster: `orc stack`, `docker stack` and `orc up --cluster`.
 
 use crate::e2e::cluster::CLUSTER;
-use crate::e2e::examples::{example, example_steps};
+use crate::e2e::examples::example_steps;
 use crate::support::cluster::{BUSYBOX, Cluster};
-use crate::support::lab::{Lab, run, wait_until};
+use crate::support::lab::{Lab, wait_until};
 
 /// The examples that `make test` runs on a cluster as well as on a host.
 pub(crate) const EXAMPLES_ON_BOTH: &str =
@@ -52,27 +52,18 @@ services:
 
 /// Runs an example on the cluster, and compares what it prints with its `expect.txt`.
 fn check_example(cluster: &Cluster, name: &str) {
-    let copy = cluster.host().path().join("on-cluster").join(name);
-    run(std::process::Command::new("cp")
-        .arg("-a")
-        .args([example(name), copy]))
-    .ok();
-    for (command, output) in example_steps(name) {
-        if SINGLE_HOST_ONLY
+    let host = cluster.host();
+    let mut bash = host.command(["orc", "lab", "exec", "n1", "--", "bash"]);
+    let mut shell = orc_transcript::Shell::new(&mut bash, &host.path().join("on-cluster"));
+    shell.replay(&format!("$ SOURCE='{}'", crate::REPOSITORY));
+    shell.replay("$ export ORC=$(command -v orc) PATH=$PWD:$PATH");
+    let mut steps = example_steps(name);
+    steps.retain(|step| {
+        !SINGLE_HOST_ONLY
             .iter()
-            .any(|pattern| command.contains(pattern))
-        {
-            continue;
-        }
-        let printed = cluster.sh(&format!(
-            "export ORC=$(command -v orc) PATH=$PWD/on-cluster:$PATH; cd on-cluster/{name}; {command}"
-        ));
-        assert_eq!(
-            printed.ok(),
-            output,
-            "wrong output of `{command}` in {name}"
-        );
-    }
+            .any(|text| step.command.contains(text))
+    });
+    shell.run(&steps);
 }
 
 /// The examples publish the same ports, so they run sequentially. `make soak` runs all of them.

@@ -2,7 +2,9 @@
 # The helpers of the transcripts, for scripts. They need $SOURCE and $TARGET.
 set -eEu
 trap 'echo "failed at line $LINENO of ${BASH_SOURCE[0]}: $BASH_COMMAND" >&2' ERR
-eval "$(sed -n 's/^\$ //p' "$SOURCE/tests/e2e/project/prelude.txt")"
+# shellcheck source=tests/transcript/helpers.sh
+. "$SOURCE/tests/transcript/helpers.sh"
+eval "$(sed -n 's/^[$>] //p' "$SOURCE/tests/e2e/project/prelude.txt")"
 
 fail() {
     echo "FAILED: $*" >&2

@@ -14,6 +14,7 @@ fn services_stay_with_their_data() {
     replay_session(&cluster, include_str!("volumes.txt"));
 }
 
+/// The test above is its short form.
 #[test]
 #[ignore = "run `make soak`"]
 fn postgres_keeps_its_rows() {
