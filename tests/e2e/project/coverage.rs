@@ -2,10 +2,13 @@
 //!
 //! The lists come from the two pages that other tests generate from the schema and from the command tree.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use orc_transcript::{Format, steps};
+use serde_json::Value;
 
 use crate::e2e::cluster::stacks::EXAMPLES_ON_BOTH;
-use crate::e2e::examples::example;
+use crate::e2e::examples::{example, example_steps};
 use crate::e2e::project::{TRANSCRIPTS, transcript};
 
 /// Commands that use only the files or the daemon's images, and so behave the same on a host and a cluster.
@@ -26,17 +29,37 @@ fn page(name: &str) -> String {
         .expect("read the documentation page")
 }
 
-/// The text of each case that runs on both targets.
-fn parity_cases() -> Vec<String> {
+/// The files of the examples that run on both targets.
+fn example_files() -> impl Iterator<Item = PathBuf> {
+    EXAMPLES_ON_BOTH
+        .split(' ')
+        .flat_map(|name| std::fs::read_dir(example(name)).expect("list the example directory"))
+        .map(|entry| entry.expect("read the directory entry").path())
+}
+
+/// The commands that run on both targets.
+fn parity_commands() -> Vec<String> {
     let both = TRANSCRIPTS.iter().filter(|(_, targets)| targets.len() == 2);
-    let examples = EXAMPLES_ON_BOTH.split(' ').map(|name| {
-        let files = std::fs::read_dir(example(name)).expect("list the example directory");
-        files
-            .filter_map(|entry| std::fs::read_to_string(entry.ok()?.path()).ok())
-            .collect()
+    both.flat_map(|(name, _)| steps(&transcript(name), Format::Terminal))
+        .chain(EXAMPLES_ON_BOTH.split(' ').flat_map(example_steps))
+        .map(|step| step.command)
+        .collect()
+}
+
+/// The Compose files that run on both targets: those of examples, and the here-documents of transcripts.
+fn parity_files() -> Vec<Value> {
+    let documents = parity_commands().into_iter().filter_map(|command| {
+        let (_, rest) = command.split_once(".yaml <<")?.1.split_once('\n')?;
+        Some(rest.rsplit_once('\n')?.0.to_owned())
     });
-    both.map(|(name, _)| transcript(name))
-        .chain(examples)
+    example_files()
+        .filter(|path| {
+            path.extension()
+                .is_some_and(|extension| extension == "yaml")
+        })
+        .map(|path| std::fs::read_to_string(path).expect("read the example"))
+        .chain(documents)
+        .map(|text| orc_kube::json::from_yaml(&text).expect(&text))
         .collect()
 }
 
@@ -53,31 +76,41 @@ fn differences() -> Vec<String> {
         .collect()
 }
 
-fn has_key(text: &str, key: &str) -> bool {
-    [' ', '{', '\n']
-        .iter()
-        .any(|before| text.contains(&format!("{before}{key}:")))
+/// In `path`, `*` is any member of a mapping and `[]` any item of a list.
+fn has_path(value: &Value, path: &[&str]) -> bool {
+    match (path, value) {
+        ([], _) => true,
+        (["*", rest @ ..], Value::Object(map)) => map.values().any(|one| has_path(one, rest)),
+        (["[]", rest @ ..], Value::Array(list)) => list.iter().any(|one| has_path(one, rest)),
+        ([key, rest @ ..], _) => value.get(key).is_some_and(|one| has_path(one, rest)),
+    }
 }
 
 #[test]
 fn every_attribute_is_compared_or_documented() {
     let (page, cases, mut differences) =
-        (page("reference/compose.md"), parity_cases(), differences());
+        (page("reference/compose.md"), parity_files(), differences());
     let (tables, _) = page
         .split_once("## Value-dependent")
         .expect("the page has no `Value-dependent` section");
-    let rows = tables
-        .lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
-    let paths = Vec::from_iter(rows.clone().map(|(path, _)| path));
-    let windows_only = rows.filter(|(_, rest)| rest.contains("only applies to Windows"));
-    differences.extend(windows_only.map(|(path, _)| path.to_owned()));
-    assert!(paths.contains(&"healthcheck.interval"), "{paths:?}");
-    let is_covered = |path: &str| {
-        let keys = || {
-            path.split(['.', '[', ']', '*'])
-                .filter(|key| !key.is_empty())
-        };
+    let (service_table, other_tables) = tables
+        .split_once("## Networks")
+        .expect("the page has no `Networks` section");
+    let rows = [("services.*.", service_table), ("", other_tables)].map(|(parent, table)| {
+        let rows = table
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
+        Vec::from_iter(rows.map(|(path, rest)| (parent, path, rest)))
+    });
+    let mut rows = rows.concat();
+    assert!(rows.iter().any(|row| row.1 == "healthcheck.interval"));
+    let windows_only = rows
+        .iter()
+        .filter(|row| row.2.contains("only applies to Windows"));
+    differences.extend(windows_only.map(|row| row.1.to_owned()));
+    let is_covered = |parent: &str, path: &str| {
+        let full_path = format!("{parent}{path}").replace("[]", ".[]");
+        let keys = Vec::from_iter(full_path.split('.'));
         let is_within = |row: &String| {
             path.strip_prefix(row)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -86,21 +119,17 @@ fn every_attribute_is_compared_or_documented() {
             .iter()
             .any(|prefix| path.starts_with(prefix))
             || differences.iter().any(is_within)
-            || cases
-                .iter()
-                .any(|case| keys().all(|key| has_key(case, key)))
+            || cases.iter().any(|case| has_path(case, &keys))
     };
-    assert_eq!(
-        Vec::from_iter(paths.into_iter().filter(|path| !is_covered(path))),
-        [""; 0]
-    );
+    rows.retain(|(parent, path, _)| !is_covered(parent, path));
+    assert_eq!(rows, []);
 }
 
 #[test]
 fn every_command_is_compared_or_documented() {
     let (page, cases, differences) = (
         page("reference/cli.md"),
-        parity_cases().concat(),
+        parity_commands().concat(),
         differences(),
     );
     let verbs = Vec::from_iter(page.lines().filter_map(|line| {

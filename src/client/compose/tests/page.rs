@@ -177,6 +177,11 @@ const SAMPLES: &[(&str, &str, &str)] = &[
         "secrets: {s: {external: true}}",
     ),
     (
+        "secrets.*.driver: vault",
+        "secrets: [s]",
+        "secrets: {s: {driver: vault}}",
+    ),
+    (
         "configs.*.template_driver: golang",
         "configs: [s]",
         "configs: {s: {content: x, template_driver: golang}}",
