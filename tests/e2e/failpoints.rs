@@ -132,9 +132,9 @@ fn all_failpoints_during_pull() {
 }
 
 #[test]
-#[ignore = "run `make soak`"]
 fn random_kills_during_recreation() {
-    let kills = std::env::var("KILLS").map_or(500, |count| count.parse().unwrap());
+    let default = std::env::var_os("LONG").map_or(6, |_| 500);
+    let kills = std::env::var("KILLS").map_or(default, |count| count.parse().unwrap());
     let project = Project::new("random-kills");
     let lab = &project.lab;
     let started = std::time::Instant::now();

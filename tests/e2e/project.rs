@@ -6,9 +6,10 @@ mod coverage;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use orc_transcript::replay;
+
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
-use crate::support::session::replay;
 
 fn transcript(name: &str) -> String {
     let path = Path::new(crate::REPOSITORY).join(format!("tests/e2e/project/{name}.txt"));
@@ -97,6 +98,15 @@ fn random_sequences_lose_nothing() {
     });
 }
 
+/// The operations that the default seeds do not choose.
+#[test]
+fn crashes_failures_and_moves_lose_nothing() {
+    script(
+        "tests/e2e/project/sequence.sh",
+        &["1", "0", "failed_update", "crash", "move"],
+    );
+}
+
 #[test]
 fn project_lifecycle_is_the_same_on_both_targets() {
     script("tests/apps/run.sh", &["guestbook"]);
@@ -130,6 +140,26 @@ fn images_spread_between_nodes() {
 
 #[test]
 fn erofs_layers() {
+    with_erofs(|| host("layers"));
+}
+
+#[test]
+fn erofs_layers_are_converted() {
+    with_erofs(|| run_transcript(&Lab::new("conversion"), "host", "layer_conversion"));
+}
+
+#[test]
+fn erofs_rebuild() {
+    with_erofs(|| {
+        let lab = Lab::new("rebuild");
+        lab.script(r#"echo '{"layer-format": "erofs"}' >$ORC_CONFIG_FILE"#);
+        lab.import("busybox", "example/busybox:1");
+        run_transcript(&lab, "host", "rebuild");
+    });
+}
+
+/// Skips the test unless the kernel can mount EROFS files.
+pub(super) fn with_erofs(test: impl FnOnce()) {
     let directory = tempfile::tempdir().expect("create a directory");
     let image = directory.path().join("image");
     std::fs::copy(
@@ -142,7 +172,7 @@ fn erofs_layers() {
         rustix::mount::fsconfig_set_string(&context, "source", &image)?;
         rustix::mount::fsconfig_create(&context)
     }) {
-        Ok(()) => host("layers"),
+        Ok(()) => test(),
         Err(error) => orc_base::skip_test(&format!("the kernel cannot mount EROFS files: {error}")),
     }
 }
@@ -185,6 +215,8 @@ transcripts! {
     images: host, cluster;
     remote_files: cluster;
     rebuild: host;
+    docker_names: host, cluster;
+    unreadable_image: host;
     copies: cluster;
     pulled: host, cluster;
     directories: cluster;
@@ -198,26 +230,23 @@ transcripts! {
     agents_kubelet: cluster;
 }
 
-/// The tests of `make backups`.
+/// Faults that could lose data. `make backups` sets `LONG`, which adds failpoints, backups and an S3 server.
 mod data_loss {
     use super::{Cluster, Lab, cluster, host, script_on};
 
     const DATABASES: &str = "tests/e2e/project/databases.sh";
 
     #[test]
-    #[ignore = "slow: `make backups`"]
     fn backup_faults() {
         host("backup_faults");
     }
 
     #[test]
-    #[ignore = "slow: `make backups`"]
     fn standby_faults() {
         cluster("standby_faults");
     }
 
     #[test]
-    #[ignore = "slow: `make backups`"]
     fn csi_faults() {
         cluster("csi_faults");
     }
@@ -228,31 +257,26 @@ mod data_loss {
     }
 
     #[test]
-    #[ignore = "slow: `make backups`"]
     fn backup_remote() {
         host("backup_remote");
     }
 
     #[test]
-    #[ignore = "slow: `make backups`"]
     fn layouts() {
         host("layouts");
     }
 
     #[test]
-    #[ignore = "slow: `make backups`"]
     fn claims() {
         cluster("claims");
     }
 
     #[test]
-    #[ignore = "needs the S3 server of `make backups`"]
     fn databases_under_load() {
         script_on(&Lab::new("project"), "host", 3000, DATABASES, &[]);
     }
 
     #[test]
-    #[ignore = "needs the S3 server of `make backups`"]
     fn databases_lose_their_nodes() {
         script_on(
             Cluster::new("project", 1, 2).host(),

@@ -1,19 +1,22 @@
 #!/bin/bash
-# PostgreSQL under pgbench and SQLite in WAL mode, with backups to SeaweedFS. On a host, $BACKUPS backups are
-# restored. On a cluster, the databases lose their node, and then all nodes.
+# PostgreSQL under pgbench and SQLite in WAL mode, with backups to a directory, or with LONG=1 to SeaweedFS.
+# On a host, $BACKUPS backups are restored. On a cluster, the databases lose their node, and then all nodes.
 # shellcheck source=tests/e2e/project/lib.sh
 . "$SOURCE/tests/e2e/project/lib.sh"
 
-address=192.0.2.1
-ip address add $address/32 dev lo
-export AWS_ACCESS_KEY_ID=orc AWS_SECRET_ACCESS_KEY=secret-of-the-test
-export RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop RESTIC_PASSWORD_FILE=$PWD/key RESTIC_CACHE_DIR=$PWD/cache
+export RESTIC_REPOSITORY=$PWD/repository RESTIC_PASSWORD_FILE=$PWD/key RESTIC_CACHE_DIR=$PWD/cache
 echo password >key
-mkdir s3
-weed server -dir=s3 -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
-server=$!
-trap 'kill -9 $server' EXIT
-retry curl -fs --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY -H x-amz-content-sha256:UNSIGNED-PAYLOAD -X PUT http://$address:8333/backups
+if [ -n "${LONG:-}" ]; then
+    address=192.0.2.1
+    ip address add $address/32 dev lo
+    export AWS_ACCESS_KEY_ID=orc AWS_SECRET_ACCESS_KEY=secret-of-the-test
+    RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop BACKUPS=${BACKUPS:-20}
+    mkdir s3
+    weed server -dir=s3 -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
+    server=$!
+    trap 'kill -9 $server' EXIT
+    retry curl -fs --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY -H x-amz-content-sha256:UNSIGNED-PAYLOAD -X PUT http://$address:8333/backups
+fi
 
 for image in postgres flask; do
     orc tag "$(orc load -i "$SOURCE/target/vm/images/$image.tar" | grep -o 'sha256:.*')" example/$image
@@ -66,12 +69,12 @@ for _ in range(10**6):
 expect t sql 'select count(*) > 100 from pgbench_history'
 
 if [ "$TARGET" = host ]; then
-    AWS_SECRET_ACCESS_KEY=wrong has AWS_SECRET_ACCESS_KEY orc backup create
-    for _ in $(seq "${BACKUPS:-20}"); do
+    [ -z "${LONG:-}" ] || AWS_SECRET_ACCESS_KEY=wrong has AWS_SECRET_ACCESS_KEY orc backup create
+    for _ in $(seq "${BACKUPS:-2}"); do
         sql checkpoint &
         echo "$(counts) $(orc backup create 2>>log)" >>backups
     done
-    [ "$(cut -d' ' -f1 backups | sort -u | wc -l)" = "${BACKUPS:-20}" ] || fail "the load has stopped"
+    [ "$(cut -d' ' -f1 backups | sort -u | wc -l)" = "${BACKUPS:-2}" ] || fail "the load has stopped"
     grep frozen log
     while read -r -u 9 postgres sqlite id; do
         quiet orc backup restore --force "$id"

@@ -2,7 +2,9 @@
 # Takes a project through a random sequence of operations while a client writes to it, and checks after each:
 # no acknowledged write is lost, no volume has had two writers, and after exit 0 the new code runs everywhere.
 #
-#   sequence.sh SEED STEPS
+#   sequence.sh SEED STEPS [OPERATION...]
+#
+# The named operations follow the random ones.
 # shellcheck source=tests/e2e/project/lib.sh
 source "$SOURCE/tests/e2e/project/lib.sh"
 seed=$1 steps=$2 draws=0 version=0 flag=--no-cluster replicas=2 revisions=()
@@ -187,6 +189,12 @@ op_stop() {
     check_code "$version"
 }
 
+perform() {
+    echo "seed $seed: $1, from $flag"
+    "op_$1"
+    check_data
+}
+
 at touch acknowledged
 edit
 quiet orc compose build
@@ -199,9 +207,8 @@ trap 'at touch stop; wait' EXIT
 check_data
 for _ in $(seq "$steps"); do
     choose change reconfigure handover handover killed_handover killed_handover killed_update failed_update failed_handover crash drain move rollback scale stop
-    echo "seed $seed: $choice, from $flag"
-    "op_$choice"
-    check_data
+    perform "$choice"
 done
+for operation in "${@:3}"; do perform "$operation"; done
 quiet orc down -v "$flag"
 expect '' orc compose ls -aq
