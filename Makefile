@@ -41,7 +41,7 @@ conda = micromamba create --yes --quiet --prefix $(abspath $@) --channel conda-f
 # Every check that `test` does not run. Each is a target.
 ALL_STAGES = workflows deny doc firewalld guides corpus sim upgrade backups apps soak compat clients cross fuzz vm vm-arm64
 
-.PHONY: $(ALL_STAGES) all help dist release dashboard web-check demo test test-setup all-targets test-long stages make-check doc-check
+.PHONY: $(ALL_STAGES) all help dist release dashboard web-check demo test all-targets test-long stages make-check doc-check
 .PHONY: quick format check unit e2e bench deps-dist deps-cross deps-demo deps-unit deps-test deps-bench images app-images clean
 
 all: needs-all ## Builds orc in release mode: target/release/orc
