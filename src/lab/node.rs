@@ -126,8 +126,8 @@ impl NodeRuntime {
                 }
                 _ => {}
             }
-            // Frozen processes die only once they are thawed.
-            let _ = cgroup.thaw();
+            // The node may be paused, or have frozen a container.
+            cgroup.thaw_all();
             let exited = tokio::time::timeout(STOP_TIMEOUT, shim.wait()).await;
             exited.map_err(|_| {
                 Error::timeout(format!(

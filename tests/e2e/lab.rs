@@ -224,6 +224,11 @@ fn partition_pause_and_kill_nodes() {
         .ok();
     assert!(uptime.starts_with("Up"), "{uptime}");
 
+    // A node dies although one of its containers is frozen.
+    host.script("orc lab exec n1 -- sh -c 'orc pause $(orc ps -q)'");
+    host.orc_line("lab kill n1").ok();
+    host.orc_line("lab start n1").ok();
+
     host.orc_line("lab kill n2").ok();
     host.orc_line("lab pause n3").ok();
     host.orc_line("lab rm").ok();

@@ -172,6 +172,14 @@ impl Cgroup {
         self.set_frozen(false)
     }
 
+    /// Thaws the cgroup and its descendants as far as possible, so that killed processes exit. Only cgroup v1
+    /// needs this.
+    pub fn thaw_all(&self) {
+        if let Some(hierarchy) = self.layout.v1_hierarchy_of("freezer") {
+            thaw_tree(&hierarchy.mount.join(&self.path), MAX_DEPTH);
+        }
+    }
+
     /// Whether the cgroup was frozen with [`Cgroup::freeze`] and not thawed since.
     pub fn is_frozen(&self) -> Result<bool> {
         let (hierarchy, file) = match self.layout.v1_hierarchy_of("freezer") {
@@ -242,8 +250,7 @@ impl Cgroup {
                 return Ok(());
             }
             if attempt == 0 {
-                // Frozen processes do not exit until they are thawed.
-                let _ = self.thaw();
+                self.thaw_all();
             }
             self.kill()?;
             std::thread::sleep(REMOVE_INTERVAL);
@@ -557,6 +564,15 @@ fn remove_tree(path: &Path, depth: usize) -> Result<()> {
     match rustix::fs::rmdir(path) {
         Ok(()) | Err(Errno::NOENT) => Ok(()),
         Err(errno) => Err(errno).context(context),
+    }
+}
+
+fn thaw_tree(path: &Path, depth: usize) {
+    let _ = std::fs::write(path.join("freezer.state"), "THAWED");
+    for entry in std::fs::read_dir(path).into_iter().flatten().flatten() {
+        if depth > 0 && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            thaw_tree(&entry.path(), depth - 1);
+        }
     }
 }
 
