@@ -159,6 +159,7 @@ impl View {
                 "kubernetes.io/h2c" | "grpc" | "h2c"
             ),
             is_idle: deployments().any(|item| item.annotation(IDLE_TIMEOUT).is_some()),
+            is_awake: deployments().any(|item| *item.get(&["spec", "replicas"]) != 0),
             ..Replicas::default()
         };
         let service_ips =

@@ -51,8 +51,10 @@ pub struct Replicas {
     pub tls: Option<BackendTls>,
     /// A replica is about to be ready.
     pub is_starting: bool,
-    /// The service is scaled to zero and starts on the next request.
+    /// The service may be scaled to zero, and then starts on the next request.
     pub is_idle: bool,
+    /// It is known to be scaled up, so a lack of ready replicas does not mean that it is idle.
+    pub is_awake: bool,
     /// Why no replica may receive requests.
     pub problem: Option<Error>,
 }
@@ -370,8 +372,9 @@ impl<'a> Builder<'a> {
             .filter_map(|backend| self.replicas.get(&backend.upstream))
         {
             ready += replicas.ready.len();
-            notes
-                .extend((replicas.is_idle && replicas.ready.is_empty()).then(|| "idle".to_owned()));
+            if replicas.is_idle && !replicas.is_awake && replicas.ready.is_empty() {
+                notes.push("idle".to_owned());
+            }
             notes.extend(
                 replicas
                     .canary
