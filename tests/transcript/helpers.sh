@@ -34,7 +34,8 @@ has() {
 }
 
 quiet() {
-    local _output _status
+    local - _output _status
+    set +e
     # Not as a condition, which would hide the failures within a function.
     _output=$("$@" 2>&1)
     _status=$?

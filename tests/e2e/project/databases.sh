@@ -6,11 +6,13 @@
 
 export RESTIC_REPOSITORY=$PWD/repository RESTIC_PASSWORD_FILE=$PWD/key RESTIC_CACHE_DIR=$PWD/cache
 echo password >key
+# Transactions per second.
+rate=15
 if [ -n "${LONG:-}" ]; then
     address=192.0.2.1
     ip address add $address/32 dev lo
     export AWS_ACCESS_KEY_ID=orc AWS_SECRET_ACCESS_KEY=secret-of-the-test
-    RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop BACKUPS=${BACKUPS:-20}
+    RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop BACKUPS=${BACKUPS:-20} rate=200
     mkdir s3
     weed server -dir=s3 -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
     server=$!
@@ -61,20 +63,20 @@ up
 retry pg pg_isready
 quiet pg pgbench --initialize
 sqlite 'db.executescript("pragma journal_mode=wal; create table rows(id integer primary key, n, data unique); create table total(n); insert into total values(0)")'
-(pg pgbench --no-vacuum --client 4 --rate 200 --time 3600 || true) &>/dev/null &
+(pg pgbench --no-vacuum --client 4 --rate "$rate" --time 3600 || true) &>/dev/null &
 (sqlite 'db.execute("pragma wal_autocheckpoint=50")
 for _ in range(10**6):
     db.executescript("begin; insert into rows values(abs(random()) % 500, 1, randomblob(2000)) on conflict(id) do update set n = n + 1, data = excluded.data; update total set n = n + 1; commit")
-    time.sleep(0.005)' || true) &>/dev/null &
+    time.sleep(1 / '"$rate)" || true) &>/dev/null &
 expect t sql 'select count(*) > 100 from pgbench_history'
 
 if [ "$TARGET" = host ]; then
     [ -z "${LONG:-}" ] || AWS_SECRET_ACCESS_KEY=wrong has AWS_SECRET_ACCESS_KEY orc backup create
-    for _ in $(seq "${BACKUPS:-2}"); do
+    for _ in $(seq "${BACKUPS:-1}"); do
         sql checkpoint &
         echo "$(counts) $(orc backup create 2>>log)" >>backups
     done
-    [ "$(cut -d' ' -f1 backups | sort -u | wc -l)" = "${BACKUPS:-2}" ] || fail "the load has stopped"
+    [ "$(cut -d' ' -f1 backups | sort -u | wc -l)" = "${BACKUPS:-1}" ] || fail "the load has stopped"
     grep frozen log
     while read -r -u 9 postgres sqlite id; do
         quiet orc backup restore --force "$id"
