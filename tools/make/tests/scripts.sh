@@ -27,7 +27,8 @@ needs-%: ; @:
 good unmet: ; @echo ran \$@
 bad: ; @echo ran bad; false
 partial: ; @echo ran partial; echo 'test a ... SKIPPED a: reason'
-killed: ; @echo ran killed; test -e target/resumed || kill 0
+# The signal also ends the tee that copies the stage's output, so it waits for that copy.
+killed: ; @echo ran killed; timeout 60 sh -c 'until grep -qx "ran killed" target/output; do sleep 0.1; done'; test -e target/resumed || kill 0
 edits: ; @touch edited
 ignored: ; cargo test --lib -- --include-ignored slow
 plain: ; cargo test --lib
