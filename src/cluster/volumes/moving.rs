@@ -293,6 +293,30 @@ fn check_pod(cache: &Cache, pod: &Pod, target: &Node) -> Result<()> {
     Ok(())
 }
 
+/// An update that changes a service's constraints waits for the move, so its pods still have the old ones.
+fn with_current_placement(cache: &Cache, pod: &Pod) -> Pod {
+    let template = || {
+        let set = cache
+            .replica_sets
+            .get(pod.namespace(), &pod.controller()?.name)?;
+        let deployment = cache
+            .deployments
+            .get(pod.namespace(), &set.controller()?.name)?;
+        deployment
+            .spec
+            .as_ref()
+            .filter(|spec| spec.paused != Some(true))?
+            .template
+            .spec
+            .as_ref()
+    };
+    let mut next = pod.clone();
+    if let (Some(spec), Some(template)) = (&mut next.spec, template()) {
+        spec.affinity.clone_from(&template.affinity);
+    }
+    next
+}
+
 /// Uses the scheduler to check that all these tasks fit on the target node.
 pub(super) fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
     let mut assignments = Assignments::from_cache(cache);
@@ -300,7 +324,7 @@ pub(super) fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
         .iter()
         .for_each(|pod| assignments.remove_pod(pod.uid()));
     for pod in users {
-        let pod_info = PodInfo::new(pod);
+        let pod_info = PodInfo::new(&with_current_placement(cache, pod));
         let fits = unschedulable::explain(&mut assignments, &pod_info)
             .nodes
             .into_iter();
