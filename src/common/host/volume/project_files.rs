@@ -22,6 +22,8 @@ pub const FILE_VOLUME: &str = "_.file.";
 pub const SEED_LABEL: &str = "orc.dev/seed";
 /// Volume label: the project directory that the volume replaces.
 pub const DIRECTORY_LABEL: &str = "orc.dev/project-directory";
+/// Volume label: the bind was pointed at another checkout, so its path is a part of its services' version.
+pub const REBOUND_LABEL: &str = "orc.dev/rebound";
 
 /// Whether a volume holds a project's file or directory.
 pub fn is_project_volume(name: &str) -> bool {
@@ -95,6 +97,13 @@ pub struct AttachRequest {
     /// If the volume does not exist, it is created as a bind of this directory, or of this file's parent
     /// directory.
     pub path: Option<PathBuf>,
+    /// If the volume is a bind of another path, it is pointed at `path`. Running containers keep their mounts.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rebind: bool,
+    /// If the volume is an unused version of the file `path`, which has not been edited since, that file gets what
+    /// services wrote, and the volume is removed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub copy_back: bool,
     /// Directories to create in the volume.
     pub directories: Vec<String>,
 }

@@ -81,6 +81,32 @@ impl LocalVolumes {
         self.store.save_volume(record)
     }
 
+    /// Points a bind volume at the directory of `spec`.
+    pub(crate) fn rebind(&self, spec: VolumeSpec) -> Result<Volume> {
+        let mut records = self.records.lock();
+        let is_bind = |record: &&VolumeRecord| {
+            matches!(
+                parse_backing(&record.volume.options),
+                Ok(Backing::Directory { .. })
+            )
+        };
+        let (Some(mut record), Backing::Directory { path, .. }) = (
+            records.get(&spec.name).filter(is_bind).cloned(),
+            parse_backing(&spec.options)?,
+        ) else {
+            return Err(Error::conflict(format!(
+                "volume {} is not a bind of a directory",
+                spec.name
+            )));
+        };
+        record.volume.mountpoint = path.display().to_string();
+        record.volume.options = spec.options;
+        record.volume.labels.extend(spec.labels);
+        self.store.save_volume(&record)?;
+        records.insert(spec.name, record.clone());
+        Ok(record.volume)
+    }
+
     /// Atomically and durably makes `staged/_data` the data of the volume `spec`. `replace` decides whether
     /// an existing volume's data may be replaced; the old data ends up in `staged`. Returns whether the
     /// volume is new.

@@ -13,7 +13,7 @@ use orc_host::Volumes as _;
 use orc_host::container::Mount;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{
-    AttachRequest, DIRECTORY_LABEL, FILE_VOLUME, PathKind, PathState, ProjectFiles,
+    AttachRequest, DIRECTORY_LABEL, FILE_VOLUME, PathKind, PathState, ProjectFiles, REBOUND_LABEL,
 };
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
 use rustix::fs::{CWD, RenameFlags};
@@ -53,8 +53,23 @@ impl ProjectFiles for Engine {
     }
 
     async fn attach_volume(&self, name: &str, request: &AttachRequest) -> Result<()> {
+        if let Some(path) = request.path.clone().filter(|_| request.copy_back) {
+            let volume = self.core.volumes.get(name)?;
+            let is_free = name.contains(FILE_VOLUME)
+                && !is_used(&self.core, name)
+                && find_writer(&self.core, &path).is_none();
+            if is_free && blocking(move || copy_file_back(&volume, &path)).await? {
+                self.remove_volume(name, false).await?;
+            }
+            return Ok(());
+        }
         let volume = match (self.core.volumes.get(name), &request.path) {
             (Err(_), Some(path)) => self.create_volume(&bind_volume_spec(name, path)?).await?,
+            (Ok(volume), Some(path)) if request.rebind && !volume.owns_data() => {
+                let mut spec = bind_volume_spec(name, path)?;
+                spec.labels.insert(REBOUND_LABEL.into(), "true".into());
+                self.core.volumes.local.rebind(spec)?
+            }
             (volume, _) => volume?,
         };
         // Create a missing directory, as for a bind mount's source.
@@ -69,11 +84,7 @@ impl ProjectFiles for Engine {
     }
 
     async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
-        let mounts =
-            |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);
-        let mut containers = self.core.containers.all().into_iter();
-        let is_used = containers.any(|container| container.record().mounts.iter().any(mounts));
-        let (Ok(volume), false) = (self.core.volumes.get(name), is_used) else {
+        let (Ok(volume), false) = (self.core.volumes.get(name), is_used(&self.core, name)) else {
             return Ok(None);
         };
         let core = self.core.clone();
@@ -107,6 +118,36 @@ fn fingerprint(path: &Path) -> Option<String> {
         ..Source::default()
     };
     source.fingerprint().ok()
+}
+
+fn is_used(core: &Core, name: &str) -> bool {
+    let mounts = |mount: &Mount| matches!(mount, Mount::Volume { name: used, .. } if used == name);
+    let mut containers = core.containers.all().into_iter();
+    containers.any(|container| container.record().mounts.iter().any(mounts))
+}
+
+/// Atomically replaces a file with the volume's version of it. Returns `false` if the two have diverged.
+fn copy_file_back(volume: &Volume, path: &Path) -> Result<bool> {
+    let path = path.canonicalize()?;
+    let source = Path::new(&volume.mountpoint).join(path.file_name().unwrap_or_default());
+    let metadata = source.symlink_metadata()?;
+    if !metadata.is_file() || !fingerprint(&path).is_some_and(|text| volume.name.ends_with(&text)) {
+        return Ok(false);
+    }
+    if !is_disposable(volume)? {
+        let staging = path.with_added_extension(format!("new-{}", orc_base::Id::random().short()));
+        let replace = || -> Result<()> {
+            let mut file = File::create_new(&staging)?;
+            std::os::unix::fs::fchown(&file, Some(metadata.uid()), Some(metadata.gid()))?;
+            file.set_permissions(metadata.permissions())?;
+            std::io::copy(&mut File::open(&source)?, &mut file)?;
+            file.sync_all()?;
+            std::fs::rename(&staging, &path)?;
+            path.parent().map_or(Ok(()), fs::sync_directory)
+        };
+        replace().inspect_err(|_| drop(fs::remove_file(&staging)))?;
+    }
+    Ok(true)
 }
 
 fn find_writer(core: &Core, path: &Path) -> Option<String> {
