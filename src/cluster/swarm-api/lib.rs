@@ -15,6 +15,7 @@ mod namespace;
 mod networks;
 pub mod plan;
 mod platforms;
+mod project_state;
 pub mod projects;
 pub mod read;
 mod registry;
@@ -110,12 +111,15 @@ impl Services for Swarm {
     }
 
     async fn list_services(&self) -> Result<Vec<Service>> {
-        let groups = tasks::groups_with_job_counts(&*self.objects).await?;
+        let groups =
+            tasks::with_job_counts(&*self.objects, read::service_groups(&*self.objects).await?)
+                .await?;
         Ok(groups.into_iter().map(|group| group.service).collect())
     }
 
     async fn inspect_service(&self, name: &str) -> Result<Service> {
-        let groups = tasks::groups_with_job_counts(&*self.objects).await?;
+        let groups = read::service_groups_for(&*self.objects, name).await?;
+        let groups = tasks::with_job_counts(&*self.objects, groups).await?;
         Ok(find("service", name, &groups)?.service.clone())
     }
 
@@ -182,6 +186,14 @@ impl Services for Swarm {
 
     async fn list_networks(&self) -> Result<Vec<Network>> {
         networks::networks(&*self.objects).await
+    }
+
+    async fn project_state(&self, project: &str) -> Result<orc_host::swarm::ProjectState> {
+        project_state::read(&*self.objects, project).await
+    }
+
+    async fn watch_project(&self, project: &str) -> Result<Stream<()>> {
+        project_state::watch(&*self.objects, project).await
     }
 
     async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {

@@ -1,19 +1,34 @@
 //! Reads a snapshot of the cluster's objects.
 
+use std::collections::BTreeSet;
+
 use orc_base::{Context as _, Error, Result};
 use orc_host::swarm::SourceKind;
 use orc_kube::kinds::{CONFIG_MAP, NODE, SECRET, SERVICE};
+use orc_kube::selector::LabelSelector;
 use orc_kube::{ListOptions, Object, ObjectKind, Objects, Reason, Scope};
 
 use crate::view::{ServiceGroup, WORKLOAD_KINDS, is_workload};
-use orc_swarm::id;
 use orc_swarm::network;
 use orc_swarm::references::{Network, References, SourceObject};
 use orc_swarm::source;
+use orc_swarm::{id, keys, names};
 
 /// All objects of a kind.
 pub async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Result<Vec<Object>> {
-    let (scope, options) = (Scope::all(kind), ListOptions::default());
+    list_in(objects, kind, None).await
+}
+
+/// The objects of a kind in one namespace, or in all.
+pub(crate) async fn list_in(
+    objects: &dyn Objects,
+    kind: &'static ObjectKind,
+    namespace: Option<&str>,
+) -> Result<Vec<Object>> {
+    let scope = namespace.map_or(Scope::all(kind), |namespace| {
+        Scope::namespaced(kind, namespace)
+    });
+    let options = ListOptions::default();
     let listed = objects.list(&scope, &options).await.map_err(Error::from);
     let listed = listed.context(|| format!("list {}", kind.plural))?;
     // List items may omit `apiVersion` and `kind`.
@@ -27,10 +42,58 @@ pub async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Result<Ve
 
 /// All services, sorted by name.
 pub async fn service_groups(objects: &dyn Objects) -> Result<Vec<ServiceGroup>> {
-    let services = list(objects, &SERVICE).await?;
+    service_groups_in(objects, None).await
+}
+
+/// Enough services to look up `name`, and to notice that it is ambiguous. That takes all of them only for an ID.
+pub(crate) async fn service_groups_for(
+    objects: &dyn Objects,
+    name: &str,
+) -> Result<Vec<ServiceGroup>> {
+    if let Ok(Some(namespace)) = only_namespace_of(objects, name).await {
+        let groups = service_groups_in(objects, Some(&namespace)).await?;
+        if groups.iter().any(|group| group.service.spec.name == name) {
+            return Ok(groups);
+        }
+    }
+    service_groups(objects).await
+}
+
+/// A workload has a name through its label, or else through its namespace.
+async fn only_namespace_of(objects: &dyn Objects, name: &str) -> Result<Option<String>> {
+    let labelled = ListOptions {
+        labels: LabelSelector::parse(&format!("{}={name}", keys::SERVICE))?,
+        ..ListOptions::default()
+    };
+    let mut namespaces = BTreeSet::new();
+    for kind in WORKLOAD_KINDS {
+        let mut workloads = objects.list(&Scope::all(kind), &labelled).await?.items;
+        for namespace in names::prefix_namespaces(name) {
+            workloads.extend(list_in(objects, kind, Some(&namespace)).await?);
+        }
+        namespaces.extend(
+            workloads
+                .iter()
+                .map(|workload| workload.namespace().to_owned()),
+        );
+    }
+    // Without an underscore, it could also be a workload of the default namespace.
+    Ok(namespaces
+        .pop_first()
+        .filter(|_| namespaces.is_empty() && name.contains('_')))
+}
+
+pub(crate) async fn service_groups_in(
+    objects: &dyn Objects,
+    namespace: Option<&str>,
+) -> Result<Vec<ServiceGroup>> {
+    let services = list_in(objects, &SERVICE, namespace).await?;
     let mut groups = Vec::new();
     for kind in WORKLOAD_KINDS {
-        let workloads = list(objects, kind).await?.into_iter().filter(is_workload);
+        let workloads = list_in(objects, kind, namespace)
+            .await?
+            .into_iter()
+            .filter(is_workload);
         for workload in workloads {
             let group = ServiceGroup::new(workload, &services);
             groups.extend(group.sidecars());

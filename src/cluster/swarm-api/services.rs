@@ -41,7 +41,7 @@ pub(crate) async fn create_service(
         spec.name = random_name(is_taken).to_string();
     }
     let spec = &spec;
-    check_name(&spec.name)?;
+    check_name(spec)?;
     if is_taken(&spec.name) {
         return Err(Error::conflict(format!(
             "name conflicts with an existing object: service {} already exists",
@@ -84,7 +84,7 @@ pub(crate) async fn update(
     spec: &ServiceSpec,
     now: Time,
 ) -> Result<Vec<String>> {
-    let groups = read::service_groups(objects).await?;
+    let groups = read::service_groups_for(objects, name).await?;
     let group = find_at_version(&groups, name, version)?;
     let before = &group.service.spec;
     if spec.name != before.name {
@@ -166,7 +166,7 @@ pub(crate) async fn roll_back(
     version: u64,
     now: Time,
 ) -> Result<Vec<String>> {
-    let groups = read::service_groups(objects).await?;
+    let groups = read::service_groups_for(objects, name).await?;
     let group = find_at_version(&groups, name, version)?;
     let previous = Applied::from_annotation(&group.workload, PREVIOUS);
     let (Some(previous), Some(from)) =
@@ -199,7 +199,7 @@ pub(crate) async fn roll_back(
 
 /// Removes a service and all objects that belong to it.
 pub async fn remove(objects: &dyn Objects, name: &str) -> Result<()> {
-    let groups = read::service_groups(objects).await?;
+    let groups = read::service_groups_for(objects, name).await?;
     let group = find_main_service(&groups, name)?;
     let others = groups
         .iter()

@@ -52,9 +52,19 @@ impl Owner {
 impl Pods {
     /// Reads a snapshot of all services, pods and nodes.
     pub(crate) async fn read(objects: &dyn Objects) -> Result<Self> {
-        let groups = read::service_groups(objects).await?;
-        let replica_sets = read::list(objects, &REPLICA_SET).await?;
-        let mut pods = read::list(objects, &POD).await?;
+        Self::of(objects, read::service_groups(objects).await?).await
+    }
+
+    /// Reads the pods of `groups`.
+    pub(crate) async fn of(objects: &dyn Objects, groups: Vec<ServiceGroup>) -> Result<Self> {
+        let first = groups.first().map(|group| group.workload.namespace());
+        let namespace = first.filter(|first| {
+            groups
+                .iter()
+                .all(|group| group.workload.namespace() == *first)
+        });
+        let replica_sets = read::list_in(objects, &REPLICA_SET, namespace).await?;
+        let mut pods = read::list_in(objects, &POD, namespace).await?;
         pods.sort_by_key(|pod| (pod.creation_time(), pod.name().to_owned()));
         let nodes = read::list(objects, &NODE).await?;
         let nodes = nodes
@@ -114,15 +124,17 @@ impl Pods {
 
 /// All services, with the counts of unfinished jobs computed from their tasks. A workload's status lags
 /// behind its pods, and a client that has seen the last task complete expects the service to agree.
-pub(crate) async fn groups_with_job_counts(objects: &dyn Objects) -> Result<Vec<ServiceGroup>> {
-    let groups = read::service_groups(objects).await?;
+pub(crate) async fn with_job_counts(
+    objects: &dyn Objects,
+    groups: Vec<ServiceGroup>,
+) -> Result<Vec<ServiceGroup>> {
     let is_unfinished = |service: &Service| {
         service.spec.mode.is_job() && !service.spec.is_scheduled() && service.desired > 0
     };
     if !groups.iter().any(|group| is_unfinished(&group.service)) {
         return Ok(groups);
     }
-    let mut pods = Pods::read(objects).await?;
+    let mut pods = Pods::of(objects, groups).await?;
     let tasks = pods.tasks();
     let services = pods.groups.iter_mut().map(|group| &mut group.service);
     for job in services.filter(|service| is_unfinished(service)) {

@@ -85,32 +85,63 @@ impl Tenant {
     }
 }
 
-/// Makes `user` the author of each revision that is not already stored.
+/// Makes `user` the author of each revision that is not already stored. The inventory and the group member stay as
+/// they are, because they decide which paths and files an administrator's next command deploys.
 fn set_author(history: &Value, stored: &Value, user: &str) -> Result<Value> {
-    if history.is_null() {
+    if history.is_null() && stored["data"].is_null() {
         return Ok(Value::Null);
     }
-    // Serde would also deserialize a revision from an array, which cannot carry an author.
-    let revisions = history["revisions"]
-        .as_array()
-        .filter(|all| all.iter().all(Value::is_object));
-    let mut revisions = revisions
-        .cloned()
-        .ok_or_else(|| Error::invalid("`revisions` must be a list of objects"))?;
-    for revision in &mut revisions {
-        if !stored["revisions"]
-            .as_array()
-            .is_some_and(|all| all.contains(revision))
-        {
-            revision["author"] = user.into();
+    let mut record = stored.as_object().cloned().unwrap_or_default();
+    for key in ["revisions", "attempts"] {
+        if history.is_null() || key == "attempts" && history[key].is_null() {
+            record.remove(key);
+            continue;
         }
+        // Serde would also deserialize a revision from an array, which cannot carry an author.
+        let revisions = history[key]
+            .as_array()
+            .filter(|all| all.iter().all(Value::is_object));
+        let mut revisions = revisions
+            .cloned()
+            .ok_or_else(|| Error::invalid(format!("`{key}` must be a list of objects")))?;
+        for revision in &mut revisions {
+            if !stored[key]
+                .as_array()
+                .is_some_and(|all| all.contains(revision))
+            {
+                revision["author"] = user.into();
+            }
+        }
+        record.insert(key.into(), revisions.into());
     }
-    Ok(json!({ "revisions": revisions }))
+    record.entry("revisions").or_insert(json!([]));
+    for key in ["updated", "retained"] {
+        record.remove(key);
+        record.extend(
+            history
+                .get(key)
+                .map(|value| (key.to_owned(), value.clone())),
+        );
+    }
+    if let Some(id) = history["id"].as_str() {
+        record.entry("id").or_insert(id.into());
+        record.insert("location".into(), "cluster".into());
+    }
+    Ok(record.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tenant_writes_only_revisions() {
+        let stored = json!({ "id": "1", "data": "own", "member": "eu", "revisions": [] });
+        let forged = json!({ "id": "2", "data": "/etc", "member": "us", "location": "host", "revisions": [], "attempts": [{}] });
+        let expected = json!({ "id": "1", "data": "own", "member": "eu", "location": "cluster", "revisions": [], "attempts": [{ "author": "ci" }] });
+        assert_eq!(set_author(&forged, &stored, "ci").unwrap(), expected);
+        assert_eq!(set_author(&Value::Null, &stored, "ci").unwrap(), stored);
+    }
 
     #[test]
     fn only_unchanged_revisions_keep_their_author() {

@@ -110,10 +110,12 @@ impl ServiceGroup {
 
 /// Whether a Service's selector matches the pods of a workload.
 pub fn selects(service: &Object, workload: &Object) -> bool {
+    if service.namespace() != workload.namespace() {
+        return false;
+    }
     let selector = service.string_map(&["spec", "selector"]);
     let pod_labels = workload.string_map(&["spec", "template", "metadata", "labels"]);
-    service.namespace() == workload.namespace()
-        && !selector.is_empty()
+    !selector.is_empty()
         && selector
             .iter()
             .all(|(key, value)| pod_labels.get(key) == Some(value))

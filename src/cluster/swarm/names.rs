@@ -66,7 +66,7 @@ impl NamespacedName {
 }
 
 /// The namespaces of the stacks that could be a prefix of `name`, shortest first.
-pub(crate) fn prefix_namespaces(name: &str) -> impl Iterator<Item = String> {
+pub fn prefix_namespaces(name: &str) -> impl Iterator<Item = String> {
     name.match_indices('_')
         .take_while(|(end, _)| *end < MAX_NAME_LEN)
         .map(|(end, _)| label(&name[..end]))
@@ -142,9 +142,12 @@ pub fn docker_name(namespace: &str, name: &str) -> String {
     }
 }
 
-/// Applies Docker's rule for service names, which must be valid DNS labels.
-pub fn check_name(name: &str) -> Result<()> {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+/// Applies Docker's rule for service names, which must be valid DNS labels. Compose also allows dots.
+pub fn check_name(spec: &orc_host::swarm::ServiceSpec) -> Result<()> {
+    let name = &spec.name;
+    let is_allowed = |c: char| {
+        c.is_ascii_alphanumeric() || matches!(c, '-' | '_') || c == '.' && spec.is_compose()
+    };
     let ends = [name.chars().next(), name.chars().last()];
     let is_valid = name.len() <= 63
         && name.chars().all(is_allowed)

@@ -35,6 +35,11 @@ pub struct Backup {
     pub added_bytes: u64,
 }
 
+/// The [`Backup::host`] of the backups that a cluster makes.
+pub fn cluster_origin(cluster_id: &str) -> String {
+    format!("cluster-{cluster_id:.12}")
+}
+
 impl Backup {
     /// The ID as restic shows it.
     pub fn short_id(&self) -> &str {

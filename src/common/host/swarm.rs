@@ -309,6 +309,16 @@ pub trait Services: Send + Sync {
     /// Removes an overlay network. `Invalid` while services use it; the error lists them.
     async fn remove_network(&self, name: &str) -> Result<()>;
 
+    /// The services and tasks of one project or stack. `Unsupported` before release 0.4.0.
+    async fn project_state(&self, _project: &str) -> Result<ProjectState> {
+        unsupported()
+    }
+
+    /// Yields whenever [`Self::project_state`] may have changed.
+    async fn watch_project(&self, _project: &str) -> Result<Stream<()>> {
+        unsupported()
+    }
+
     /// The revision history of a Compose project, or `null`.
     async fn shared_history(&self, _project: &str) -> Result<serde_json::Value> {
         unsupported()
@@ -324,6 +334,14 @@ pub trait Services: Send + Sync {
     async fn lock_project_in_cluster(&self, _project: &str) -> Result<Stream<bool>> {
         unsupported()
     }
+}
+
+/// No task is older than the state of its service.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct ProjectState {
+    pub services: Vec<Service>,
+    /// Newest first.
+    pub tasks: Vec<Task>,
 }
 
 /// Finds an item by name, ID or unambiguous ID prefix.

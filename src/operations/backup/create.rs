@@ -49,7 +49,7 @@ impl Creation<'_> {
         } = *self;
         // Any manager may make the backups of a cluster, and they form one series.
         let host = if policy.scope.is_on_cluster() {
-            format!("cluster-{:.12}", daemon.manager().await?.cluster)
+            orc_host::backup::cluster_origin(&daemon.manager().await?.cluster)
         } else {
             daemon.host.info().await?.name
         };

@@ -14,7 +14,7 @@ use crate::references::{Network, References, SourceObject};
 /// Checks the name and the workload of a service that is deployed after `others`. Its networks, secrets and configs
 /// need not exist yet.
 pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
-    check_name(&spec.name)?;
+    check_name(spec)?;
     let identity = Identity::new(spec, crate::id::random())?;
     let collides = |other: &&ServiceSpec| {
         NamespacedName::from_docker_name(&other.name, &other.labels)

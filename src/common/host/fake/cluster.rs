@@ -21,6 +21,7 @@ use crate::swarm::{
     ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskLogLine, TaskState,
     UpdateState, UpdateStatus,
 };
+use crate::volume::project_files::ProjectFiles;
 
 const TOKEN_PREFIX: &str = "SWMTKN-1-";
 
@@ -29,6 +30,8 @@ const TOKEN_PREFIX: &str = "SWMTKN-1-";
 pub struct FakeCluster {
     state: Arc<Mutex<ClusterState>>,
     clock: Arc<dyn Clock>,
+    /// The project files of all nodes.
+    pub files: Option<Arc<dyn ProjectFiles>>,
 }
 
 #[derive(Default)]
@@ -54,6 +57,7 @@ impl FakeCluster {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             state: Arc::default(),
+            files: None,
             clock,
         }
     }
@@ -498,6 +502,12 @@ impl Membership for FakeCluster {
             "{{\"kind\":\"Config\",\"current-context\":\"{}\"}}",
             cluster.id
         ))
+    }
+
+    async fn project_files(&self, _: &str) -> Result<Arc<dyn ProjectFiles>> {
+        self.files
+            .clone()
+            .ok_or_else(|| Error::unsupported("this host has no project files"))
     }
 
     async fn services(&self) -> Result<Arc<dyn Services>> {

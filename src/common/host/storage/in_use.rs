@@ -51,20 +51,28 @@ pub struct References {
 }
 
 impl References {
-    /// Adds the last [`KEPT_REVISIONS`] of a stored Compose history.
+    /// Adds the last [`KEPT_REVISIONS`] of a project's stored record, and what it lists as `retained`.
     pub fn add_history(&mut self, history: &Value) {
         let revisions = history["revisions"].as_array().into_iter().flatten();
         for revision in revisions.rev().take(KEPT_REVISIONS) {
             let ids = object_values(&revision["services"])
                 .filter_map(|service| service["image_id"].as_str());
-            self.images.extend(ids.map(str::to_owned));
-            // The Compose file also lists services that were scaled to zero.
-            let file = revision["text"].as_str().unwrap_or_default();
             self.images
-                .extend(attributes(file, "services:", "    image: "));
-            self.volumes
-                .extend(attributes(file, "volumes:", "    name: "));
+                .extend(ids.filter(|id| !id.is_empty()).map(str::to_owned));
+            self.add_compose_file(revision["text"].as_str().unwrap_or_default());
         }
+        for (key, names) in [("images", &mut self.images), ("volumes", &mut self.volumes)] {
+            let retained = history["retained"][key].as_array().into_iter().flatten();
+            names.extend(retained.filter_map(Value::as_str).map(str::to_owned));
+        }
+    }
+
+    /// Adds the images and volumes that a canonical Compose file names, also for services that were scaled to zero.
+    pub fn add_compose_file(&mut self, file: &str) {
+        self.images
+            .extend(attributes(file, "services:", "    image: "));
+        self.volumes
+            .extend(attributes(file, "volumes:", "    name: "));
     }
 
     /// Adds the volumes of a stored handover journal.

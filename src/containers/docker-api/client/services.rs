@@ -208,6 +208,22 @@ impl Services for Client {
         self.networks("swarm").await
     }
 
+    async fn project_state(&self, project: &str) -> Result<orc_host::swarm::ProjectState> {
+        let uri = RequestUri::with_name("/orc/v1/cluster/projects/{}/state", project);
+        ApiRequest::get(uri)
+            .read(&self.connections)
+            .await
+            .map_err(map_outdated_daemon)
+    }
+
+    async fn watch_project(&self, project: &str) -> Result<Stream<()>> {
+        let uri = RequestUri::with_name("/orc/v1/cluster/projects/{}/changes", project);
+        ApiRequest::get(uri)
+            .lines(&self.connections)
+            .await
+            .map_err(map_outdated_daemon)
+    }
+
     async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
         ApiRequest::get(RequestUri::with_name(HISTORY, project))
             .read(&self.connections)

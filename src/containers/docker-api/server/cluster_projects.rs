@@ -1,4 +1,4 @@
-//! Handlers for the revision history and the lock that a cluster keeps for each Compose project.
+//! Handlers for the state, the record and the lock of a Compose project on a cluster.
 
 use futures_util::StreamExt;
 use hyper::StatusCode;
@@ -6,6 +6,32 @@ use orc_base::Result;
 
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply, line};
+
+/// `GET /orc/v1/cluster/projects/{project}/state`
+pub(crate) async fn state(call: Call) -> Result<Reply> {
+    reply::ok(
+        &call
+            .membership
+            .services()
+            .await?
+            .project_state(&call.name)
+            .await?,
+    )
+}
+
+/// `GET /orc/v1/cluster/projects/{project}/changes`
+pub(crate) async fn changes(call: Call) -> Result<Reply> {
+    let changes = call
+        .membership
+        .services()
+        .await?
+        .watch_project(&call.name)
+        .await?;
+    Ok(reply::stream(
+        "application/json",
+        changes.map(|change| line(&change?, b"\n")).boxed(),
+    ))
+}
 
 /// `GET /orc/v1/cluster/projects/{project}/history`
 pub(crate) async fn history(call: Call) -> Result<Reply> {

@@ -133,6 +133,7 @@ pub(crate) async fn create(mut call: Call) -> Result<Reply> {
         .query
         .get("name")
         .map(|name| name.strip_prefix('/').unwrap_or(name));
+    super::twin_volumes::check(&*call.host, &*call.membership, &spec).await?;
     let created = call.host.create_container(name, &spec).await?;
     warnings.extend(created.warnings);
     let reply = wire::CreateReply {

@@ -48,6 +48,7 @@ pub(crate) mod task_networks;
 mod tasks;
 pub(crate) mod telemetry;
 pub(crate) mod transfers;
+mod twin_volumes;
 pub(crate) mod volume_data;
 pub(crate) mod volumes;
 pub(crate) mod websocket;

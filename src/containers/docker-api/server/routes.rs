@@ -65,6 +65,8 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/v1/compose/{}/history" storage::history;
     PUT "/orc/v1/compose/{}/history" storage::set_history;
     POST "/orc/v1/compose/{}/lock" storage::lock;
+    GET "/orc/v1/cluster/projects/{}/state" cluster_projects::state;
+    GET "/orc/v1/cluster/projects/{}/changes" cluster_projects::changes;
     GET "/orc/v1/cluster/projects/{}/history" cluster_projects::history;
     PUT "/orc/v1/cluster/projects/{}/history" cluster_projects::set_history;
     POST "/orc/v1/cluster/projects/{}/lock" cluster_projects::lock;

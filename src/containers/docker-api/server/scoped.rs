@@ -10,6 +10,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("/auth", "POST"),
     ("/orc/cluster", "GET"),
     ("/orc/v1/cluster/projects/{}/history", "GET PUT"),
+    ("/orc/v1/cluster/projects/{}/state", "GET"),
+    ("/orc/v1/cluster/projects/{}/changes", "GET"),
     ("/orc/v1/cluster/projects/{}/lock", "POST"),
     ("/orc/v1/cluster/volumes", "GET"),
     ("/orc/v1/cluster/volumes/prepare", "POST"),
