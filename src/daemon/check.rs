@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use orc_base::task::blocking;
 use orc_base::{Error, Kind, Name, Result, fs};
-use orc_compose::state::history::History;
+use orc_compose::record::Record;
 use orc_compose::state::labels::PROJECT;
 use orc_engine::Engine;
 use orc_host::Containers as _;
@@ -96,7 +96,7 @@ fn missing_routes(root: &Path, containers: &[Container]) -> Option<CheckFinding>
         standalone.filter_map(|container| container.spec.labels.get(PROJECT)?.parse::<Name>().ok()),
     );
     let project = projects.iter().find(|project| {
-        let history = fs::read_json::<History>(
+        let history = fs::read_json::<Record>(
             &root.join(format!("compose/history/{project}.json")),
             MAX_BYTES,
         );

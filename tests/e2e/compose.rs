@@ -413,7 +413,7 @@ fn plan_shows_what_up_would_do() {
     );
     let project = lab.project("plan", &file);
     let before = lab.snapshot();
-    let first = lab.sh(&project, "orc plan");
+    let first = lab.sh(&project, "orc plan --steps");
     assert_eq!(first.code, 2, "{first}");
     assert!(
         first.stdout.contains("create plan-a-1  (does not exist)"),
@@ -458,7 +458,7 @@ fn plan_shows_what_up_would_do() {
     )
     .expect("read or write the file");
     let ids_before = container_ids(&lab, &project);
-    let changed = lab.sh(&project, "orc plan");
+    let changed = lab.sh(&project, "orc plan --steps");
     assert_eq!(changed.code, 2, "{changed}");
     assert!(
         changed
@@ -472,7 +472,7 @@ fn plan_shows_what_up_would_do() {
         "a dry run should change nothing"
     );
     std::fs::write(project.join("compose.yaml"), "services: []\n").expect("read or write the file");
-    assert_eq!(lab.sh(&project, "orc plan").code, 1);
+    assert_eq!(lab.sh(&project, "orc plan --steps").code, 1);
     std::fs::write(project.join("compose.yaml"), file).expect("read or write the file");
     lab.sh(&project, "orc down").ok();
     before.assert_no_leaks(&lab);

@@ -487,7 +487,7 @@ networks:
     assert_eq!(ipv6_settings, "fd00:77::99/64 fd00:77::1\n");
     // A second `up` has nothing to do.
     sh("orc up -d --dry-run").ok();
-    let plan = sh("orc plan");
+    let plan = sh("orc plan --steps");
     assert_eq!(plan.code, 0, "{plan}");
     sh("orc down").ok();
     before.assert_no_leaks(&lab);

@@ -93,7 +93,7 @@ fn provider_service_lifecycle() {
         |text: &str| std::fs::write(directory.join("answer"), text).expect("write the file");
     set_response("{\"type\": \"setenv\", \"message\": \"URL=db://one\"}\n");
 
-    let planned = orc("orc plan");
+    let planned = orc("orc plan --steps");
     assert_eq!(planned.code, 2, "{planned}");
     assert!(
         planned

@@ -1,6 +1,6 @@
 //! Tests that this build takes over the data root, containers and cluster of earlier releases.
 
-use orc_compose::state::history::History;
+use orc_compose::record::Record;
 use serde_json::Value;
 
 use orc_transcript::replay;
@@ -68,7 +68,7 @@ fn open_data_root(release: &str) {
     );
 
     let recorded = documents(&format!("{release}/records/compose-history.json")).remove(0);
-    let history: History =
+    let history: Record =
         serde_json::from_value(recorded.clone()).expect("parse the recorded history");
     assert_preserved(
         "history",

@@ -11,6 +11,7 @@ use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::RemoteFetcher;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
+use orc_deploy::connection::Connection as _;
 use orc_deploy::deploy::execute::ProjectContext;
 use orc_deploy::deploy::options::{RunOptions, environment};
 use orc_deploy::remote::consent;
@@ -116,6 +117,9 @@ pub(crate) struct ProjectFlags {
     /// The member of a context group, whose override file applies.
     #[arg(skip)]
     pub(crate) member: Option<String>,
+    /// The command runs once for each member.
+    #[arg(skip)]
+    pub(crate) is_group: bool,
     /// Fetches remote Compose files.
     #[arg(skip)]
     pub(crate) remotes: Option<Arc<dyn RemoteFetcher>>,
@@ -191,7 +195,8 @@ impl ProjectFlags {
             ));
         }
         self.daemon = session.endpoint.clone();
-        self.member = session.member.as_ref().map(|member| member.name.clone());
+        self.is_group = session.member.is_some();
+        self.member = session.member_name();
         let fetcher = Fetcher::new(session.endpoint.clone(), |name| self.settings.get(name));
         self.remotes = Some(Arc::new(fetcher));
         if self.progress == Mode::Json {
@@ -261,6 +266,23 @@ impl ProjectFlags {
         project: &'a Project,
     ) -> Result<ProjectContext<'a>> {
         select::open(session, self.run_options(), project, self.location()).await
+    }
+
+    /// Like [`Self::open_target`], for a command that changes the project.
+    pub(crate) async fn open_for_change<'a>(
+        &self,
+        session: &'a Session,
+        project: &'a Project,
+    ) -> Result<ProjectContext<'a>> {
+        if !matches!(self.progress, Mode::Quiet | Mode::Json) && session.client().await?.is_remote()
+        {
+            out::note(&orc_terminal::escape::line(&format!(
+                "Project {} on {}",
+                project.name,
+                session.address()?
+            )));
+        }
+        self.open_target(session, project).await
     }
 
     /// Opens `project` on this host, for commands that only use the daemon's images.
@@ -343,7 +365,7 @@ impl ProjectFlags {
         if !self.file.iter().any(|file| file.as_os_str() == "-") {
             return Ok(None);
         }
-        if self.member.is_some() {
+        if self.is_group {
             return Err(Error::invalid(
                 "a context group cannot read standard input: use a file",
             ));

@@ -79,19 +79,23 @@ impl Session {
     pub async fn client(&self) -> Result<Arc<Client>> {
         let client = self.client.get_or_try_init(|| async {
             let client = connect::connect(&self.endpoint).await?;
-            let host = match self.endpoint.kubeconfig_access()? {
-                Some(access) => access.server,
-                None => {
-                    self.endpoint
-                        .context_endpoint(&self.endpoint.context_name())?
-                        .host
-                }
-            };
-            let settings = UserSettings::new(host, client.is_remote());
+            let settings = UserSettings::new(self.address()?, client.is_remote());
             let client = client.with_settings(Arc::new(settings));
             Ok(Arc::new(client.with_build_hook(upload::build)))
         });
         client.await.map(Arc::clone)
+    }
+
+    /// The daemon's address, as the user gave it.
+    pub(crate) fn address(&self) -> Result<String> {
+        Ok(match self.endpoint.kubeconfig_access()? {
+            Some(access) => access.server,
+            None => {
+                self.endpoint
+                    .context_endpoint(&self.endpoint.context_name())?
+                    .host
+            }
+        })
     }
 
     /// The wall clock, for ages in tables and relative times in flags.
@@ -124,6 +128,10 @@ impl Connection for Session {
 
     fn member(&self) -> Option<&Member> {
         self.member.as_ref()
+    }
+
+    fn member_name(&self) -> Option<String> {
+        self.endpoint.member_name()
     }
 
     fn namespace(&self) -> Result<Option<String>> {

@@ -427,7 +427,17 @@ pub(crate) struct Leave {
 
 impl Leave {
     async fn run(self, session: &Session) -> Outcome {
-        session.membership().await?.leave(self.force).await?;
+        if let Err(error) = session.membership().await?.leave(self.force).await {
+            let projects = orc_deploy::target::select::cluster_projects(session)
+                .await
+                .join(", ");
+            if !self.force && !projects.is_empty() {
+                out::warning(&format!(
+                    "these projects run on the cluster: {projects}; to keep one with its data on this host, first run `orc up --no-cluster` for it"
+                ));
+            }
+            return Err(error.into());
+        }
         out::line("Node left the swarm.");
         Ok(OK)
     }

@@ -46,6 +46,21 @@ impl DaemonEndpoint {
         Some(self.contexts().ok()?.get(&name).ok()?.members()).filter(|members| !members.is_empty())
     }
 
+    /// The selected context, if it is a member of a group.
+    pub(crate) fn member_name(&self) -> Option<String> {
+        // The default context also stands for whichever daemon a variable names.
+        let name = Some(self.context_name()).filter(|name| {
+            self.client.kubeconfig().is_none() && (name != DEFAULT || self.client.context.is_some())
+        })?;
+        self.contexts()
+            .ok()?
+            .list()
+            .ok()?
+            .iter()
+            .any(|group| group.members().contains(&name))
+            .then_some(name)
+    }
+
     /// The context that a flag or a variable selects.
     fn explicit_context(&self) -> Option<String> {
         let flag = self.client.context.clone().filter(|name| !name.is_empty());

@@ -3,7 +3,7 @@
 //! [`load::load`] turns files into a [`model::Project`]. [`state::observe::observe`] reads the host's state
 //! once, [`plan::plan`] computes the steps, and [`converge::converge`] executes them through the `Host` trait.
 //! [`stack`] does the same for a cluster, and [`output`] prints the canonical project. Start reading in that
-//! order.
+//! order. [`record`] is what the daemon stores about a project.
 
 pub mod converge;
 pub mod graph;
@@ -16,6 +16,7 @@ pub mod one_off;
 pub mod output;
 pub mod plan;
 pub mod provider;
+pub mod record;
 mod spec;
 pub mod stack;
 pub mod state;

@@ -71,6 +71,8 @@ pub struct LoadOptions {
     pub working_dir: PathBuf,
     /// The content of standard input, for `-f -`.
     pub stdin: Option<String>,
+    /// What messages call that content, if it comes from somewhere else.
+    pub stdin_name: Option<String>,
     /// Services named on the command line. They are enabled regardless of their profiles, and missing
     /// `env_file`s are errors only for them and their dependencies. Empty means all services.
     pub services: Vec<String>,
@@ -190,6 +192,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
 
     let remote = RemoteInfo {
         sources: reader.remote_sources.descriptions(),
+        is_cached: location.directory != location.name_directory,
         programs: remote_access::provider_programs(&tree),
         access_requests: remote_access::host_access_requests(
             &tree,
@@ -327,6 +330,7 @@ pub fn project_name_from(options: &LoadOptions, files: &dyn Files) -> Result<Str
 fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> {
     let mut reader = Reader::new(files, &options.working_dir);
     reader.stdin = options.stdin.as_deref();
+    reader.stdin_name = options.stdin_name.as_deref();
     reader.remotes = options.remotes.as_deref();
     reader.home = options.environment.get("HOME").map(String::as_str);
     reader.interpolate = !options.no_interpolate;

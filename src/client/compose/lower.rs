@@ -51,8 +51,20 @@ pub(crate) fn container(
     service: &Service,
     replica: &ReplicaContext<'_>,
 ) -> Result<ContainerSpec> {
-    lower(project, service, replica)
-        .map_err(|error| error.within(format!("service {}", service.name)))
+    let spec = lower(project, service, replica)
+        .map_err(|error| error.within(format!("service {}", service.name)))?;
+    let Some(crate::record::Spec::Container(adopted)) = &service.adopted else {
+        return Ok(spec);
+    };
+    let mut adopted = ContainerSpec {
+        image: spec.image,
+        files: spec.files,
+        ..(**adopted).clone()
+    };
+    adopted
+        .labels
+        .insert(labels::CONTAINER_NUMBER.into(), replica.number.to_string());
+    Ok(adopted)
 }
 
 fn lower(

@@ -68,6 +68,8 @@ pub struct RemoteInfo {
     /// The local programs that remote files name as `provider`. Even querying a provider's metadata executes
     /// it.
     pub programs: Vec<String>,
+    /// The project directory is the cached copy of one version, and so no place for data.
+    pub is_cached: bool,
 }
 
 /// A problem found at load time and reported when the affected object is created.

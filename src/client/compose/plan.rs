@@ -6,6 +6,7 @@
 
 mod anonymous_volumes;
 mod builds;
+pub(crate) mod claims;
 pub mod cluster_action;
 pub(crate) mod compare;
 mod describe;
@@ -17,6 +18,7 @@ mod lifecycle;
 pub(crate) mod orphans;
 mod planner;
 mod pre_start;
+mod predecessors;
 pub(crate) mod preflight;
 pub(crate) mod prerequisites;
 mod preview;
@@ -26,6 +28,7 @@ mod replicas;
 pub(crate) mod resources;
 pub(crate) mod rolling;
 mod routes;
+mod summary;
 mod up;
 mod update;
 
@@ -48,6 +51,8 @@ use crate::provider::invocation::Invocation;
 use crate::provider::metadata::Verb;
 use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, with_observed_services};
+
+pub use claims::orphan_conflict;
 
 /// The command to plan.
 #[derive(Debug, Clone, PartialEq)]
@@ -120,11 +125,24 @@ pub struct Up {
     pub renew_volumes: BTreeSet<String>,
     /// The project is a previous revision, so `rollback_config` governs how containers are replaced.
     pub rollback: bool,
-    /// Start services without their data if its node is unavailable.
+    /// Services that are known to be up to date, although the client may lack their inputs.
+    pub unchanged: BTreeSet<String>,
+    /// Services to remove, without their anonymous volumes.
+    pub remove: BTreeSet<String>,
+    /// Start services although they would not find the data that they had.
     pub allow_empty_volumes: bool,
 }
 
 impl Up {
+    /// The policy for a service in the scope.
+    pub fn recreate_of(&self, service: &str) -> Recreate {
+        if self.services.is_empty() || self.services.iter().any(|name| name == service) {
+            self.recreate
+        } else {
+            self.recreate_dependencies
+        }
+    }
+
     /// The selected services and, unless `no_deps` is set, their dependencies.
     pub fn scope(&self, project: &Project) -> Result<BTreeSet<String>> {
         let selected = project.select(&self.services)?;
@@ -157,6 +175,8 @@ impl Default for Up {
             renew_anonymous_volumes: false,
             renew_volumes: BTreeSet::new(),
             rollback: false,
+            unchanged: BTreeSet::new(),
+            remove: BTreeSet::new(),
             allow_empty_volumes: false,
         }
     }
@@ -301,6 +321,8 @@ pub struct Plan {
     pub skipped: Vec<(String, &'static str)>,
     /// The maximum number of steps that run concurrently.
     pub max_parallel: Option<usize>,
+    /// The copies of project files that its services mount.
+    pub sent: crate::record::SentFiles,
     /// The config hashes that depend on container IDs, by service.
     pub(crate) shared_configs: BTreeMap<String, SharedConfig>,
     /// The previous specs of the networks that the plan recreates.

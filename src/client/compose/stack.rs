@@ -20,6 +20,7 @@ mod ports;
 pub mod position;
 pub mod release;
 mod resolution;
+pub mod resources;
 mod service;
 pub mod sidecars;
 pub mod sources;

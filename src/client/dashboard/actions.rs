@@ -114,7 +114,11 @@ pub(crate) async fn perform(backend: &Backend, action: Action) -> Result<String>
                 .filter_map(Result::err);
             Error::all(errors.filter(|error| error.kind() != Kind::Unchanged))?;
         }
-        Action::Project { name, operation } => backend.projects.perform(name, operation).await?,
+        Action::Project { name, operation } => {
+            return Ok(serde_json::from_value(
+                backend.projects.perform(name, operation).await?,
+            )?);
+        }
         Action::Service { name, verb } => {
             return Ok(service_action(daemon, &name, verb).await?.join("\n"));
         }

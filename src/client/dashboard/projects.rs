@@ -1,4 +1,4 @@
-//! Compose projects on the host: their revisions, and the operations that need a plan.
+//! The revisions and operations of Compose projects, through the same code as the commands.
 //!
 //! Those operations are not `Send`, so they are queued for the task that runs the dashboard.
 
@@ -7,15 +7,13 @@ use orc_alerts::redact::{Secrets, redact};
 use orc_base::{Error, Result};
 use orc_compose::converge::MAX_CONCURRENCY;
 use orc_compose::model::Project;
-use orc_compose::plan::Up;
-use orc_compose::state::history::History;
+use orc_compose::plan::{Goal, Up};
+use orc_compose::record::Record;
 use orc_compose::yaml::documents::{self, Document};
 use orc_deploy::connection::Connection;
 use orc_deploy::deploy::options::RunOptions;
-use orc_deploy::deploy::{revisions, rollback};
-use orc_deploy::target::select;
-use orc_docker_api::Client;
-use orc_docker_api::storage::Storage as _;
+use orc_deploy::deploy::{record, rollback};
+use orc_deploy::target::{commands, select};
 use orc_terminal::progress::Mode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -34,11 +32,16 @@ pub(crate) enum Operation {
     Rollback {
         revision: u64,
     },
-    /// Deploys the last revision again.
+    /// After `down`, deploys the last good revision again.
     Start,
+    Stop,
+    Restart,
+    /// Not an action: it has its own route, which a read-only dashboard serves too.
+    #[serde(skip)]
+    Revisions,
 }
 
-type Job = (String, Operation, oneshot::Sender<Result<()>>);
+type Job = (String, Operation, oneshot::Sender<Result<Value>>);
 
 pub(crate) struct Projects(mpsc::Sender<Job>);
 pub(crate) struct Queue(mpsc::Receiver<Job>);
@@ -49,7 +52,7 @@ pub(crate) fn queue() -> (Projects, Queue) {
 }
 
 impl Projects {
-    pub(crate) async fn perform(&self, project: String, operation: Operation) -> Result<()> {
+    pub(crate) async fn perform(&self, project: String, operation: Operation) -> Result<Value> {
         let (done, result) = oneshot::channel();
         // If the queue is closed, the job is dropped and awaiting `result` fails.
         let _ = self.0.send((project, operation, done)).await;
@@ -73,24 +76,59 @@ impl Queue {
             let result = async {
                 let work = select::open(session, options, &named, None).await?;
                 match operation {
+                    Operation::Revisions => {
+                        return revisions(record::read(&work).await?, &named.name);
+                    }
                     Operation::Scale { service, replicas } => {
-                        rollback::scale(&work, &service, replicas).await
+                        rollback::scale(&work, &service, replicas).await?;
+                    }
+                    Operation::Start if work.target.containers(&work, &[]).await?.is_empty() => {
+                        let last = record::read(&work)
+                            .await?
+                            .good()
+                            .next()
+                            .map(|last| last.number);
+                        rollback::roll_back(&work, last, Up::default()).await?;
                     }
                     Operation::Start => {
-                        let last = revisions::read(&work).await?.revisions.pop();
-                        rollback::roll_back(&work, last.map(|last| last.number), Up::default())
-                            .await
-                            .map(drop)
+                        commands::change_recorded_state(
+                            &work,
+                            &Goal::Start(Default::default()),
+                            "start",
+                        )
+                        .await?;
+                    }
+                    Operation::Stop => {
+                        commands::change_recorded_state(
+                            &work,
+                            &Goal::Stop(Default::default()),
+                            "stop",
+                        )
+                        .await?;
+                    }
+                    Operation::Restart => {
+                        commands::change_recorded_state(
+                            &work,
+                            &Goal::Restart(Default::default()),
+                            "restart",
+                        )
+                        .await?;
                     }
                     Operation::Rollback { revision } => {
-                        rollback::roll_back(&work, Some(revision), Up::default())
-                            .await
-                            .map(drop)
+                        rollback::roll_back(&work, Some(revision), Up::default()).await?;
                     }
                 }
-            }
-            .await;
-            let _ = done.send(result);
+                Ok(Value::Null)
+            };
+            // The result of an action is its warnings, as about the files that a rollback does not restore.
+            let (result, notes) = orc_terminal::out::collect_notes(result).await;
+            let _ = done.send(result.map(|value| {
+                if value.is_null() {
+                    notes.trim_end().into()
+                } else {
+                    value
+                }
+            }));
         };
         stream::poll_fn(|context| self.0.poll_recv(context))
             .for_each_concurrent(MAX_OPERATIONS, perform)
@@ -100,11 +138,9 @@ impl Queue {
 
 /// The revisions of a project, oldest first. The Compose file is parsed so that its secret values can be
 /// redacted.
-pub(crate) async fn revisions(daemon: &Client, project: &str) -> Result<Value> {
-    let history: Option<History> =
-        serde_json::from_value(daemon.history(&project.parse()?).await?)?;
+fn revisions(record: Record, project: &str) -> Result<Value> {
     let mut revisions = Vec::new();
-    for revision in history.unwrap_or_default().revisions {
+    for revision in record.revisions {
         let mut file = documents::read(project, &revision.text)?
             .first()
             .map(Document::json)
@@ -118,6 +154,7 @@ pub(crate) async fn revisions(daemon: &Client, project: &str) -> Result<Value> {
             "number": revision.number,
             "time": revision.time,
             "by": revision.by,
+            "status": revision.outcome.as_str(),
             "file": file,
             "images": Value::from_iter(images),
         }));

@@ -74,7 +74,10 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
             "remoteHost": backend.options.remote_host,
         }))),
         ("GET", "/api/revisions") => Ok(reply::json(
-            &projects::revisions(&backend.daemon, &parameter("project")).await?,
+            &backend
+                .projects
+                .perform(parameter("project"), projects::Operation::Revisions)
+                .await?,
         )),
         ("GET", "/api/why") => {
             let (name, namespace) = (parameter("name"), parameter("namespace"));

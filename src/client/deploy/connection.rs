@@ -42,6 +42,11 @@ pub trait Connection {
         None
     }
 
+    /// The member whose override file applies: also if the daemon is addressed by that member's own context.
+    fn member_name(&self) -> Option<String> {
+        None
+    }
+
     /// The wall clock.
     fn now(&self) -> Time;
 }

@@ -3,8 +3,12 @@
 pub mod canary;
 pub(crate) mod dry_run;
 pub mod execute;
+mod failed_update;
 pub mod lock;
 pub mod options;
-pub mod revisions;
+pub mod record;
+pub(crate) mod release;
+pub(crate) mod replay;
 pub mod rollback;
+pub(crate) mod state;
 pub mod up;

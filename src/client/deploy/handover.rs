@@ -19,14 +19,16 @@ use orc_base::{Error, Result};
 use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Down, Goal, Plan, Recreate, Stop, Up};
+use orc_compose::record::data::Inventory;
 use orc_compose::stack::deploy::stack_of;
 use orc_host::container::Container;
 use orc_terminal::out;
 
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::revisions;
-use crate::deploy::rollback;
+use crate::deploy::release::check_member;
+use crate::deploy::replay;
+use crate::deploy::state::RecordedState;
 use crate::deploy::up;
 use crate::routes;
 use crate::stack::removal::wait_for_removal;
@@ -42,15 +44,25 @@ pub(crate) async fn hand_over(
 ) -> Outcome {
     let (name, source) = (&to.project.name, from.target.location());
     let containers = from.target.containers(from, &[]).await?;
-    check_scope(from, &up, &containers)?;
     let lenient = is_on_both || up.allow_empty_volumes;
-    volumes::check(from, lenient).await?;
-    let (up, plan) = validate(to, up).await?;
+    let mut state = RecordedState::open(from, from.observe().await?).await?;
+    check_member(to, &state.record)?;
+    let data = state.observed.data.clone().filter(|_| !is_on_both);
+    let checked = async {
+        check_scope(from, &up, &containers)?;
+        volumes::check(from, lenient).await?;
+        validate(to, up.clone(), data).await
+    };
+    let (up, plan) = match checked.await {
+        Ok(checked) => checked,
+        Err(error) => return Err(state.reject(from, &up, "up", error).await.into()),
+    };
     if to.options.dry_run {
         let removal = from
             .with_project(&whole_project(from.project))
             .plan(&down_goal(&up))
             .await?;
+        out::warnings(&plan.warnings);
         to.execute(&removal.then(plan), "up").await?;
         return Ok(OK);
     }
@@ -62,7 +74,8 @@ pub(crate) async fn hand_over(
     )
     .await?;
     connect::ensure_cluster(&*to.connection.membership().await?).await?;
-    let previous = last_revision(from).await;
+    state.try_save(from).await?;
+    let previous = last_revision(from, &state).await;
     out::note(&format!(
         "Moving project {name} from {source} to {}",
         source.other()
@@ -72,6 +85,10 @@ pub(crate) async fn hand_over(
         tear_down(from, &up).await?;
         has_left = true;
         volumes::fetch(to, lenient).await?;
+        // The data has arrived, so that is where the next `up` continues.
+        let mut arrived = RecordedState::open(to, to.observe().await?).await?;
+        arrived.record.location = Some(source.other());
+        arrived.save(to).await;
         failpoint("handover", "moved");
         up::run_detached(to, up.clone(), to.observe().await?).await?;
         Ok(OK)
@@ -95,6 +112,10 @@ pub(crate) async fn hand_over(
             volumes::fetch(from, lenient).await?;
         }
         restore(&from.with_project(&previous), &containers).await?;
+        RecordedState::open(from, from.observe().await?)
+            .await?
+            .save(from)
+            .await;
         Ok(OK)
     });
     let state = match returned.await {
@@ -140,7 +161,7 @@ fn check_scope(from: &ProjectContext<'_>, up: &Up, containers: &[Container]) -> 
 }
 
 /// Builds and pulls, and plans `up` as if the source were gone, so that errors come before anything stops.
-async fn validate(to: &ProjectContext<'_>, up: Up) -> Result<(Up, Plan)> {
+async fn validate(to: &ProjectContext<'_>, up: Up, data: Option<Inventory>) -> Result<(Up, Plan)> {
     let images =
         orc_compose::plan::images(to.project, &to.observe().await?, &up, &BTreeSet::new())?;
     to.execute(&images, "up").await?;
@@ -151,6 +172,7 @@ async fn validate(to: &ProjectContext<'_>, up: Up) -> Result<(Up, Plan)> {
         ..up
     };
     let mut observed = to.observe().await?;
+    observed.data = data;
     observed
         .networks
         .retain(|_, network| stack_of(&network.spec.labels) != Some(&to.project.name));
@@ -175,7 +197,7 @@ async fn validate(to: &ProjectContext<'_>, up: Up) -> Result<(Up, Plan)> {
 
 /// The project as `stop` and `down` see it when given only its name, so that they cover everything that is
 /// deployed. Its providers are left running.
-fn whole_project(project: &Project) -> Project {
+pub(crate) fn whole_project(project: &Project) -> Project {
     let mut project = project.clone();
     project.files.clear();
     project.services.append(&mut project.disabled);
@@ -220,10 +242,16 @@ async fn tear_down(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
 }
 
 /// The project as it was last deployed, or as currently loaded if there is no usable revision.
-async fn last_revision(context: &ProjectContext<'_>) -> Project {
-    if let Ok(history) = revisions::read(context).await
-        && let Some(revision) = history.revisions.last()
-        && let Ok(mut project) = rollback::project_at(context, revision).await
+async fn last_revision(context: &ProjectContext<'_>, state: &RecordedState) -> Project {
+    let mut revision = state.record.good().next().cloned();
+    for service in revision
+        .iter_mut()
+        .flat_map(|revision| revision.services.values_mut())
+    {
+        service.stopped = false;
+    }
+    if let Some(revision) = revision
+        && let Ok((mut project, _)) = replay::load(context, state, &revision).await
     {
         project
             .provider_outputs
@@ -271,6 +299,7 @@ async fn restore(context: &ProjectContext<'_>, containers: &[Container]) -> Resu
             recreate_dependencies: Recreate::Never,
             // A migration need not run again.
             no_deps: true,
+            rollback: true,
             ..Up::default()
         };
         context.apply(&Goal::Up(up), "up").await?;

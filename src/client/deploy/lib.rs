@@ -1,6 +1,6 @@
 //! Runs Compose projects: all the I/O around the pure plans of `orc-compose`.
 //!
-//! It executes plans on an [`deploy::execute::Target`] (a host or a cluster), stores revisions, runs providers,
+//! It executes plans on an [`deploy::execute::Target`] (a host or a cluster), keeps each project's record, runs providers,
 //! fetches remote files and watches local ones. It reports through `orc-terminal` and does not parse flags.
 //!
 //! Start reading at [`deploy::execute::ProjectContext`], which observes, plans and executes, and at
@@ -15,6 +15,7 @@ pub mod attach;
 pub mod backup;
 pub mod connection;
 pub mod containers;
+pub mod data;
 pub mod deploy;
 pub mod files;
 pub mod group;

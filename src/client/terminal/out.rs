@@ -15,17 +15,34 @@ use crate::{footer, terminal};
 const SIGPIPE_STATUS: i32 = 128 + 13;
 
 thread_local! {
+    static NOTES: RefCell<Option<String>> = const { RefCell::new(None) };
     static PREFIX: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Starts each line of the data that `future` writes with `prefix`. Every write then ends its last line.
 pub async fn with_prefix<T>(prefix: String, future: impl Future<Output = T>) -> T {
-    let (prefix, mut future) = (RefCell::new(prefix), std::pin::pin!(future));
+    with_local(&PREFIX, &RefCell::new(prefix), future).await
+}
+
+/// Returns the notes and warnings of `future` instead of printing them.
+pub async fn collect_notes<T>(future: impl Future<Output = T>) -> (T, String) {
+    let notes = RefCell::new(Some(String::new()));
+    let output = with_local(&NOTES, &notes, future).await;
+    (output, notes.take().unwrap_or_default())
+}
+
+/// Sets a thread-local variable to `value` whenever `future` is polled.
+async fn with_local<V, T>(
+    key: &'static std::thread::LocalKey<RefCell<V>>,
+    value: &RefCell<V>,
+    future: impl Future<Output = T>,
+) -> T {
+    let mut future = std::pin::pin!(future);
     std::future::poll_fn(|context| {
-        PREFIX.with(|current| {
-            current.swap(&prefix);
+        key.with(|current| {
+            current.swap(value);
             let result = future.as_mut().poll(context);
-            current.swap(&prefix);
+            current.swap(value);
             result
         })
     })
@@ -80,6 +97,12 @@ pub fn error_bytes(bytes: &[u8]) {
 
 /// Writes a message line to stderr.
 pub fn note(text: &str) {
+    if NOTES
+        .with_borrow_mut(|notes| notes.as_mut().map(|notes| notes.extend([text, "\n"])))
+        .is_some()
+    {
+        return;
+    }
     let _footer_guard = footer::suspend();
     let mut err = std::io::stderr().lock();
     let _ = err.write_all(format!("{text}\n").as_bytes());

@@ -40,19 +40,26 @@ pub(super) struct Restore {
     /// For the cluster's state: name of this node [default: the hostname]
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
-    /// Backup ID or a prefix of it [default: the latest]
+    /// Backup ID or a prefix of it [default: the latest of this host or cluster]
     id: Option<String>,
 }
 
 impl Restore {
     pub(super) async fn run(self, session: &Session, selection: &Selection) -> Result<()> {
         let (backups, repository) = (session.backups().await?, selection.repository()?);
-        let backup = self.choose(backups.list(repository.clone()).await?, selection)?;
+        let mut origins = vec![session.host().await?.info().await?.name];
+        if let Ok(orc_host::swarm::LocalState::Active(node)) =
+            session.membership().await?.state().await
+        {
+            origins.push(backup::cluster_origin(&node.cluster));
+        }
+        let backup = self.choose(backups.list(repository.clone()).await?, selection, &origins)?;
         out::note(&escape::line(&format!(
-            "Restoring {} from backup {} of {}",
+            "Restoring {} from backup {} of {}, made by {}",
             backup.subject,
             backup.short_id(),
-            orc_kube::format_time(backup.time)
+            orc_kube::format_time(backup.time),
+            backup.host
         )));
         let location = repository.location.clone();
         let mut opened = session::Session::open(
@@ -135,7 +142,13 @@ impl Restore {
         }
     }
 
-    fn choose(&self, mut backups: Vec<Backup>, selection: &Selection) -> Result<Backup> {
+    /// `own` has the names under which this host and its cluster make backups.
+    fn choose(
+        &self,
+        mut backups: Vec<Backup>,
+        selection: &Selection,
+        own: &[String],
+    ) -> Result<Backup> {
         let id = self.id.as_deref().filter(|id| *id != "latest");
         backups.retain(|backup| {
             selection.includes(backup)
@@ -157,6 +170,20 @@ impl Restore {
                 )));
             }
             _ => {}
+        }
+        let origins = Vec::from_iter(BTreeSet::from_iter(
+            backups.iter().map(|backup| backup.host.clone()),
+        ));
+        if origins.iter().any(|origin| own.contains(origin)) {
+            backups.retain(|backup| own.contains(&backup.host));
+        } else if id.is_none()
+            && (origins.len() > 1
+                || !origins.is_empty() && self.force && selection.project_flags.member.is_some())
+        {
+            return Err(Error::invalid(format!(
+                "the repository has no backup of this host or cluster, only of {}: select one with an ID from `orc backup ls`",
+                origins.join(", ")
+            )));
         }
         let (id, subject) = (
             id.map(|id| format!(" {id}")),

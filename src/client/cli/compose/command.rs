@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::compose::{
-    alpha, bridge, build, config, copy, down, exec, forward, graph, history, lifecycle, lint, list,
-    logs, pause, plan, publish, pull, push, rollback, run, status, up, watch,
+    alpha, bridge, build, config, copy, data, down, exec, forward, graph, history, lifecycle, lint,
+    list, logs, pause, plan, publish, pull, push, rollback, run, status, up, watch,
 };
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -88,6 +88,7 @@ enum ComposeCommand {
     Images(list::Images),
     /// List the project's volumes
     Volumes(list::Volumes),
+    Data(data::Data),
     /// Print the host address of a service's published port
     Port(status::PortCommand),
     /// Forward the project's published ports and routes to localhost
@@ -183,6 +184,7 @@ impl Compose {
             ComposeCommand::Ls(command) => command.run(session, &project).await,
             ComposeCommand::Images(command) => command.run(session, &project).await,
             ComposeCommand::Volumes(command) => command.run(session, &project).await,
+            ComposeCommand::Data(command) => command.run(session, &project).await,
             ComposeCommand::Port(command) => command.run(session, &project).await,
             ComposeCommand::Forward(command) => command.run(session, &project).await,
             ComposeCommand::Top(command) => command.run(session, &project).await,

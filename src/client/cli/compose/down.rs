@@ -50,7 +50,7 @@ impl Down {
         } else {
             flags.load_existing(&self.services)?
         };
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
         let options = DownOptions {
             services: self.services,
             volumes: self.volumes,

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::state::history::{History as RevisionHistory, Revision};
-use orc_deploy::deploy::revisions;
+use orc_compose::record::{Record, Revision};
+use orc_deploy::deploy::record;
 use orc_terminal::format::{Format, Row};
 use orc_terminal::{escape, out, views};
 
@@ -17,8 +17,8 @@ use crate::session::Session;
     orc compose history           list recent revisions of the current project\n  \
     orc compose history 3         show the Compose file and images of revision 3\n  \
     orc compose rollback 3        roll back to revision 3\n\n\
-    A revision is recorded when `up` or `rollback` changes something. The last 20 are kept, even\n\
-    after `down`. Secret and config files are not saved.")]
+    Every deployment that changes something or fails is a revision. The last 20 good ones and 10 others\n\
+    are kept, even after `down`. Secrets are not saved.")]
 pub(crate) struct History {
     #[command(flatten)]
     format: FormatFlags,
@@ -38,12 +38,12 @@ impl History {
         let project = flags.load_or_name(&[])?;
         let context = flags.open_target(session, &project).await?;
         if self.clear {
-            revisions::clear(&context).await?;
+            record::clear(&context).await?;
             return Ok(OK);
         }
-        let history = revisions::read(&context).await?;
+        let history = record::read(&context).await?;
         match self.revision {
-            Some(number) => self.print_revision(history.find(Some(number))?),
+            Some(number) => self.print_revision(history.find(number)?),
             None => self.print_list(&history, session),
         }
     }
@@ -66,7 +66,7 @@ impl History {
         Ok(OK)
     }
 
-    fn print_list(&self, history: &RevisionHistory, session: &Session) -> Outcome {
+    fn print_list(&self, history: &Record, session: &Session) -> Outcome {
         if self.quiet {
             let numbers = history.revisions.iter().rev();
             numbers.for_each(|revision| out::line(&revision.number.to_string()));
@@ -78,7 +78,10 @@ impl History {
             .revisions
             .iter()
             .zip(previous)
-            .map(|(revision, previous)| views::revision::row(revision, previous, session.now()))
+            .map(|(revision, previous)| {
+                views::revision::row(revision, previous, session.now())
+                    .with("ProjectID", history.id.as_str())
+            })
             .collect();
         rows.reverse();
         format.print(views::revision::COLUMNS, &rows)?;

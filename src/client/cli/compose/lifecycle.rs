@@ -20,13 +20,8 @@ async fn converge(
     command: &str,
 ) -> Outcome {
     let project = flags.load_existing(services)?;
-    let context = flags.open_target(session, &project).await?;
-    // `stop` and `kill` skip the project lock, so that they can end a hung command that holds it.
-    let _lock = match goal {
-        Goal::Stop(_) | Goal::Kill(_) => context.check_location().await.map(|()| None)?,
-        _ => Some(context.lock().await?),
-    };
-    context.apply(&goal, command).await?;
+    let context = flags.open_for_change(session, &project).await?;
+    commands::change_state(&context, &goal, command).await?;
     Ok(OK)
 }
 
@@ -150,7 +145,7 @@ impl Rm {
     /// Prompts for confirmation unless `--force` is set.
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let project = flags.load_existing(&self.services)?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
         let goal = Goal::Remove(plan::Remove {
             services: self.services,
             stop: self.stop,
@@ -201,7 +196,7 @@ impl Scale {
             ..plan::Up::default()
         };
         commands::converge(
-            &flags.open_target(session, &project).await?,
+            &flags.open_for_change(session, &project).await?,
             options,
             false,
             "scale",

@@ -7,6 +7,7 @@ pub(crate) mod build;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod copy;
+mod data;
 pub(crate) mod down;
 pub(crate) mod exec;
 pub(crate) mod forward;

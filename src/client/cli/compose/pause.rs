@@ -23,7 +23,7 @@ impl Pause {
         paused: bool,
     ) -> Outcome {
         let project = flags.load_existing(&self.services)?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
         set_paused(&context, &self.services, paused).await?;
         Ok(OK)
     }

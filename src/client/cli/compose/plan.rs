@@ -18,7 +18,7 @@ const EXIT_CHANGES_PENDING: u8 = 2;
 /// Output formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// One line per step
+    /// One line per service, or per step with --steps
     #[default]
     Text,
     /// A single JSON object
@@ -28,8 +28,9 @@ pub(crate) enum Format {
 /// Show what `up` would do, and why; exits with 2 if changes are pending
 #[derive(Debug, Clone, Default, Args)]
 #[command(after_help = "Examples:\n  \
-    orc plan                    list each step with its number, cause and dependencies\n  \
-    orc plan --json | jq .      the same as JSON\n  \
+    orc plan                    list each service that changes, with the changed keys\n  \
+    orc plan --steps            list each step with its number, cause and dependencies\n  \
+    orc plan --json | jq .      the steps as JSON\n  \
     orc plan -q || orc up -d    run `up` only if something changed\n\n\
     Exit codes: 0 no changes, 2 changes pending, 1 error.")]
 pub(crate) struct Plan {
@@ -39,6 +40,9 @@ pub(crate) struct Plan {
     /// Same as --format json
     #[arg(long, conflicts_with = "format")]
     json: bool,
+    /// List each step instead of each service
+    #[arg(long)]
+    steps: bool,
     /// Print nothing; only set the exit code
     #[arg(short, long)]
     quiet: bool,
@@ -74,10 +78,7 @@ impl Plan {
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
         let copies_images = context.copy_group_images(&options).await?;
-        let mut plan = context
-            .target
-            .preview(&context, &options, &context.observe().await?)
-            .await?;
+        let (mut plan, changed_keys) = orc_deploy::deploy::up::preview(&context, &options).await?;
         if let Some(member) = &session.member {
             plan = member.without_copied_images(plan);
             let volumes = project.volumes.keys();
@@ -91,13 +92,18 @@ impl Plan {
             (true, _) => {}
             (false, true) => {
                 let mut json = plan_json(&project, &plan);
+                json["changed_keys"] = json!(changed_keys);
                 if let Some(member) = &session.member {
                     json["member"] = member.name.as_str().into();
                 }
                 out::line(&json.to_string());
             }
             (false, false) if is_current => out::note("Nothing to do"),
-            (false, false) => out::bytes(escape::text(&plan.to_string()).as_bytes()),
+            (false, false) if self.steps => out::bytes(escape::text(&plan.to_string()).as_bytes()),
+            (false, false) => plan
+                .summary(&changed_keys)
+                .iter()
+                .for_each(|line| out::line(&escape::line(line))),
         }
         Ok(if is_current { OK } else { EXIT_CHANGES_PENDING })
     }

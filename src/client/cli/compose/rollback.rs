@@ -12,14 +12,14 @@ use orc_terminal::out;
 use crate::project::ProjectFlags;
 use crate::session::Session;
 
-/// Roll back to the Compose file and image digests of a previous revision
+/// Roll back to the services, images and sent files of a previous revision
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    orc compose rollback             roll back to the previous revision\n  \
+    orc compose rollback             roll back to the last good revision before the current one\n  \
     orc compose rollback 3           roll back to revision 3 of `orc compose history`\n  \
     orc compose --dry-run rollback   show what a rollback would do\n\n\
     The project's files are not modified, so the next `up` applies them again. Services follow\n\
-    `deploy.rollback_config`. Volume data is not rolled back.")]
+    `deploy.rollback_config`. Data and secrets are not rolled back.")]
 pub(crate) struct Rollback {
     /// Wait for services to be running or healthy
     #[arg(long)]
@@ -30,10 +30,13 @@ pub(crate) struct Rollback {
     /// Seconds to wait for a container to stop before killing it
     #[arg(short, long, value_name = "SECONDS", allow_negative_numbers = true)]
     timeout: Option<i64>,
-    /// Remove containers of services that are not defined in the revision
+    /// Also remove exited one-off containers; services that the revision lacks are always removed
     #[arg(long)]
     remove_orphans: bool,
-    /// Revision number [default: the previous revision]
+    /// Start services even if they would not find the data that they had
+    #[arg(long)]
+    allow_empty_volumes: bool,
+    /// Revision number [default: the last good one before the current]
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
 }
@@ -41,10 +44,11 @@ pub(crate) struct Rollback {
 impl Rollback {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let project = flags.load_or_name(&[])?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
 
         let options = Up {
             wait: self.wait,
+            allow_empty_volumes: self.allow_empty_volumes,
             wait_timeout: self.wait_timeout.map(Duration::from_secs),
             timeout: time::timeout(self.timeout),
             remove_orphans: flags.removes_orphans(self.remove_orphans),

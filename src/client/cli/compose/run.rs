@@ -164,7 +164,7 @@ impl Run {
         let services = std::slice::from_ref(service);
         let project = flags.load_with_consent(session, services, false).await?;
         let options = self.options(&project, command)?;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
         commands::run(&context, service, options, self.detach, self.quiet_pull).await
     }
 }

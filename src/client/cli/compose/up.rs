@@ -74,6 +74,9 @@ pub(crate) struct ConvergeFlags {
     /// Suppress build progress output
     #[arg(long)]
     quiet_build: bool,
+    /// Start services even if they would not find the data that they had, as when its node is down
+    #[arg(long)]
+    allow_empty_volumes: bool,
     /// Answer yes to all prompts
     #[arg(short = 'y', long, alias = "y")]
     yes: bool,
@@ -100,6 +103,7 @@ impl ConvergeFlags {
             },
             remove_orphans: flags.removes_orphans(self.remove_orphans),
             all_resources: flags.all_resources,
+            allow_empty_volumes: self.allow_empty_volumes,
             pull: self.pull.map(Into::into),
             build: build_policy(self.build, self.no_build, self.pull),
             ..UpOptions::default()
@@ -155,7 +159,7 @@ impl Create {
             ..self.converge.up_options(&flags, &self.services)?
         };
         commands::converge(
-            &flags.open_target(session, &project).await?,
+            &flags.open_for_change(session, &project).await?,
             request,
             yes,
             "create",
@@ -235,9 +239,6 @@ pub(crate) struct Up {
     /// Enable keyboard shortcuts: d to detach, w to toggle watch; on by default in a terminal
     #[arg(long, env = "COMPOSE_MENU", hide_env = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new())]
     menu: Option<bool>,
-    /// On a cluster: start services without their volumes' data if its node is down, drained, removed or excluded by a constraint
-    #[arg(long)]
-    allow_empty_volumes: bool,
     #[command(flatten)]
     converge: ConvergeFlags,
     /// Limit to these services and their dependencies
@@ -272,7 +273,6 @@ impl Up {
     fn up_options(&self, flags: &ProjectFlags) -> Result<UpOptions> {
         let base = self.converge.up_options(flags, &self.services)?;
         Ok(UpOptions {
-            allow_empty_volumes: self.allow_empty_volumes,
             no_deps: self.no_deps,
             start: !self.no_start,
             wait: self.wait,
@@ -345,7 +345,7 @@ impl Up {
             rebuilds: self.rebuild_options(),
         };
         let detached = self.detach || self.wait || self.no_start || flags.dry_run;
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
         context.copy_group_images(&request).await?;
         commands::up(
             &context,

@@ -53,7 +53,7 @@ impl Watch {
             services: self.services.clone(),
             ..Up::default()
         };
-        let context = flags.open_target(session, &project).await?;
+        let context = flags.open_for_change(session, &project).await?;
         let outcome = commands::watch(
             &context,
             flags.location(),

@@ -11,7 +11,7 @@ use orc_host::container::stop::StopOptions;
 use orc_host::stream::STOP_TIMEOUT;
 use orc_host::swarm::volumes::ClusterVolumes;
 use orc_host::swarm::{ServiceSpec, Services, TaskState};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use crate::converge::Phase;
@@ -21,6 +21,7 @@ use crate::plan::WaitCondition;
 use crate::plan::cluster_action::{ClusterAction, ServiceWait};
 use crate::state::deployed::Deployed;
 use crate::state::task_containers;
+use crate::state::watcher::Watcher;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How often the node of an unready replica is queried for the reason.
@@ -41,6 +42,8 @@ pub struct Cluster {
     project: String,
     /// The last snapshot and when it was requested. Concurrent waits share it.
     snapshot: Mutex<Option<(Instant, Arc<Deployed>)>>,
+    watcher: OnceCell<Mutex<Watcher>>,
+    last_write: Mutex<Option<Instant>>,
 }
 
 type ProgressFn<'a> = &'a (dyn Fn(Phase) + Sync);
@@ -57,6 +60,8 @@ impl Cluster {
             volumes,
             project: project.to_owned(),
             snapshot: Mutex::default(),
+            watcher: OnceCell::new(),
+            last_write: Mutex::default(),
         }
     }
 
@@ -97,6 +102,9 @@ impl Cluster {
             ClusterAction::Remove(name) => {
                 return super::ignore_not_found(services.remove_service(name).await);
             }
+            ClusterAction::RemoveNetwork(name) => {
+                return super::ignore_not_found(services.remove_network(name).await);
+            }
             ClusterAction::RemoveVolume(name) => {
                 match self.volumes.remove_cluster_volume(name, false).await {
                     Err(error) if error.kind() == Kind::NotFound => return Ok(()),
@@ -105,6 +113,7 @@ impl Cluster {
             }
             ClusterAction::Wait(wait) => return self.wait(host, wait, report).await,
         };
+        *self.last_write.lock().await = Some(Instant::now());
         warnings.into_iter().map(Phase::Warning).for_each(report);
         Ok(())
     }
@@ -143,11 +152,13 @@ impl Cluster {
             Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
             None => {}
         }
+        let start = async || Mutex::new(Watcher::start(self.services.clone(), &self.project).await);
+        let mut watcher = self.watcher.get_or_init(start).await.lock().await;
         loop {
-            let requested = Instant::now();
-            match Deployed::read(&*self.services, &self.project).await {
+            let (requested, last_write) = (Instant::now(), *self.last_write.lock().await);
+            match watcher.read(last_write).await {
                 Ok(snapshot) => {
-                    return Ok(Arc::clone(&last.insert((requested, snapshot.into())).1));
+                    return Ok(Arc::clone(&last.insert((requested, snapshot)).1));
                 }
                 Err(error)
                     if error.kind() == Kind::Unavailable && called.elapsed() < MAX_OUTAGE =>
@@ -177,6 +188,7 @@ impl Cluster {
             .filter(|task| task.state >= TaskState::Starting);
         let containers: Vec<&str> = started.map(|task| task.container.as_str()).collect();
         self.update(&spec.name, Some(spec)).await?;
+        *self.last_write.lock().await = Some(Instant::now());
         let grace = timeout
             .or(spec.task.container.stop_timeout)
             .unwrap_or(STOP_TIMEOUT);

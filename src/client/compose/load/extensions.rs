@@ -24,8 +24,9 @@ const IDENTITY: &str = "x-orc-identity";
 const LINT: &str = "x-orc-lint";
 const ROUTE: &str = "x-orc-route";
 const SCHEDULE: &str = "x-orc-schedule";
-const KEYS: [&str; 8] = [
-    AUTOSCALE, BACKUP, IDENTITY, LINT, ROUTE, SCHEDULE, STANDBY, STORAGE,
+const SHARED: &str = "x-orc-shared";
+const KEYS: [&str; 9] = [
+    AUTOSCALE, BACKUP, IDENTITY, LINT, ROUTE, SCHEDULE, SHARED, STANDBY, STORAGE,
 ];
 
 /// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
@@ -59,6 +60,20 @@ pub(crate) fn unknown_key_warning(
         return None;
     };
     Some(parent.message(&entry.key, format!("`{key}` is ignored: {hint}")))
+}
+
+fn check_shared_paths(value: &serde_json::Value) -> Result<()> {
+    let is_absolute =
+        |item: &serde_json::Value| item.as_str().is_some_and(|path| path.starts_with('/'));
+    if value
+        .as_array()
+        .is_some_and(|items| items.iter().all(is_absolute))
+    {
+        return Ok(());
+    }
+    Err(orc_base::Error::invalid(
+        "expected a list of absolute paths, such as [/mnt/nfs]",
+    ))
 }
 
 fn suggestion(word: &str, known: &[&str]) -> String {
@@ -113,6 +128,7 @@ impl Checker<'_> {
     fn check_service(&mut self, service: &Node, field_path: &FieldPath<'_>) -> Result<()> {
         self.check_lint(service, field_path);
         self.check_value(service, field_path, BACKUP, BackupHooks::parse)?;
+        self.check_value(service, field_path, SHARED, check_shared_paths)?;
         if let Some(node) = value(service, &[ROUTE]) {
             let field_path = field_path.key(ROUTE);
             match node.list() {

@@ -190,6 +190,21 @@ pub fn member_override(file: &Path, member: &str) -> PathBuf {
         .with_added_extension(file.extension().unwrap_or_default())
 }
 
+/// A path as a Compose file in `base` would write it: `./data`, `../shared` or `.`.
+pub fn relative(base: &Path, path: &Path) -> String {
+    let bases = base.ancestors().enumerate();
+    let mut rests = bases.filter_map(|(up, base)| Some((up, path.strip_prefix(base).ok()?)));
+    let (up, rest) = rests.next().unwrap_or((0, path));
+    let start = if up == 0 {
+        "./".into()
+    } else {
+        "../".repeat(up)
+    };
+    format!("{start}{}", os::to_slash(rest))
+        .trim_end_matches('/')
+        .to_owned()
+}
+
 /// Removes `.` and `..` from an absolute path in a container or on the daemon's host.
 pub(crate) fn clean(path: &str) -> String {
     // Windows would take two slashes for a network share.

@@ -31,6 +31,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) remote_sources: RemoteSources,
     /// The content of standard input.
     pub(crate) stdin: Option<&'a str>,
+    pub(crate) stdin_name: Option<&'a str>,
     /// The process's working directory, which file names are shown relative to.
     pub(crate) working_dir: &'a Path,
     /// The expansion of `~`.
@@ -54,6 +55,7 @@ impl<'a> Reader<'a> {
             remotes: None,
             remote_sources: RemoteSources::default(),
             stdin: None,
+            stdin_name: None,
             working_dir,
             home: None,
             interpolate: true,
@@ -134,7 +136,10 @@ impl<'a> Reader<'a> {
             )));
         }
         let (text, name) = match (path.as_os_str() == "-", self.stdin) {
-            (true, Some(text)) => (text.to_owned(), "(stdin)".to_owned()),
+            (true, Some(text)) => (
+                text.to_owned(),
+                self.stdin_name.unwrap_or("(stdin)").to_owned(),
+            ),
             (true, None) => return Err(Error::invalid("no Compose file on standard input")),
             _ => (self.read_text(path)?, self.display(path)),
         };

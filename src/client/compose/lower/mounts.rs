@@ -158,7 +158,7 @@ pub(crate) fn volumes_from(
     service.volumes_from.iter().map(parse).collect()
 }
 
-fn volume_name(project: &Project, key: &str) -> String {
+pub(crate) fn volume_name(project: &Project, key: &str) -> String {
     match project.volumes.get(key) {
         Some(volume) => volume.name.clone(),
         None => format!("{}_{key}", project.name),

@@ -32,6 +32,15 @@ pub struct Service {
     /// Runs the service on a schedule instead of continuously.
     #[serde(rename = "x-orc-schedule")]
     pub schedule: Option<ScheduleSettings>,
+    /// Absolute paths that do not tie the service to a node.
+    #[serde(rename = "x-orc-shared")]
+    pub shared_paths: Option<Vec<std::path::PathBuf>>,
+    /// In a rollback, the server's copies of its files, by their path in the container.
+    #[serde(skip)]
+    pub sent: BTreeMap<String, crate::record::SentFile>,
+    /// In a rollback, what another tool deployed. It takes the place of the other attributes.
+    #[serde(skip)]
+    pub adopted: Option<crate::record::Spec>,
     /// The config hash, as docker compose computes it.
     #[serde(skip)]
     pub hash: String,
@@ -553,6 +562,13 @@ pub struct Port {
     pub protocol: Option<String>,
     /// `ingress` or `host`.
     pub mode: Option<String>,
+}
+
+impl FileReference {
+    /// The path in the container, if this refers to a config.
+    pub fn config_target(&self) -> String {
+        crate::load::files::clean(self.target.as_ref().unwrap_or(&self.source))
+    }
 }
 
 /// An item of a service's `volumes`.

@@ -13,6 +13,8 @@ use crate::plan::WaitCondition;
 pub enum ClusterAction {
     /// Creates an overlay network.
     CreateNetwork(NetworkSpec),
+    /// Removes an overlay network.
+    RemoveNetwork(String),
     /// Creates a secret or config.
     CreateSource(SourceKind, SourceSpec),
     /// Creates a service.
@@ -58,6 +60,7 @@ impl ClusterAction {
     fn object(&self) -> (&'static str, &str) {
         match self {
             Self::RemoveVolume(name) => ("Volume", name),
+            Self::RemoveNetwork(name) => ("Network", name),
             Self::CreateNetwork(spec) => ("Network", &spec.name),
             Self::CreateSource(SourceKind::Secret, spec) => ("Secret", &spec.name),
             Self::CreateSource(SourceKind::Config, spec) => ("Config", &spec.name),
@@ -86,7 +89,9 @@ impl ClusterAction {
             Self::RollBack(_) => ("rollback", ("Rolling back", "Rollback started")),
             Self::Start(_) => ("start", ("Starting", "Scheduled")),
             Self::Stop { .. } => ("stop", ("Stopping", "Stopped")),
-            Self::Remove(_) | Self::RemoveVolume(_) => ("remove", ("Removing", "Removed")),
+            Self::Remove(_) | Self::RemoveNetwork(_) | Self::RemoveVolume(_) => {
+                ("remove", ("Removing", "Removed"))
+            }
             Self::Wait(wait) => (
                 "wait",
                 (

@@ -4,13 +4,19 @@
 //! each container, and containers from another set are not orphans.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use orc_host::container::{Container, State};
 
+use crate::load::files::relative;
 use crate::model::Project;
-use crate::plan::Plan;
+use crate::plan::claims::Fate;
+use crate::plan::{Plan, Up};
 use crate::state::labels;
 use crate::state::observe::{Observed, is_hook, is_one_off, label};
+
+/// The cause of a removal that keeps the anonymous volumes: the service may only have been renamed.
+pub(super) const ORPHAN: &str = "orphan";
 
 /// Returns the containers of unknown services, and exited one-off containers.
 pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o Container> {
@@ -28,21 +34,66 @@ pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o 
         .collect()
 }
 
+/// The containers that `up` removes because their services are gone.
+pub(super) fn removed<'o>(
+    project: &Project,
+    observed: &'o Observed,
+    options: &Up,
+) -> Vec<&'o Container> {
+    let mut all = if options.remove_orphans {
+        orphans(project, observed)
+    } else {
+        Vec::new()
+    };
+    all.extend(
+        options
+            .remove
+            .iter()
+            .flat_map(|name| observed.service_containers(name)),
+    );
+    all.sort_by_key(|container| &container.name);
+    all.dedup_by_key(|container| &container.id);
+    all
+}
+
 /// Whether a container was created from a subset or superset of the project's files, since an override file
-/// may have been added or removed. True if the label is missing.
+/// may have been added or removed. They may be in another checkout. True if the label is missing.
 fn is_from_project_files(project: &Project, container: &Container) -> bool {
-    let container_files = label(container, labels::CONFIG_FILES).unwrap_or_default();
-    let container_files: BTreeSet<&str> = container_files
+    let own = BTreeSet::from_iter(
+        project
+            .files
+            .iter()
+            .map(|file| relative(&project.working_dir, file)),
+    );
+    let files = label(container, labels::CONFIG_FILES)
+        .unwrap_or_default()
         .split(',')
-        .filter(|file| !file.is_empty())
-        .collect();
-    let files: Vec<String> = project
-        .files
-        .iter()
-        .map(|file| file.display().to_string())
-        .collect();
-    let files: BTreeSet<&str> = files.iter().map(String::as_str).collect();
-    container_files.is_subset(&files) || files.is_subset(&container_files)
+        .filter(|file| !file.is_empty());
+    let directory = label(container, labels::WORKING_DIR).map(Path::new);
+    directory
+        .into_iter()
+        .chain([&*project.working_dir])
+        .any(|directory| {
+            let files =
+                BTreeSet::from_iter(files.clone().map(|file| relative(directory, file.as_ref())));
+            files.is_subset(&own) || own.is_subset(&files)
+        })
+}
+
+/// What `up` does with a service that it does not deploy.
+pub(crate) fn fate(project: &Project, options: &Up, service: &str, is_orphan: bool) -> Fate {
+    let was_stopped = options.rollback && project.disabled.contains_key(service);
+    if options.remove.contains(service) || is_orphan && options.remove_orphans {
+        Fate::Removed
+    } else if was_stopped {
+        Fate::Ends
+    } else if is_orphan && !ignores_orphans(project) {
+        Fate::Orphaned
+    } else if is_orphan {
+        Fate::Tolerated
+    } else {
+        Fate::Stays
+    }
 }
 
 /// Reads `COMPOSE_IGNORE_ORPHANS` from the environment or the project's `.env`.

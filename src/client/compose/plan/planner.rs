@@ -21,7 +21,8 @@ use crate::plan::preflight::{self, PreflightErrors};
 use crate::plan::removal::RemovalOptions;
 use crate::plan::resources::{self, ResourceSteps};
 use crate::plan::{
-    Action, Plan, Recreate, Up, WaitCondition, graph, hooks, images, providers, replicas, rolling,
+    Action, Plan, Recreate, Up, WaitCondition, graph, hooks, images, orphans, providers, replicas,
+    rolling,
 };
 use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, number};
@@ -62,6 +63,8 @@ pub(super) struct Planner<'a> {
     /// The remove step of each container by name. A step that reuses the name must wait for it.
     pub(super) removals: BTreeMap<String, usize>,
     pub(super) pre_start: PreStartSteps,
+    /// The services that must stop before each service starts.
+    pub(super) predecessors: BTreeMap<String, BTreeSet<String>>,
     /// The step that prepares each model, by key.
     pub(super) models: BTreeMap<String, usize>,
 }
@@ -123,9 +126,11 @@ impl<'a> Planner<'a> {
             waits: BTreeMap::new(),
             removals: BTreeMap::new(),
             pre_start: PreStartSteps::default(),
+            predecessors: BTreeMap::new(),
             models: BTreeMap::new(),
         };
         planner.find_first_containers();
+        planner.predecessors = planner.find_predecessors()?;
         Ok(planner)
     }
 
@@ -152,7 +157,7 @@ impl<'a> Planner<'a> {
             self.observed,
             &services,
             &pulls,
-            &self.options.renew_volumes,
+            self.options,
         )?;
         if self.options.recreate != Recreate::Never {
             self.resources.free_addresses(
@@ -209,18 +214,14 @@ impl<'a> Planner<'a> {
         if self.resources.removed.contains_key(&container.name) {
             return Some(resources::VOLUME_CHANGED);
         }
-        let named = &self.options.services;
-        let recreate = match named.is_empty() || named.contains(&service.name) {
-            true => self.options.recreate,
-            false => self.options.recreate_dependencies,
-        };
-        match recreate {
+        match self.options.recreate_of(&service.name) {
             Recreate::Never => None,
             Recreate::Force => Some("forced"),
             Recreate::Diverged if self.resources.displaced.contains(&container.name) => {
                 Some(resources::ADDRESS_TAKEN)
             }
             Recreate::Diverged => divergence(self.project, service, self.observed, container)
+                .filter(|_| !self.options.unchanged.contains(&service.name))
                 .or_else(|| {
                     let lost = compare::shared_container_changed(service, self.observed, container);
                     (lost || self.shares_with_recreated(service)).then_some(
@@ -391,7 +392,8 @@ impl<'a> Planner<'a> {
         )?;
         if let Some(old) = old.filter(|_| !self.options.renew_anonymous_volumes) {
             carry_over(old, &mut spec, self.observed);
-        } else if !self.options.renew_anonymous_volumes {
+        }
+        if !self.options.renew_anonymous_volumes && (old.is_none() || self.options.rollback) {
             let service = format!("{}_{}", self.project.name, service.name);
             attach_inherited(&service, &mut spec, self.observed, &self.plan);
         }
@@ -442,6 +444,7 @@ impl<'a> Planner<'a> {
         }
         let mut after = after.to_vec();
         after.extend(self.dependency_steps(service));
+        after.extend(self.stop_predecessors(service, &after));
         if !service.pre_start.is_empty() {
             let options = self.options;
             after.extend(images::ensure_additional_images(
@@ -537,7 +540,8 @@ impl<'a> Planner<'a> {
                     timeout: self.options.timeout,
                     // Finishing an interrupted replacement must keep the same volumes as an uninterrupted
                     // one.
-                    volumes: cause != replicas::DUPLICATE
+                    volumes: ![replicas::DUPLICATE, orphans::ORPHAN].contains(&cause)
+                        && !self.options.rollback
                         || matches!(container.state, State::Created { .. }),
                 };
                 self.remove_with_volumes(container, &removal, &[])

@@ -14,7 +14,7 @@ use crate::model::service::Service;
 use crate::plan::anonymous_volumes::placeholder;
 use crate::plan::compare::temporary_name;
 use crate::plan::removal::{RemovalOptions, remove_container, remove_stopped, stop};
-use crate::plan::{Action, Plan};
+use crate::plan::{Action, Plan, Up, orphans};
 use crate::state::labels;
 use crate::state::observe::{Observed, is_one_off, label};
 
@@ -23,10 +23,12 @@ use crate::state::observe::{Observed, is_one_off, label};
 pub(super) struct ResourceSteps {
     networks: BTreeMap<String, usize>,
     volumes: BTreeMap<String, usize>,
-    /// The steps that stop containers whose network is recreated, by container name.
-    stopped: BTreeMap<String, usize>,
+    /// The steps that stop containers before their own service is planned, by container name.
+    pub(super) stopped: BTreeMap<String, usize>,
     /// Containers removed because a volume they mount is recreated, by name.
     pub(super) removed: BTreeMap<String, RemovedContainer>,
+    /// The IDs of the orphans that the plan removes.
+    leaving: BTreeSet<String>,
     /// Containers whose dynamic address is now the static address of another service.
     pub(super) displaced: BTreeSet<String>,
     /// The steps that free each service's static addresses.
@@ -52,9 +54,9 @@ impl RemovedContainer {
     }
 }
 
-pub(super) const NETWORK_CHANGED: &str = "network changed";
+pub(crate) const NETWORK_CHANGED: &str = "network changed";
 pub(super) const ADDRESS_TAKEN: &str = "has the static address of another service";
-pub(super) const VOLUME_CHANGED: &str = "volume changed";
+pub(crate) const VOLUME_CHANGED: &str = "volume changed";
 
 impl ResourceSteps {
     /// Returns the steps that a container of `service` must wait for.
@@ -168,7 +170,7 @@ impl ResourceSteps {
 }
 
 /// Whether one of the services joins the network with this key.
-pub(super) fn uses_network(project: &Project, services: &BTreeSet<String>, key: &str) -> bool {
+pub(crate) fn uses_network(project: &Project, services: &BTreeSet<String>, key: &str) -> bool {
     let mut services = services.iter().filter_map(|name| project.service(name));
     services.any(|service| service.network_mode.is_none() && service.networks.contains_key(key))
 }
@@ -278,9 +280,13 @@ pub(super) fn ensure_all(
     observed: &Observed,
     services: &[&Service],
     pulls: &[usize],
-    renew: &BTreeSet<String>,
+    options: &Up,
 ) -> Result<ResourceSteps> {
-    let mut resources = ResourceSteps::default();
+    let leaving = orphans::removed(project, observed, options).into_iter();
+    let mut resources = ResourceSteps {
+        leaving: leaving.map(|container| container.id.clone()).collect(),
+        ..ResourceSteps::default()
+    };
     for (key, network) in &project.networks {
         let used = services
             .iter()
@@ -293,10 +299,7 @@ pub(super) fn ensure_all(
             match observed_network {
                 Some(_) => continue,
                 None => {
-                    return Err(Error::not_found(format!(
-                        "network {} declared as external, but could not be found: create it with `orc network create {}`",
-                        network.name, network.name
-                    )));
+                    return Err(missing_external("network", &network.name, ""));
                 }
             }
         }
@@ -338,10 +341,7 @@ pub(super) fn ensure_all(
         }
         match observed.volumes.get(&volume.name) {
             None if volume.external => {
-                return Err(Error::not_found(format!(
-                    "volume {} declared as external, but could not be found: create it with `orc volume create {}`",
-                    volume.name, volume.name
-                )));
+                return Err(missing_external("volume", &volume.name, ""));
             }
             None => {
                 let action = Action::CreateVolume(lower::volume(project, key, volume));
@@ -360,17 +360,14 @@ pub(super) fn ensure_all(
                 if !volume_has_changed(project, volume, observed) {
                     continue;
                 }
-                if renew.contains(&volume.name) {
+                if options.renew_volumes.contains(&volume.name) {
                     let after =
                         remove_volume(plan, project, observed, volume, &mut resources, pulls)?;
                     let action = Action::CreateVolume(lower::volume(project, key, volume));
                     let step = plan.add(None, action, VOLUME_CHANGED, vec![after]);
                     resources.volumes.insert(key.clone(), step);
                 } else {
-                    plan.warn(format!(
-                        "volume {} does not match the Compose file: `orc up -y` recreates it and deletes its data",
-                        volume.name
-                    ));
+                    plan.warn(volume_mismatch(&volume.name));
                 }
             }
         }
@@ -414,7 +411,7 @@ fn remove_network(
     for container in attached {
         let service = label(container, labels::SERVICE);
         let known = service.is_some_and(|service| project.services.contains_key(service));
-        if !known || is_one_off(container) {
+        if (!known || is_one_off(container)) && !resources.leaving.contains(&container.id) {
             return Err(network_in_use(name, &container.name));
         }
         if !resources.stopped.contains_key(&container.name)
@@ -448,7 +445,7 @@ fn remove_volume(
     {
         let service = label(container, labels::SERVICE);
         let known = service.is_some_and(|service| project.services.contains_key(service));
-        if !known || is_one_off(container) {
+        if (!known || is_one_off(container)) && !resources.leaving.contains(&container.id) {
             return Err(Error::conflict(format!(
                 "volume {name} changed but cannot be recreated: it is in use by container {}; remove the container first",
                 container.name
@@ -503,6 +500,19 @@ fn remove_with_volume(
     let step = resources.remove(plan, project, container, &removal, &after);
     let removed = RemovedContainer { step, placeholder };
     resources.removed.insert(container.name.clone(), removed);
+}
+
+/// `flags` are those that the command which creates it needs.
+pub(crate) fn missing_external(kind: &str, name: &str, flags: &str) -> Error {
+    Error::not_found(format!(
+        "{kind} {name} declared as external, but could not be found: create it with `orc {kind} create {flags}{name}`"
+    ))
+}
+
+pub(crate) fn volume_mismatch(name: &str) -> String {
+    format!(
+        "volume {name} does not match the Compose file: `orc up -y` recreates it and deletes its data"
+    )
 }
 
 fn network_in_use(network: &str, container: &str) -> Error {

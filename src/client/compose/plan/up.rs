@@ -13,7 +13,7 @@ use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::compare::{self, is_up};
-use crate::plan::orphans::{orphans, warn_about_orphans};
+use crate::plan::orphans::{ORPHAN, orphans, removed, warn_about_orphans};
 use crate::plan::planner::{Planner, replica_number};
 use crate::plan::replicas::{ReplicaAction, UNFINISHED_CANARY, plan_replicas};
 use crate::plan::resources::NETWORK_CHANGED;
@@ -29,12 +29,15 @@ pub(super) fn plan(project: &Project, observed: &Observed, options: &Up) -> Resu
 
 impl<'a> Planner<'a> {
     fn plan_all(mut self) -> Result<Plan> {
-        let changes = routes::changes(
+        let mut changes = routes::changes(
             self.project,
             self.observed,
             &self.order,
             self.options.remove_orphans,
         )?;
+        changes.extend(routes::removals(self.observed, |name| {
+            self.options.remove.contains(name)
+        }));
         self.plan_images()?;
         let routes_step = routes::add(&mut self.plan, self.project, changes, "routes changed");
         self.ensure_resources(None)?;
@@ -270,13 +273,11 @@ impl<'a> Planner<'a> {
 
     /// Removes or warns about containers of services that are not in the files.
     pub(super) fn handle_orphans(&mut self) {
-        let orphans = orphans(self.project, self.observed);
-        if self.options.remove_orphans {
-            for container in orphans {
-                self.remove(container, "orphan");
-            }
-        } else {
-            warn_about_orphans(&orphans, self.project, &mut self.plan);
+        let mut kept = orphans(self.project, self.observed);
+        for container in removed(self.project, self.observed, self.options) {
+            kept.retain(|orphan| orphan.id != container.id);
+            self.remove(container, ORPHAN);
         }
+        warn_about_orphans(&kept, self.project, &mut self.plan);
     }
 }

@@ -6,9 +6,9 @@ use orc_base::{Error, Kind, Result};
 use orc_host::swarm::{STACK, ServiceSpec, Services, TaskState};
 
 use crate::converge::{Observer, OperationEvent, Phase};
-use crate::stack::model::Stack;
+use crate::stack::model::{Semantics, Stack};
 use crate::stack::plan::{self, Change, Step};
-use crate::stack::sources;
+use crate::stack::{resources, sources};
 use crate::state::deployed::{Deployed, use_network_ids};
 
 /// Options of `stack deploy`.
@@ -71,10 +71,14 @@ pub async fn deploy(
 /// Points the services at the existing networks, secrets and configs, and leaves only the missing ones in the
 /// stack. See [`sources::resolve`] for `relabel`.
 pub async fn resolve(stack: &mut Stack, services: &dyn Services, relabel: bool) -> Result<()> {
-    let networks = services.list_networks().await?;
+    let mut networks = services.list_networks().await?;
+    if stack.semantics == Semantics::Compose {
+        stack.changed_networks = resources::changed_networks(stack, &networks);
+    }
     stack
         .networks
         .retain(|spec| networks.iter().all(|item| item.spec.name != spec.name));
+    networks.retain(|network| !stack.changed_networks.contains_key(&network.id));
     stack
         .services
         .iter_mut()

@@ -50,7 +50,7 @@ pub fn lower(project: &Project, inputs: LowerInputs<'_>) -> Result<Stack> {
         .filter(|member| member.provider.is_none())
     {
         let image = inputs.images.get(&member.name).map(String::as_str);
-        if is_compose {
+        if is_compose && member.adopted.is_none() {
             errors.extend(differences::check(project, member, &mut stack).err());
         }
         let lowered = lower_service(project, member, &sources, image, &mut stack);

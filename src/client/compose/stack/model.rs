@@ -20,6 +20,10 @@ pub struct Stack {
     pub semantics: Semantics,
     /// The networks to create.
     pub networks: Vec<NetworkSpec>,
+    /// The networks that exist with other settings, by ID.
+    pub changed_networks: std::collections::BTreeMap<String, NetworkSpec>,
+    /// The copies of project files that its services mount.
+    pub sent: crate::record::SentFiles,
     /// The secrets and configs to create.
     pub sources: Vec<StackSource>,
     pub services: Vec<ServiceSpec>,

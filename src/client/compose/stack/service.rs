@@ -22,6 +22,7 @@ use crate::lower::{self, secrets};
 use crate::model::Project;
 use crate::model::service::{DeployLimits, Hook, Service};
 use crate::model::update::UpdateConfig;
+use crate::record::data;
 use crate::stack::contents::LocalFile;
 use crate::stack::model::{Semantics, Stack};
 use crate::stack::ports;
@@ -46,6 +47,15 @@ pub(super) fn lower_service(
     image: Option<&str>,
     stack: &mut Stack,
 ) -> Result<ServiceSpec> {
+    if let Some(crate::record::Spec::Service(adopted)) = &service.adopted {
+        let mut spec = (**adopted).clone();
+        // They are services of the project too.
+        spec.task.sidecars.clear();
+        if let ServiceMode::Replicated(count) = &mut spec.mode {
+            *count = service.replicas();
+        }
+        return Ok(spec);
+    }
     let image_name = service.image_name(&project.name);
     let mut ports = ports::published(service, &mut |key, text| {
         stack.warn(&service.name, key, text);
@@ -461,6 +471,12 @@ fn mounts(
                 stack.warn_multi_node(&service.name, "volumes", &text);
                 continue;
             }
+            // `up` reports the node to which it ties the service.
+            Mount::Bind {
+                source, read_only, ..
+            } if stack.semantics == Semantics::Compose
+                && (data::is_shared(service, source)
+                    || !*read_only && data::is_data_path(source)) => {}
             Mount::Bind { source, .. } => {
                 let text = format!(
                     "bind source {} refers to a path on whichever node runs the task",

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Kind, Result};
 use orc_host::ingress::settings::{ROUTE, secret_names};
-use orc_host::swarm::{ServiceSpec, Services, Source, SourceKind, SourceSpec, TaskSpec};
+use orc_host::swarm::{Service, ServiceSpec, Services, Source, SourceKind, SourceSpec, TaskSpec};
 
+use crate::model::resources::FileSource;
 use crate::stack::model::{Stack, StackSource};
 
 /// The name of the version with the desired content, by kind and base name.
@@ -132,18 +133,45 @@ async fn has_content(
 
 /// Whether a service mounts a secret or config, or names it in a route.
 pub(super) fn is_used_by(spec: &ServiceSpec, kind: SourceKind, name: &str) -> bool {
-    let mut routes = spec
+    used_names(spec, kind).iter().any(|used| used == name)
+}
+
+fn used_names(spec: &ServiceSpec, kind: SourceKind) -> Vec<String> {
+    let label = spec
         .labels
         .get(ROUTE)
+        .filter(|_| kind == SourceKind::Secret);
+    let mut routes = label
         .and_then(|text| serde_json::from_str(text).ok())
         .unwrap_or_default();
-    let is_certificate =
-        kind == SourceKind::Secret && secret_names(&mut routes).any(|item| item == name);
-    let mut files = spec.containers().flat_map(|task| match kind {
+    let files = spec.containers().flat_map(|task| match kind {
         SourceKind::Secret => &task.secrets,
         SourceKind::Config => &task.configs,
     });
-    is_certificate || files.any(|file| file.source == name)
+    let certificates = secret_names(&mut routes).map(std::mem::take);
+    files
+        .map(|file| file.source.clone())
+        .chain(certificates)
+        .collect()
+}
+
+/// The newest version of a secret or config that services use now.
+pub fn mounted_version(
+    deployed: &[Service],
+    kind: SourceKind,
+    base_name: &str,
+) -> Option<FileSource> {
+    let names = deployed
+        .iter()
+        .flat_map(|service| used_names(&service.spec, kind));
+    let (_, name) = names
+        .filter_map(|name| Some((version(base_name, &name)?, name)))
+        .max()?;
+    Some(FileSource {
+        external: true,
+        name: Some(name),
+        ..FileSource::default()
+    })
 }
 
 fn rename(spec: &mut ServiceSpec, names: &VersionedNames) {

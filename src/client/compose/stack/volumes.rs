@@ -325,23 +325,31 @@ pub fn force_stop_first_on_conflict(project: &Project, stack: &mut Stack) {
                 }
             )
         });
+        let purpose = if writes && spec.mode == ServiceMode::Replicated(1) {
+            "its volumes have one writer"
+        } else if spec
+            .ports
+            .iter()
+            .any(|port| port.on_host && port.published.is_some())
+            || spec.task.container.network_mode == orc_host::container::NetworkMode::Host
+        {
+            "its ports are free"
+        } else {
+            continue;
+        };
         if let Some(service) = service
-            && writes
             && spec.is_compose()
-            && spec.mode == ServiceMode::Replicated(1)
             && let Some(reason) = start_first_conflict(project, service, 1, 1)
         {
             for policy in spec.update.iter_mut().chain(&mut spec.rollback) {
                 if std::mem::take(&mut policy.start_first) {
-                    changed.insert((&service.name, reason.clone()));
+                    changed.insert((&service.name, purpose, reason.clone()));
                 }
             }
         }
     }
-    for (service, reason) in changed {
-        let text = format!(
-            "using stop-first so that its volumes have one writer, as on one host, where {reason}"
-        );
+    for (service, purpose, reason) in changed {
+        let text = format!("using stop-first so that {purpose}, as on one host, where {reason}");
         stack.warn(service, "deploy.update_config.order", &text);
     }
 }

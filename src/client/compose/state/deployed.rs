@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::Result;
+use orc_base::{Kind, Result};
 use orc_host::ingress::settings::{ROUTE, RouteSettings};
 use orc_host::network::Network;
 use orc_host::swarm::{
@@ -28,6 +28,20 @@ pub struct Deployed {
 impl Deployed {
     /// Reads the services before the tasks, so no task is older than its service's state.
     pub async fn read(cluster: &dyn Services, project: &str) -> Result<Self> {
+        match cluster.project_state(project).await {
+            // With a kubeconfig, an earlier release denies the routes that it does not know.
+            Err(error) if matches!(error.kind(), Kind::Unsupported | Kind::Denied) => {
+                Self::select(cluster, project).await
+            }
+            state => state.map(|state| Self {
+                project: project.to_owned(),
+                services: state.services,
+                tasks: state.tasks,
+            }),
+        }
+    }
+
+    async fn select(cluster: &dyn Services, project: &str) -> Result<Self> {
         let mut services = cluster.list_services().await?;
         services.retain(|service| {
             service

@@ -3,9 +3,8 @@
 pub(crate) mod config_hash;
 pub mod deployed;
 pub(crate) mod digest;
-pub mod history;
 pub mod labels;
 pub mod observe;
-pub mod replay;
 pub mod replicas;
 pub mod task_containers;
+pub mod watcher;

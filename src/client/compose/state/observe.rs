@@ -37,6 +37,8 @@ pub struct Observed {
     pub routes: BTreeMap<String, RoutedService>,
     /// Anonymous volumes that a handover left for the next containers.
     pub inherited_volumes: Replicas,
+    /// The project's data, if the command has already read its record.
+    pub data: Option<crate::record::data::Inventory>,
     /// When the snapshot was taken.
     pub observed_at: Time,
     image_index: BTreeMap<String, usize>,
@@ -74,6 +76,7 @@ impl Observed {
             programs: BTreeMap::new(),
             routes: BTreeMap::new(),
             inherited_volumes: Replicas::new(),
+            data: None,
             observed_at: Time::EPOCH,
             image_index: index,
         }

@@ -182,7 +182,7 @@ fn next_run(deployed: &Deployed, service: &Service) -> Option<Time> {
     schedule.next(schedule.latest(since, now).unwrap_or(since))
 }
 
-fn stopped_replica(deployed: &Deployed, service: &Service, number: u64) -> Container {
+pub(crate) fn stopped_replica(deployed: &Deployed, service: &Service, number: u64) -> Container {
     let (project, key) = (&deployed.project, deployed.key(&service.spec.name));
     let (key, name, one_off) = match deployed.one_off(service) {
         Some((origin, _)) => (origin, format!("{project}-{key}"), "True"),

@@ -12,6 +12,7 @@ use orc_base::{Result, Time};
 use orc_commands::ufw;
 use orc_compose::converge::NoopObserver;
 use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up};
+use orc_compose::record::Outcome;
 use orc_compose::state::labels;
 use orc_compose::state::observe::Observed;
 use orc_host::container::{Container, ContainerFilter};
@@ -27,8 +28,8 @@ use crate::attach::menu::{self, Key, Menu};
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::lock::ProjectLock;
-use crate::deploy::revisions;
-use crate::deploy::up::create_containers;
+use crate::deploy::release;
+use crate::deploy::up::deploy;
 use crate::routes;
 use crate::watch::switch::WatchSwitch;
 
@@ -115,6 +116,8 @@ pub struct Foreground<'a> {
     context: &'a ProjectContext<'a>,
     signals: Signals,
     watch: WatchSwitch<'a>,
+    /// The revision that this command has started.
+    revision: Option<u64>,
 }
 
 impl<'a> Foreground<'a> {
@@ -128,6 +131,7 @@ impl<'a> Foreground<'a> {
             options,
             context,
             signals: Signals::listen()?,
+            revision: None,
             watch,
         })
     }
@@ -155,7 +159,7 @@ impl<'a> Foreground<'a> {
             ..up.clone()
         };
         tokio::select! {
-            created = create_containers(self.context, create, &observed) => created?,
+            created = deploy(self.context, &create, observed, "up") => created?,
             () = self.signals.next() => return self.abort_update().await,
         }
         // The second plan observes the created containers, so it only starts them.
@@ -182,6 +186,14 @@ impl<'a> Foreground<'a> {
             }
             StopReason::Aborted(exited) => {
                 out::note("Aborting on container exit...");
+                if exited.0 != 0 {
+                    release::set_outcome(
+                        self.context,
+                        |latest| Some(latest.number) == self.revision,
+                        Outcome::Failed,
+                    )
+                    .await;
+                }
                 self.stop(&mut follower, named_services).await?;
                 Ok(Exit::Code(
                     self.service_exit_code().await?.unwrap_or(exited.0),
@@ -285,7 +297,7 @@ impl<'a> Foreground<'a> {
                     result?;
                     started = true;
                     ufw::warn_project(&*self.context.host, &self.context.project.name).await;
-                    revisions::record(self.context, "up", false).await;
+                    self.revision = release::set_outcome(context, |latest| latest.outcome == Outcome::Created, Outcome::Succeeded).await;
                     routes::print(self.context, false).await;
                     self.catch_up(follower, plan).await?
                 }

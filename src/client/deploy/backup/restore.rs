@@ -131,6 +131,7 @@ impl Restore {
 
         let replaced = async {
             remove_containers(&context).await?;
+            crate::data::inventory::forget_restored(&context).await?;
             failpoint("restore", "stopped");
             for (placement, replica) in placements.iter().zip(&replicas) {
                 install(connection, placement, &replica.id)
@@ -248,7 +249,7 @@ async fn remove_containers(context: &ProjectContext<'_>) -> Result<()> {
 async fn is_deployed(context: &ProjectContext<'_>) -> Result<bool> {
     Ok(match context.target.location() {
         Location::Host => !context.target.containers(context, &[]).await?.is_empty(),
-        Location::Cluster => !crate::stack::release::deployed(context)
+        Location::Cluster => !crate::stack::services::deployed(context)
             .await?
             .services
             .is_empty(),

@@ -28,8 +28,14 @@ pub async fn run(
     detach: bool,
     quiet_pull: bool,
 ) -> Outcome {
-    let (project, warnings) = crate::files::prepare_for_host(context, &Default::default()).await?;
-    out::warnings(&warnings);
+    let up = orc_compose::plan::Up {
+        services: vec![service.to_owned()],
+        no_deps: options.no_deps,
+        ..Default::default()
+    };
+    let (project, transfer) =
+        crate::files::prepare_for_host(context, &up, &context.observe().await?).await?;
+    out::warnings(&transfer.warnings);
     let context = &context.with_project(&project);
     let slug = slug();
     let plan = async || {

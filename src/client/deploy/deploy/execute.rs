@@ -13,7 +13,8 @@ use orc_compose::converge::{Observer, Outcome, execute};
 use orc_compose::model::Project;
 use orc_compose::model::provider::ProviderOutputs;
 use orc_compose::model::service::Service;
-use orc_compose::plan::{Goal, Plan, Up, changed_volumes, plan};
+use orc_compose::plan::{Goal, Plan, Up, plan};
+use orc_compose::record::Running;
 use orc_compose::state::observe::Observed;
 use orc_host::Host;
 use orc_host::container::Container;
@@ -41,6 +42,17 @@ pub trait Target {
 
     /// Reads the daemon's objects that plans depend on.
     async fn observe(&self, context: &ProjectContext<'_>) -> Result<Observed>;
+
+    /// The project's services as they are deployed.
+    async fn running(&self, context: &ProjectContext<'_>, observed: &Observed) -> Result<Running>;
+
+    /// The names of the volumes that `up` needs and that differ from the file.
+    async fn changed_volumes(
+        &self,
+        context: &ProjectContext<'_>,
+        observed: &Observed,
+        up: &Up,
+    ) -> Result<BTreeSet<String>>;
 
     /// The steps that reach a goal.
     async fn plan(
@@ -300,7 +312,7 @@ impl ProjectContext<'_> {
     /// current observation.
     pub async fn confirm_volume_recreation(&self, up: Up, yes: bool) -> Result<(Up, Observed)> {
         let observed = self.observe().await?;
-        let changed = changed_volumes(self.project, &observed, &up)?;
+        let changed = self.target.changed_volumes(self, &observed, &up).await?;
         let is_interactive = !yes && !self.options.dry_run && terminal::stdin_is_terminal();
         let prompted = is_interactive && !changed.is_empty();
         let mut renew_volumes = BTreeSet::new();

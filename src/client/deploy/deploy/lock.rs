@@ -62,6 +62,10 @@ async fn acquire(project: &str, request: Result<Stream<bool>>) -> Result<Option<
 pub(crate) struct LockExpiry(watch::Sender<bool>);
 
 impl LockExpiry {
+    pub(crate) fn has_expired(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Cancels `future` if the lock is lost.
     pub(crate) async fn cancel_on_expiry<T>(&self, future: impl Future<Output = T>) -> Result<T> {
         let mut expired = self.0.subscribe();

@@ -1,13 +1,16 @@
-//! `up`: converges, records a revision, and rolls back failed updates.
+//! Deploys the user's Compose files, for `up`, `create`, `scale` and `watch`.
+
+use std::collections::BTreeMap;
 
 use orc_base::Result;
 use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
-use orc_compose::plan::{Goal, Recreate, Up};
+use orc_compose::plan::{Goal, Plan, Up};
+use orc_compose::record::Revision;
 use orc_compose::state::observe::Observed;
 
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::revisions;
-use crate::deploy::rollback::roll_back_failed;
+use crate::deploy::release::check_member;
+use crate::deploy::state::RecordedState;
 use crate::handover::journal;
 use crate::protection::settings::Protection;
 use crate::routes;
@@ -44,51 +47,101 @@ pub async fn run_detached(
     options: Up,
     observed: Observed,
 ) -> Result<()> {
-    let (options, observed) = context.refresh_images(options, observed, "up").await?;
-    let goal = Goal::Up(options);
-    update(context, &goal, &observed).await?;
-    context.finish(&goal).await
+    converge(context, options, observed, "up").await
 }
 
-/// The part of an attached `up` that runs before logs are shown.
-pub(crate) async fn create_containers(
+/// [`run_detached`] for any command. Only `up` also applies the project's backup and standby settings.
+pub(crate) async fn converge(
     context: &ProjectContext<'_>,
     options: Up,
-    observed: &Observed,
+    observed: Observed,
+    verb: &str,
 ) -> Result<()> {
-    if options.start {
-        return update(context, &Goal::Up(options), observed).await;
-    }
-    let protection = Protection::prepare(context).await?;
-    let plan = context.plan_from(&Goal::Up(options), observed).await?;
-    context.execute(&plan, "up").await?;
-    protection.apply(context).await
+    let (options, observed) = match context
+        .refresh_images(options.clone(), observed, verb)
+        .await
+    {
+        Ok(refreshed) => refreshed,
+        Err(error) => {
+            return Err(
+                match async { RecordedState::open(context, context.observe().await?).await }.await {
+                    Ok(state) => state.reject(context, &options, verb, error).await,
+                    Err(_) => error,
+                },
+            );
+        }
+    };
+    deploy(context, &options, observed, verb).await?;
+    context.finish(&Goal::Up(options)).await
 }
 
-/// Applies the goal and records a revision. A failed update is rolled back if the Compose file asks for that.
-async fn update(context: &ProjectContext<'_>, goal: &Goal, observed: &Observed) -> Result<()> {
-    let protection = Protection::prepare(context).await?;
-    let plan = context.plan_from(goal, observed).await?;
-    let outcome = context.execute_for_outcome(&plan, "up").await;
-    if let Err(failure) = outcome.result {
-        return Err(roll_back_failed(context, observed, &outcome.rollbacks, failure).await);
-    }
-    if let Goal::Up(options) = goal
-        && !observed.inherited_volumes.is_empty()
-        && !context.options.dry_run
-    {
+/// Plans, executes and records a release whose images are up to date.
+pub(crate) async fn deploy(
+    context: &ProjectContext<'_>,
+    options: &Up,
+    observed: Observed,
+    verb: &str,
+) -> Result<()> {
+    let has_journal = !observed.inherited_volumes.is_empty();
+    let state = RecordedState::open(context, observed).await?;
+    check_member(context, &state.record)?;
+    let prepare = async {
+        let protection = match verb {
+            "up" => Some(Protection::prepare(context).await?),
+            _ => None,
+        };
+        Ok((
+            protection,
+            context
+                .plan_from(&Goal::Up(options.clone()), &state.observed)
+                .await?,
+        ))
+    };
+    let (protection, plan) = match prepare.await {
+        Ok(prepared) => prepared,
+        Err(error) => return Err(state.reject(context, options, verb, error).await),
+    };
+    let intent = state.describe(context, &plan, verb)?;
+    state.execute(context, options, &plan, intent, verb).await?;
+    if has_journal && !context.options.dry_run {
         let scope = options.scope(context.project)?;
         journal::remove_entries(context.connection, &context.project.name, |service| {
             scope.contains(service)
         })
         .await?;
     }
-    // With an empty plan, the daemon may have finished the update for a client that disconnected. But if the
-    // plan covered only part of the project, the rest may never have been deployed.
-    let is_partial =
-        matches!(goal, Goal::Up(up) if !up.services.is_empty() || up.recreate == Recreate::Never);
-    if !(context.options.dry_run || plan.is_empty() && is_partial) {
-        revisions::record(context, "up", plan.is_empty()).await;
+    match protection {
+        Some(protection) => protection.apply(context).await,
+        None => Ok(()),
     }
-    protection.apply(context).await
+}
+
+/// All steps of `up`, and the keys in which each service differs from what runs. `context` must be in dry-run mode.
+pub async fn preview(
+    context: &ProjectContext<'_>,
+    options: &Up,
+) -> Result<(Plan, BTreeMap<String, Vec<String>>)> {
+    let state = RecordedState::open(context, context.observe().await?).await?;
+    check_member(context, &state.record)?;
+    let plan = context
+        .target
+        .preview(context, options, &state.observed)
+        .await?;
+    let intent = Revision::describe(
+        context.project,
+        &state.observed,
+        context.connection.now(),
+        "up",
+    )?;
+    let (mut by_revision, mut keys) = (BTreeMap::new(), BTreeMap::new());
+    for name in context.project.services.keys() {
+        let version = state.record.version_of(name, &state.running);
+        if let Some(version) = version.filter(|version| version.services[name].adopted.is_none()) {
+            let changed = by_revision
+                .entry(version.number)
+                .or_insert_with(|| intent.changed_keys(version).unwrap_or_default());
+            keys.extend(changed.remove_entry(name));
+        }
+    }
+    Ok((plan, keys))
 }

@@ -5,22 +5,25 @@ use std::collections::BTreeSet;
 
 use orc_base::{Context, Kind, Result};
 use orc_compose::model::Project;
+use orc_compose::record::Revision;
 use orc_compose::state::labels;
 use orc_host::swarm::Service;
 use orc_host::swarm::volumes::{VolumeState, local_volume};
-use orc_host::volume::project_files::{FILE_VOLUME, required_images};
+use orc_host::volume::project_files::{AttachRequest, FILE_VOLUME, FILES_IMAGE, required_images};
 use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::revisions;
+use crate::deploy::record;
 use crate::files::server::{Options, ServerState};
 use crate::files::transfer::move_volume;
-use crate::files::{names, secrets};
+use crate::files::{mounts, names, secrets};
 use crate::target::location::Location;
 
 /// Moves the volumes of writable bind mounts from other nodes to this manager. The project's tasks must have
 /// exited.
 pub(super) async fn move_to_local_node(server: &ServerState, project: &Project) -> Result<()> {
+    let mut files = mounts::writable_roots(project, BTreeSet::new());
+    files.retain(|path| path.is_file());
     for name in server
         .volume_names()
         .into_iter()
@@ -33,7 +36,25 @@ pub(super) async fn move_to_local_node(server: &ServerState, project: &Project) 
             let moved = move_volume(&*server.membership, name, &server.local_node).await;
             moved.context(|| format!("move volume {name} to this host"))?;
         }
-        release(server, "", name).await?;
+        if !name.contains(FILE_VOLUME) {
+            release(server, "", name).await?;
+        } else if let Some(path) = files
+            .iter()
+            .find(|path| server.is_local && names::is_version_of(project, path, name))
+        {
+            let request = AttachRequest {
+                path: Some(path.clone()),
+                copy_back: true,
+                ..AttachRequest::default()
+            };
+            let copied = server
+                .membership
+                .project_files("")
+                .await?
+                .attach_volume(name, &request)
+                .await;
+            copied.context(|| format!("copy volume {name} to {}", path.display()))?;
+        }
     }
     Ok(())
 }
@@ -55,7 +76,8 @@ async fn release(server: &ServerState, node: &str, name: &str) -> Result<()> {
 }
 
 /// Runs after a successful `up` or `down`, under the project's lock. A failure is therefore only a warning.
-pub async fn collect_garbage(context: &ProjectContext<'_>) {
+/// The copies of files that a rollback needs are kept, unless the project's data `is_deleted`.
+pub async fn collect_garbage(context: &ProjectContext<'_>, is_deleted: bool) {
     let (connection, cluster) = (
         context.connection,
         context.target.location() == Location::Cluster,
@@ -75,7 +97,7 @@ pub async fn collect_garbage(context: &ProjectContext<'_>) {
         _ => {}
     };
     report(
-        remove_unused(context, cluster).await,
+        remove_unused(context, cluster, is_deleted).await,
         "unused project files were not removed",
     );
     if cluster {
@@ -84,7 +106,11 @@ pub async fn collect_garbage(context: &ProjectContext<'_>) {
     }
 }
 
-async fn remove_unused(context: &ProjectContext<'_>, cluster: bool) -> Result<()> {
+async fn remove_unused(
+    context: &ProjectContext<'_>,
+    cluster: bool,
+    is_deleted: bool,
+) -> Result<()> {
     let (connection, project) = (context.connection, context.project);
     let server = ServerState::observe(
         connection,
@@ -95,14 +121,9 @@ async fn remove_unused(context: &ProjectContext<'_>, cluster: bool) -> Result<()
         },
     )
     .await?;
-    // Other projects may run images that this project built.
-    let services = if cluster {
-        server.membership.services().await?.list_services().await?
-    } else {
-        Vec::new()
-    };
     let containers = || {
-        services
+        server
+            .services
             .iter()
             .flat_map(Service::current_and_previous_specs)
             .map(|task| &task.container)
@@ -125,37 +146,49 @@ async fn remove_unused(context: &ProjectContext<'_>, cluster: bool) -> Result<()
     let volumes = versions
         .map(|copy| (server.node_key(&copy.node), &copy.name))
         .chain(local.map(|local| (String::new(), &local.name)));
+    let record = record::read(context).await?;
+    let retained = record.references().volumes;
     for (node, name) in BTreeSet::from_iter(volumes) {
-        if names::is_project_volume(project, name) && !mounted.contains(name.as_str()) {
+        if names::is_project_volume(project, name)
+            && !mounted.contains(name.as_str())
+            && (is_deleted || !retained.contains(name))
+        {
             release(&server, &node, name).await?;
         }
     }
-    let history = revisions::read(context).await?;
-    let deployed = history
-        .revisions
-        .iter()
-        .flat_map(|revision| revision.services.values());
+    let recorded = record.revisions.iter().flat_map(Revision::images);
     let needed = BTreeSet::from_iter(
         containers()
             .flat_map(required_images)
-            .chain(deployed.map(|deployed| deployed.image_id.as_str())),
+            .chain(recorded.filter(|name| !is_deleted || !name.starts_with(FILES_IMAGE))),
     );
     let (host, prefix) = (connection.host().await?, names::image_prefix(project));
+    let mut unused = Vec::new();
     for image in host.list_images().await? {
         let is_old_build = cluster
             && image.tags.is_empty()
             && image.digests.is_empty()
             && image.config.labels.get(labels::PROJECT) == Some(&project.name);
         let files = image.tags.iter().filter(|tag| tag.starts_with(&prefix));
-        for name in files
-            .chain(is_old_build.then_some(&image.id))
-            .filter(|name| !needed.contains(name.as_str()))
-        {
-            match host.remove_image(name, false).await {
-                // A container still uses it.
-                Err(error) if matches!(error.kind(), Kind::Conflict | Kind::NotFound) => {}
-                removed => drop(removed?),
-            }
+        let names = files.chain(is_old_build.then_some(&image.id));
+        unused.extend(
+            names
+                .filter(|name| !needed.contains(name.as_str()))
+                .cloned(),
+        );
+    }
+    if cluster && !unused.is_empty() {
+        // Other projects may run images that this project built.
+        let all = server.membership.services().await?.list_services().await?;
+        let tasks = all.iter().flat_map(Service::current_and_previous_specs);
+        let required = BTreeSet::from_iter(tasks.flat_map(|task| required_images(&task.container)));
+        unused.retain(|name| !required.contains(name.as_str()));
+    }
+    for name in unused {
+        match host.remove_image(&name, false).await {
+            // A container still uses it.
+            Err(error) if matches!(error.kind(), Kind::Conflict | Kind::NotFound) => {}
+            removed => drop(removed?),
         }
     }
     Ok(())

@@ -5,18 +5,21 @@ use std::borrow::Cow;
 use orc_base::{Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::develop::WatchAction;
-use orc_compose::plan::Up;
+use orc_compose::plan::{Goal, Up};
+use orc_compose::state::observe::Observed;
 use orc_compose::watch::rule::Rule;
 use orc_host::swarm::LocalState;
 use orc_host::volume::project_files::AttachRequest;
 use orc_terminal::out;
 
+use crate::data::{guard, inventory};
 use crate::deploy::execute::ProjectContext;
+use crate::deploy::state::RecordedState;
 use crate::files::cleanup::move_to_local_node;
 use crate::files::plan::prepare;
 use crate::files::server::{Options, ServerState};
-use crate::files::transfer::Placement;
-use crate::files::{mounts, names, secrets};
+use crate::files::transfer::{Placement, Transfer};
+use crate::files::{manifest, mounts, names, secrets};
 use crate::target::location::Location;
 
 /// Rewrites the project for a single host and returns it with any warnings. Sends its files unless this is a
@@ -24,21 +27,32 @@ use crate::target::location::Location;
 pub(crate) async fn prepare_for_host<'p>(
     context: &ProjectContext<'p>,
     up: &Up,
-) -> Result<(Cow<'p, Project>, Vec<String>)> {
+    observed: &Observed,
+) -> Result<(Cow<'p, Project>, Transfer)> {
+    let data = inventory::read(context, observed).await?;
+    guard::check_new_volumes(context, up, observed).await?;
+    let mut warnings = guard::check(context, up, &data).await?;
     let (connection, dry_run) = (context.connection, context.options.dry_run);
     if context.project.relative_binds.is_empty() && !secrets::has_files(context.project) {
-        return Ok((Cow::Borrowed(context.project), Vec::new()));
+        return Ok((
+            Cow::Borrowed(context.project),
+            Transfer {
+                warnings,
+                ..Transfer::default()
+            },
+        ));
     }
     if !dry_run && !up.allow_empty_volumes {
         fetch_from_cluster(context).await?;
     }
     let mut project = context.project.clone();
-    let transfer = prepare(connection, &mut project, up, Location::Host).await?;
+    let mut transfer = prepare(connection, &mut project, up, &data, Location::Host).await?;
+    transfer.warnings.append(&mut warnings);
     if !dry_run {
         transfer.upload(connection).await?;
         transfer.create_volumes(connection).await?;
     }
-    Ok((Cow::Owned(project), transfer.warnings))
+    Ok((Cow::Owned(project), transfer))
 }
 
 /// After `down` on the cluster, the current data of a writable bind mount may be on another node.
@@ -101,12 +115,56 @@ pub(crate) async fn record_locations(context: &ProjectContext<'_>) -> Result<()>
     Ok(())
 }
 
+/// On a local host, `start` and `restart` pick up an edited file. With a copy, they do not.
+pub(crate) async fn warn_about_unsent_changes(
+    context: &ProjectContext<'_>,
+    goal: &Goal,
+    observed: &Observed,
+) {
+    let project = context.project;
+    let named = match goal {
+        _ if project.relative_binds.is_empty() && project.configs.is_empty() => return,
+        Goal::Start(options) => &options.services,
+        Goal::Restart(options) => &options.services,
+        _ => return,
+    };
+    let Ok(state) = RecordedState::open(context, observed.clone()).await else {
+        return;
+    };
+    for (name, files) in manifest::describe(project, &Default::default()) {
+        let version = state
+            .record
+            .version_of(&name, &state.running)
+            .filter(|_| named.is_empty() || named.contains(&name));
+        for (target, path) in manifest::sources(project, &project.services[&name]) {
+            let old = version.and_then(|version| version.services[&name].files.get(&target));
+            if old
+                .zip(files.get(&target))
+                .is_some_and(|(old, new)| old.sent.is_some() && old.digest != new.digest)
+            {
+                out::warning(&format!(
+                    "service {name} keeps the deployed copy of {}, which has changed here: run `orc up` to send it",
+                    names::relative_path(project, path)
+                ));
+            }
+        }
+    }
+}
+
 /// Watch rules that redeploy a service when a read-only file that was sent as a copy changes. A real bind
 /// mount would show the change immediately.
 pub(crate) async fn watch_rules(context: &ProjectContext<'_>, up: &Up) -> Result<Vec<Rule>> {
     let (project, mut rules) = (context.project, Vec::new());
     let mut sent = project.clone();
-    let transfer = prepare(context.connection, &mut sent, up, context.target.location()).await?;
+    let data = inventory::read(context, &context.observe().await?).await?;
+    let transfer = prepare(
+        context.connection,
+        &mut sent,
+        up,
+        &data,
+        context.target.location(),
+    )
+    .await?;
     for service in up
         .scope(project)?
         .iter()

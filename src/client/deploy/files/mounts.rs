@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use orc_base::os;
 use orc_compose::model::Project;
 use orc_compose::model::service::{ImageOptions, Service, ServiceVolume, VolumeOptions};
+use orc_compose::record::data::overlaps;
 use orc_compose::state::labels;
 use orc_host::volume::project_files::CONTENT_DIR;
 use orc_notation::digest::Digest;
@@ -15,6 +16,8 @@ use orc_notation::digest::Digest;
 pub(super) enum MountSource {
     /// The path itself, on the server.
     Path,
+    /// The path of another checkout, on the server.
+    OtherPath(PathBuf),
     Image(String),
     Volume {
         name: String,
@@ -32,7 +35,7 @@ pub(super) struct Replacement {
 }
 
 /// Replacements by path.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Replacements {
     /// These also apply to paths below them, and are mounted inside any mount of a path above them.
     pub(super) shared: BTreeMap<PathBuf, Replacement>,
@@ -49,15 +52,27 @@ pub(crate) fn binds<'p>(
     sources.filter(|(path, _)| project.relative_binds.contains(*path))
 }
 
-pub(super) fn overlaps(path: &Path, other: &Path) -> bool {
-    path.starts_with(other) || other.starts_with(path)
-}
-
 /// The enabled services that mount `root`, or a path above or below it.
 pub(super) fn services_mounting<'p>(project: &'p Project, root: &Path) -> Vec<&'p Service> {
     let mounts_root =
         |service: &&Service| binds(project, service).any(|(path, _)| overlaps(path, root));
     project.services.values().filter(mounts_root).collect()
+}
+
+/// The paths that enabled services only read, but that a service of an inactive profile writes.
+pub(super) fn written_by_disabled(project: &Project) -> impl Iterator<Item = &Path> {
+    let written = project
+        .disabled
+        .values()
+        .flat_map(|service| binds(project, service))
+        .filter(|(_, mount)| !mount.read_only);
+    written.map(|(path, _)| path).filter(|path| {
+        project
+            .services
+            .values()
+            .flat_map(|service| binds(project, service))
+            .any(|(read, _)| path.starts_with(read))
+    })
 }
 
 /// The writable paths that each get a volume. An `existing` volume keeps its path when mounts above or below
@@ -151,6 +166,7 @@ impl Replacement {
         let mut mount = ServiceVolume::default();
         let (kind, source) = match &self.backing {
             MountSource::Path => ("bind", source.display().to_string()),
+            MountSource::OtherPath(path) => ("bind", join(path, rest)),
             MountSource::Image(name) => {
                 let subpath = Some(join(CONTENT_DIR, &self.file));
                 mount.image = Some(ImageOptions { subpath });

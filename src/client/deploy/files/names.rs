@@ -2,25 +2,29 @@
 //!
 //! A volume is named after the relative path, so every checkout of the project finds the same data.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use orc_base::os;
+use orc_compose::load::files;
 use orc_compose::model::Project;
+use orc_compose::stack::position;
 use orc_host::volume::project_files::{BIND_VOLUME, FILE_VOLUME, FILES_IMAGE};
 
 /// A path as it is written in the Compose file: `./data`, `../shared` or `.`.
 pub(crate) fn relative_path(project: &Project, path: &Path) -> String {
-    let bases = project.working_dir.ancestors().enumerate();
-    let mut rests = bases.filter_map(|(up, base)| Some((up, path.strip_prefix(base).ok()?)));
-    let (up, rest) = rests.next().unwrap_or((0, path));
-    let start = if up == 0 {
-        "./".into()
-    } else {
-        "../".repeat(up)
-    };
-    format!("{start}{}", os::to_slash(rest))
-        .trim_end_matches('/')
-        .to_owned()
+    files::relative(&project.working_dir, path)
+}
+
+/// The path for a warning, after the file and line of its first mount.
+pub(super) fn with_location(project: &Project, path: &Path) -> String {
+    let relative = relative_path(project, path);
+    let mount = project.services.values().find_map(|service| {
+        let index = service
+            .volumes
+            .iter()
+            .position(|mount| mount.source.as_deref().map(Path::new) == Some(path))?;
+        Some(format!("services.{}.volumes.{index}: ", service.name))
+    });
+    position::locate(project, &format!("{}{relative}", mount.unwrap_or_default()))
 }
 
 /// The part of a project's image names that precedes the fingerprint.
@@ -46,6 +50,13 @@ pub(super) fn versioned_volume(project: &Project, path: &Path, fingerprint: &str
     )
 }
 
+/// Whether `volume` is a [`versioned_volume`] of `path` that all replicas share.
+pub(super) fn is_version_of(project: &Project, path: &Path, volume: &str) -> bool {
+    volume
+        .strip_prefix(&versioned_volume(project, path, ""))
+        .is_some_and(|fingerprint| !fingerprint.contains('.'))
+}
+
 pub(super) fn is_project_volume(project: &Project, volume: &str) -> bool {
     let rest = volume.strip_prefix(&project.name).unwrap_or_default();
     rest.starts_with(BIND_VOLUME) || rest.starts_with(FILE_VOLUME)
@@ -66,6 +77,14 @@ fn escaped_path(project: &Project, path: &Path) -> String {
 
 /// The inverse of [`volume`].
 pub(super) fn volume_path(project: &Project, volume: &str) -> Option<PathBuf> {
+    Some(files::join(
+        &project.working_dir,
+        &volume_relative_path(project, volume)?,
+    ))
+}
+
+/// The [`relative_path`] that a volume is named after.
+pub(crate) fn volume_relative_path(project: &Project, volume: &str) -> Option<String> {
     let text = volume
         .strip_prefix(&project.name)?
         .strip_prefix(BIND_VOLUME)?
@@ -77,15 +96,12 @@ pub(super) fn volume_path(project: &Project, volume: &str) -> Option<PathBuf> {
         bytes.push(u8::from_str_radix(digits, 16).ok()?);
         bytes.extend(rest.bytes());
     }
-    let mut path = project.working_dir.clone();
-    for part in Path::new(str::from_utf8(&bytes).ok()?).components() {
-        match part {
-            Component::ParentDir => drop(path.pop()),
-            Component::Normal(name) => path.push(name),
-            _ => {}
-        }
-    }
-    Some(path)
+    let path = String::from_utf8(bytes).ok()?;
+    Some(if matches!(path.split('/').next(), Some("." | "..")) {
+        path
+    } else {
+        format!("./{path}")
+    })
 }
 
 #[cfg(test)]

@@ -60,20 +60,19 @@ fn colocation_keys(
         .collect()
 }
 
-/// The nodes on which all services that mount `root` can run together with their other data, best first.
+/// The nodes on which all services with a [colocation key](colocation_keys) can run together with their other data, best first.
 /// `roots` are the paths that tie services to a node, and `chosen` maps each planned volume to its node.
 pub(super) fn allowed_nodes(
     server: &ServerState,
     project: &Project,
-    root: &Path,
+    key: &str,
     roots: &BTreeSet<PathBuf>,
     chosen: &BTreeMap<String, String>,
 ) -> Result<Vec<String>> {
     if server.nodes.len() <= 1 {
         return Ok(vec![String::new()]);
     }
-    let volume = names::volume(project, root);
-    let mut group = BTreeSet::from([volume.clone()]);
+    let mut group = BTreeSet::from([key.to_owned()]);
     let mut rest = Vec::from_iter(
         project
             .services
@@ -113,7 +112,7 @@ pub(super) fn allowed_nodes(
             .iter()
             .any(|name| group.contains(&format!("service {name}")));
         copy.state <= VolumeState::Available
-            && copy.name != volume
+            && copy.name != key
             && (is_mounted || group.contains(&copy.name))
     });
     let planned = group.iter().filter_map(|name| chosen.get(name).cloned());
@@ -203,14 +202,27 @@ pub(super) fn pin_writers(server: &ServerState, project: &mut Project) {
             .values_mut()
             .filter(|service| names.contains(&service.name))
         {
-            let placement = service
+            pin(service, server.node_name(node));
+        }
+    }
+}
+
+/// Adds a constraint to one node and returns it, unless the service already has it.
+pub(super) fn pin(service: &mut Service, node: &str) -> Option<String> {
+    let constraints = match &mut service.adopted {
+        Some(orc_compose::record::Spec::Service(spec)) => &mut spec.task.constraints,
+        _ => {
+            &mut service
                 .deploy
                 .get_or_insert_default()
                 .placement
-                .get_or_insert_default();
-            placement
+                .get_or_insert_default()
                 .constraints
-                .push(format!("node.hostname == {}", server.node_name(node)));
         }
-    }
+    };
+    let text = format!("node.hostname == {node}");
+    let is_new = constraints
+        .iter()
+        .all(|other| other.replace(' ', "") != text.replace(' ', ""));
+    is_new.then(|| constraints.push_mut(text).clone())
 }

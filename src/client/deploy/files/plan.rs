@@ -1,5 +1,7 @@
 //! Decides which image or volume replaces each project file. Changes nothing on the server.
 
+mod writable;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -7,21 +9,21 @@ use orc_archive::project::{Source, kind};
 use orc_base::{Error, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
-use orc_compose::stack::position;
+use orc_compose::record::data::Inventory;
 use orc_compose::stack::sidecars::with_sidecars;
 use orc_host::container::Mount;
-use orc_host::swarm::NodeState;
-use orc_host::swarm::volumes::{PER_NODE, local_volume};
+use orc_host::swarm::volumes::local_volume;
 use orc_host::volume::project_files::{
-    PathKind, SEED_LABEL, is_cluster_image, is_project_volume, mounted_image,
+    PathKind, is_cluster_image, is_project_volume, mounted_image,
 };
 use orc_terminal::out;
 
 use crate::connection::Connection;
 use crate::files::mounts::{self, MountSource, Replacement, Replacements};
+use crate::files::names::with_location;
 use crate::files::server::{Options, ServerState};
-use crate::files::transfer::{Placement, Transfer, fingerprint};
-use crate::files::{names, placement, secrets};
+use crate::files::transfer::{Transfer, fingerprint};
+use crate::files::{names, placement, recorded, secrets};
 use crate::target::location::Location;
 
 /// Writable files with these extensions are data, which a local change never replaces.
@@ -40,6 +42,7 @@ pub async fn prepare(
     connection: &dyn Connection,
     project: &mut Project,
     up: &Up,
+    data: &Inventory,
     location: Location,
 ) -> Result<Transfer> {
     let options = Options {
@@ -62,8 +65,22 @@ pub async fn prepare(
                 .await?;
     }
     let volumes = server.volume_names();
-    let is_in_place = server.is_local && !options.cluster;
+    recorded::forget_missing(&*connection.host().await?, &server, project).await?;
+    let is_in_place = server.is_local
+        && !options.cluster
+        && project
+            .services
+            .values()
+            .all(|service| service.sent.is_empty());
+    let has_moved = |root: &PathBuf| {
+        data.path_of(project, root)
+            .is_some_and(|path| path != *root)
+    };
     if is_in_place
+        && !project.remote.is_cached
+        && !mounts::writable_roots(project, BTreeSet::new())
+            .iter()
+            .any(has_moved)
         && !volumes
             .iter()
             .any(|name| names::is_project_volume(project, name))
@@ -88,12 +105,22 @@ pub async fn prepare(
             .collect(),
     );
     roots.extend(secret_roots.iter().cloned());
-    roots.retain(|root| !mounts::services_mounting(project, root).is_empty());
+    for path in
+        mounts::written_by_disabled(project).filter(|path| server.is_local && !path.is_file())
+    {
+        if !roots.iter().any(|root| path.starts_with(root)) {
+            roots.insert(path.to_owned());
+        }
+    }
+    roots.retain(|root| {
+        !mounts::services_mounting(project, root).is_empty() && !is_recorded(project, root)
+    });
     let info = connection.host().await?.info().await?;
     let mut planner = Planner {
         project,
         server: &server,
-        scale: &up.scale,
+        up,
+        data,
         selected: if options.cluster {
             with_sidecars(project, &up.services)?
         } else {
@@ -110,9 +137,16 @@ pub async fn prepare(
     };
     let replacements = planner.plan_all().await?;
     let Planner {
-        transfer, as_root, ..
+        mut transfer,
+        as_root,
+        ..
     } = planner;
     let services = project.services.iter().map(|(name, service)| {
+        let replacements = recorded::restore(project, service, replacements.clone());
+        transfer.sent.insert(
+            name.clone(),
+            recorded::capture(project, service, &replacements),
+        );
         (
             name.clone(),
             replacements.apply(
@@ -121,12 +155,28 @@ pub async fn prepare(
             ),
         )
     });
-    project.services = services.collect();
-    secrets::send_small_files(project, &server, as_root).await?;
+    let services = services.collect();
+    transfer.warnings.extend(recorded::replaced_files(
+        project,
+        &services,
+        &up.scope(project)?,
+        data,
+    ));
+    project.services = services;
+    secrets::send_small_files(project, &server, as_root, &mut transfer.sent).await?;
     if options.cluster {
         secrets::replace_empty_secrets(project);
     }
     Ok(transfer)
+}
+
+/// Whether a rollback restores every mount of `path` from the server's copies.
+fn is_recorded(project: &Project, path: &Path) -> bool {
+    let mounts = project.services.values().flat_map(|service| {
+        let own = mounts::binds(project, service).filter(|(source, _)| *source == path);
+        own.map(|(_, mount)| service.sent.contains_key(&mount.target))
+    });
+    mounts.reduce(|all, one| all && one) == Some(true)
 }
 
 /// With a daemon older than 0.3.0, bind sources remain paths on the node. That is an error if deployed
@@ -150,23 +200,11 @@ async fn is_supported(server: &ServerState) -> Result<bool> {
     Ok(false)
 }
 
-/// The path for a warning, after the file and line of its first mount.
-fn with_location(project: &Project, path: &Path) -> String {
-    let relative = names::relative_path(project, path);
-    let mount = project.services.values().find_map(|service| {
-        let index = service
-            .volumes
-            .iter()
-            .position(|mount| mount.source.as_deref().map(Path::new) == Some(path))?;
-        Some(format!("services.{}.volumes.{index}: ", service.name))
-    });
-    position::locate(project, &format!("{}{relative}", mount.unwrap_or_default()))
-}
-
 struct Planner<'a> {
     project: &'a Project,
     server: &'a ServerState,
-    scale: &'a BTreeMap<String, u64>,
+    up: &'a Up,
+    data: &'a Inventory,
     /// Only the read-only files of these services are needed.
     selected: BTreeSet<String>,
     as_root: bool,
@@ -191,6 +229,7 @@ impl Planner<'_> {
             let users = mounts::services_mounting(self.project, &path);
             if users.iter().any(|user| self.selected.contains(&user.name))
                 && !self.roots.iter().any(|root| path.starts_with(root))
+                && !is_recorded(self.project, &path)
                 && let Some(replacement) = self.plan_read_only(&path).await?
             {
                 replacements.read_only.insert(path, replacement);
@@ -275,7 +314,9 @@ impl Planner<'_> {
             && self.source(path).hidden.is_empty()
             && !remote.kind.has_content();
         if [client_kind, remote.kind].contains(&PathKind::Special)
-            || !cluster && (server.is_local || remote.kind.has_content())
+            || !cluster
+                && !self.project.remote.is_cached
+                && (server.is_local || remote.kind.has_content())
             || is_empty && client_kind == PathKind::Missing
         {
             return Ok(Some(self.replacement(path, MountSource::Path, false)));
@@ -322,260 +363,6 @@ impl Planner<'_> {
         let mut replacement = self.replacement(path, volume(name), remote.kind == PathKind::File);
         replacement.version = remote.fingerprint.unwrap_or_default();
         Ok(Some(replacement))
-    }
-
-    async fn plan_writable(&mut self, root: &Path) -> Result<Option<Replacement>> {
-        let (server, project) = (self.server, self.project);
-        let (client_kind, remote) = (kind(root)?, server.inspect("", root, false).await?.kind);
-        let mut name = names::volume(project, root);
-        let is_file =
-            client_kind == PathKind::File || !client_kind.has_content() && remote == PathKind::File;
-        let is_absent = client_kind == PathKind::Missing && remote == PathKind::Missing;
-        let in_place = self.replacement(root, MountSource::Path, false);
-        if is_absent && server.volume_node(&name).is_none() {
-            self.check_checkout(root)?;
-        }
-        if [client_kind, remote].contains(&PathKind::Special) || is_absent && !self.may_create(root)
-        {
-            return Ok(Some(in_place));
-        }
-        if self.is_per_node(root) {
-            return self.plan_per_node(root).await;
-        }
-        let mut version = String::new();
-        if self.is_versioned(root) {
-            version = match fingerprint(&self.source(root)).await {
-                // Only the container's user can read it, so this user has not edited it.
-                Err(error) if server.is_local && error.kind() == Kind::Denied => String::new(),
-                version => version?,
-            };
-        }
-        let copy = if version.is_empty() {
-            name.clone()
-        } else {
-            names::versioned_volume(project, root, &version)
-        };
-        if server.volume_node(&copy).is_some() {
-            name.clone_from(&copy);
-        }
-        let is_bind = server
-            .local_volumes
-            .iter()
-            .any(|local| local.name == name && !local.owns_data());
-        let is_on_server = server.is_local
-            || remote.has_content()
-            || remote == PathKind::Empty && !client_kind.has_content();
-        if !server.options.cluster
-            && is_on_server
-            && (is_bind || server.volume_node(&name).is_none())
-        {
-            return Ok(Some(in_place));
-        }
-        let planned = self.place_volume(root, name, copy, is_on_server).await?;
-        let store = volume(planned.name.clone());
-        let node = planned
-            .move_to
-            .as_deref()
-            .map_or(planned.node.clone(), |node| server.node_key(node));
-        let is_shared = server.is_local && node.is_empty() && self.is_bound(&planned, root);
-        if version.is_empty() && client_kind.has_content() && !is_shared {
-            self.transfer.warnings.push(format!(
-                "{} is writable, so its data stays in volume {} and local changes are not sent: mount it with `:ro` to send them",
-                with_location(project, root),
-                planned.name
-            ));
-        } else if server.nodes.len() > 1 && planned.attach.path.is_some() {
-            self.transfer.warnings.push(format!(
-                "{} is writable, so its services stay on node {}",
-                with_location(project, root),
-                server.node_name(&node)
-            ));
-        }
-        let is_down = server
-            .nodes
-            .iter()
-            .all(|candidate| candidate.name != planned.node || candidate.state != NodeState::Ready);
-        if planned.node.is_empty() || !is_down || server.volume_node(&planned.name).is_none() {
-            self.transfer.volumes.push(planned);
-        }
-        self.chosen.insert(names::volume(project, root), node);
-        Ok(Some(Replacement {
-            version,
-            ..self.replacement(root, store, is_file)
-        }))
-    }
-
-    /// Whether the local volume is a bind of the path itself.
-    fn is_bound(&self, planned: &Placement, root: &Path) -> bool {
-        let mut local = self.server.local_volumes.iter();
-        planned.attach.path.is_some()
-            || local.any(|local| local.name == planned.name && root.starts_with(&local.mountpoint))
-    }
-
-    /// Picks the existing volume `name`, else a node's own copy of the path, else a new volume `copy` seeded
-    /// with the client's files.
-    async fn place_volume(
-        &self,
-        root: &Path,
-        name: String,
-        copy: String,
-        is_on_server: bool,
-    ) -> Result<Placement> {
-        let server = self.server;
-        let pinning_roots = self
-            .roots
-            .iter()
-            .filter(|root| !self.is_per_node(root))
-            .cloned()
-            .collect();
-        let allowed =
-            placement::allowed_nodes(server, self.project, root, &pinning_roots, &self.chosen)?;
-        // A bind-mounted file cannot be moved, but the client has the same file.
-        let can_copy = |node: &String| {
-            server.is_local
-                && node.is_empty()
-                && root.is_file()
-                && !allowed.is_empty()
-                && !allowed.contains(node)
-        };
-        if let Some(node) = server
-            .volume_node(&name)
-            .filter(|node| name == copy || !can_copy(node))
-        {
-            return Ok(self.existing_placement(&name, &node, root));
-        }
-        let owner = placement::data_node(server, root, &allowed)
-            .await?
-            .or_else(|| is_on_server.then(String::new));
-        if let Some(node) = owner.filter(|node| !can_copy(node)) {
-            let stays =
-                allowed.contains(&node) || root.is_file() || !server.binding_nodes(root).is_empty();
-            let move_to = allowed
-                .first()
-                .filter(|_| !stays)
-                .map(|node| server.node_name(node).to_owned());
-            return Ok(Placement {
-                move_to,
-                ..self.bind_placement(&name, &node, root)
-            });
-        }
-        let node = allowed.first().ok_or_else(|| {
-            Error::conflict(format!(
-                "no ready node meets the placement constraints of all services that mount {}",
-                names::relative_path(self.project, root)
-            ))
-        })?;
-        // Unreadable or oversized files are reported before anything changes.
-        let source = self.source(root);
-        fingerprint(&source).await?;
-        Ok(Placement {
-            seed: Some(source),
-            ..self.existing_placement(&copy, node, root)
-        })
-    }
-
-    fn existing_placement(&self, name: &str, node: &str, root: &Path) -> Placement {
-        let mut planned = Placement {
-            name: name.to_owned(),
-            node: node.to_owned(),
-            ..Placement::default()
-        };
-        for path in self
-            .sources()
-            .iter()
-            .filter(|path| *path != root && self.may_create(path))
-        {
-            if let Ok(rest) = path.strip_prefix(root)
-                && kind(path).is_ok_and(|kind| !kind.has_content())
-            {
-                planned.attach.directories.push(os::to_slash(rest));
-            }
-        }
-        planned
-    }
-
-    fn bind_placement(&self, name: &str, node: &str, root: &Path) -> Placement {
-        let mut planned = self.existing_placement(name, node, root);
-        planned.attach.path = Some(root.to_owned());
-        planned
-    }
-
-    /// Whether a local daemon would create the missing bind source.
-    fn may_create(&self, path: &Path) -> bool {
-        let mut binds = self
-            .project
-            .services
-            .values()
-            .flat_map(|service| mounts::binds(self.project, service));
-        binds.all(|(source, mount)| source != path || orc_compose::creates_source(mount))
-    }
-
-    /// Whether a local change replaces the server's copy.
-    fn is_versioned(&self, root: &Path) -> bool {
-        self.secret_roots.contains(root) || root.is_file() && !is_database(root)
-    }
-
-    fn deployed_seed(&self, volume: &str) -> Option<String> {
-        let mut mounts = self
-            .server
-            .deployed_mounts()
-            .filter(|mount| local_volume(mount) == Some(volume));
-        mounts.find_map(mounted_image).map(str::to_owned)
-    }
-
-    fn is_per_node(&self, root: &Path) -> bool {
-        if !self.server.options.cluster || self.secret_roots.contains(root) {
-            return false;
-        }
-        let users = mounts::services_mounting(self.project, root);
-        let has_replicas = users.iter().any(|service| {
-            self.scale
-                .get(&service.name)
-                .copied()
-                .unwrap_or(service.replicas())
-                > 1
-        });
-        let is_spread = self.server.binding_nodes(root).len() > 1
-            || self
-                .deployed_seed(&names::volume(self.project, root))
-                .is_some();
-        users.into_iter().any(placement::needs_several_nodes)
-            || has_replicas && (is_spread || self.is_versioned(root))
-    }
-
-    /// Each node seeds its own volume from an image, unless it already has the directory.
-    async fn plan_per_node(&mut self, root: &Path) -> Result<Option<Replacement>> {
-        let mut name = names::volume(self.project, root);
-        let seed = if let Some(seed) = self.deployed_seed(&name) {
-            seed
-        } else {
-            let Some((seed, fingerprint)) = self.image(root).await? else {
-                return Ok(None);
-            };
-            if self.is_versioned(root) {
-                name = names::versioned_volume(self.project, root, &format!("node.{fingerprint}"));
-            } else {
-                for (node, state) in placement::nodes_with_path(self.server, root).await? {
-                    if state.kind.has_content() || self.server.is_local && node.is_empty() {
-                        self.transfer
-                            .volumes
-                            .push(self.bind_placement(&name, &node, root));
-                    }
-                }
-                self.transfer.seeds.insert(seed.clone());
-            }
-            self.transfer.warnings.push(format!(
-                "{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
-                with_location(self.project, root)
-            ));
-            seed
-        };
-        let labels = [(SEED_LABEL.into(), seed), (PER_NODE.into(), "true".into())].into();
-        Ok(Some(self.replacement(
-            root,
-            MountSource::Volume { name, labels },
-            root.is_file(),
-        )))
     }
 }
 

@@ -7,10 +7,14 @@ use orc_base::{Context, Error, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::resources::FileSource;
 use orc_compose::model::service::{FileReference, Service, ServiceVolume};
+use orc_compose::record::{SentFile, SentFiles};
 use orc_host::container::{Content, MAX_GIVEN_FILE};
 
 use crate::files::mounts::{self, MountSource, Replacements};
 use crate::files::server::ServerState;
+
+/// A revision holds the configs that are text, up to this size in total.
+const MAX_RECORDED_BYTES: usize = 128 << 10;
 
 fn is_small_file(path: &Path) -> bool {
     path.metadata()
@@ -22,6 +26,30 @@ fn is_bind_mountable(reference: &FileReference) -> bool {
     reference.uid.is_none() && reference.gid.is_none() && reference.mode.is_none()
 }
 
+/// Sets the owner and mode of a reference that has none of its own.
+pub(crate) fn default_attributes(reference: &mut FileReference, (uid, gid, mode): (u32, u32, u32)) {
+    if is_bind_mountable(reference) {
+        (reference.uid, reference.gid, reference.mode) = (
+            Some(uid.to_string()),
+            Some(gid.to_string()),
+            Some(format!("{mode:o}")),
+        );
+    }
+}
+
+/// In a rollback, the copy of a config that its services ran.
+fn recorded_config<'p>(project: &'p Project, key: &str) -> Option<&'p SentFile> {
+    project.services.values().find_map(|service| {
+        service.sent.get(
+            &service
+                .configs
+                .iter()
+                .find(|reference| reference.source == key)?
+                .config_target(),
+        )
+    })
+}
+
 fn file_references(service: &mut Service, is_secret: bool) -> &mut Vec<FileReference> {
     if is_secret {
         &mut service.secrets
@@ -30,15 +58,15 @@ fn file_references(service: &mut Service, is_secret: bool) -> &mut Vec<FileRefer
     }
 }
 
-/// The secrets and configs whose files exist, as `(is_secret, key, path)`.
+/// The secrets and configs whose files exist or are recorded, as `(is_secret, key, path)`.
 fn source_files(project: &Project) -> Vec<(bool, String, PathBuf)> {
     let secrets = project.secrets.iter().map(|entry| (true, entry));
     let all = secrets.chain(project.configs.iter().map(|entry| (false, entry)));
     all.filter_map(|(is_secret, (key, source))| {
-        let path = source
-            .file
-            .clone()
-            .filter(|path| !source.external && path.exists())?;
+        let path = source.file.clone().filter(|path| {
+            !source.external && path.exists()
+                || !is_secret && recorded_config(project, key).is_some()
+        })?;
         Some((is_secret, key.clone(), path))
     })
     .collect()
@@ -62,11 +90,28 @@ pub(super) fn secrets_in(project: &Project, path: &Path) -> BTreeMap<PathBuf, St
         .collect()
 }
 
+/// Like [`secrets_in`], but a recorded image knows what it lacks.
+pub(super) fn secrets_of_mount(
+    project: &Project,
+    service: &Service,
+    path: &Path,
+    target: &str,
+) -> BTreeMap<PathBuf, String> {
+    match service.sent.get(target) {
+        Some(SentFile::Image { secrets, .. }) => secrets.clone(),
+        _ => secrets_in(project, path),
+    }
+}
+
 /// Turns directories and large files into bind mounts. Returns the paths of the secrets among them.
 pub(super) fn bind_mount_large_files(project: &mut Project) -> Result<BTreeSet<PathBuf>> {
     let mut secrets = BTreeSet::new();
     for (is_secret, key, path) in source_files(project) {
-        if is_small_file(&path) {
+        let recorded = recorded_config(project, &key).filter(|_| !is_secret);
+        if recorded.map_or_else(
+            || is_small_file(&path),
+            |sent| matches!(sent, SentFile::Config { .. }),
+        ) {
             continue;
         }
         for service in project.services.values_mut() {
@@ -113,7 +158,7 @@ pub(super) fn restore_secrets(
 ) -> Service {
     let mut new = service.clone();
     for (path, bind) in mounts::binds(project, service) {
-        for (rest, source) in secrets_in(project, path) {
+        for (rest, source) in secrets_of_mount(project, service, path, &bind.target) {
             let file = path.join(&rest);
             let is_left_out = match replacements
                 .find(&file)
@@ -122,7 +167,7 @@ pub(super) fn restore_secrets(
             {
                 None | Some(MountSource::Image(_)) => true,
                 Some(MountSource::Volume { labels, .. }) => !labels.is_empty(),
-                Some(MountSource::Path) => false,
+                Some(MountSource::Path | MountSource::OtherPath(_)) => false,
             };
             let target = mounts::join(&bind.target, &rest);
             let hides = |other: &ServiceVolume| {
@@ -148,7 +193,9 @@ pub(super) async fn send_small_files(
     project: &mut Project,
     server: &ServerState,
     as_root: bool,
+    sent: &mut SentFiles,
 ) -> Result<()> {
+    let mut recorded_bytes = 0;
     for (is_secret, key, path) in source_files(project) {
         let is_granted = |service: &mut Service| {
             file_references(service, is_secret)
@@ -156,28 +203,64 @@ pub(super) async fn send_small_files(
                 .any(|reference| reference.source == key)
         };
         let on_host = !server.options.cluster;
+        let recorded = recorded_config(project, &key)
+            .filter(|_| !is_secret)
+            .cloned();
         if !project.services.values_mut().any(is_granted)
-            || on_host && server.inspect("", &path, false).await?.kind.has_content()
+            || on_host
+                && recorded.is_none()
+                && server.inspect("", &path, false).await?.kind.has_content()
         {
             continue;
         }
-        let describe = || format!("read {}", path.display());
-        let (metadata, content) = (
-            path.metadata().context(describe)?,
-            std::fs::read(&path).context(describe)?,
-        );
-        let id = |id: u32| Some(if as_root { 0 } else { id }.to_string());
-        let attributes = (
-            id(os::owner(&metadata).0),
-            id(os::owner(&metadata).1),
-            Some(format!("{:o}", os::mode(&metadata) & 0o777)),
-        );
-        for service in project.services.values_mut() {
+        let (content, (uid, gid, mode)) = match recorded {
+            Some(SentFile::Config {
+                text,
+                uid,
+                gid,
+                mode,
+            }) => (text.into_bytes(), (uid, gid, mode)),
+            _ => {
+                let describe = || format!("read {}", path.display());
+                let metadata = path.metadata().context(describe)?;
+                let (uid, gid) = if as_root {
+                    (0, 0)
+                } else {
+                    os::owner(&metadata)
+                };
+                (
+                    std::fs::read(&path).context(describe)?,
+                    (uid, gid, os::mode(&metadata) & 0o777),
+                )
+            }
+        };
+        let attributes = (uid.to_string(), gid.to_string(), format!("{mode:o}"));
+        let is_also_secret = project
+            .secrets
+            .values()
+            .any(|secret| secret.file.as_ref() == Some(&path));
+        for (name, service) in &mut project.services {
             for reference in file_references(service, is_secret)
                 .iter_mut()
-                .filter(|reference| reference.source == key && is_bind_mountable(reference))
+                .filter(|reference| reference.source == key)
             {
-                (reference.uid, reference.gid, reference.mode) = attributes.clone();
+                default_attributes(reference, (uid, gid, mode));
+                if !is_secret
+                    && !is_also_secret
+                    && recorded_bytes + content.len() <= MAX_RECORDED_BYTES
+                    && let Ok(text) = String::from_utf8(content.clone())
+                {
+                    recorded_bytes += text.len();
+                    sent.entry(name.clone()).or_default().insert(
+                        reference.config_target(),
+                        SentFile::Config {
+                            text,
+                            uid,
+                            gid,
+                            mode,
+                        },
+                    );
+                }
             }
             if on_host && is_granted(service) {
                 mounts::add_version(service, &content);

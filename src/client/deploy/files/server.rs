@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use orc_base::{Context, Kind, Result, os};
 use orc_compose::model::Project;
+use orc_compose::state::deployed::Deployed;
 use orc_host::container::Mount;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{LocalState, Membership, Node, Service, Task, TaskState};
@@ -14,7 +15,6 @@ use orc_host::volume::Volume;
 use orc_host::volume::project_files::PathState;
 
 use crate::connection::Connection;
-use crate::stack::services;
 
 /// Where a project will run.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,18 +47,18 @@ pub(super) struct ServerState {
     tasks: Vec<Task>,
 }
 
-impl ServerState {
-    pub(super) async fn observe(
-        connection: &dyn Connection,
-        project: &Project,
-        options: Options,
-    ) -> Result<Self> {
-        let client_identity = project
-            .working_dir
-            .metadata()
-            .ok()
-            .and_then(|found| os::file_id(&found));
-        let is_local = match connection
+/// Whether the daemon sees the same project directory as the client.
+pub(crate) async fn shares_directory(
+    connection: &dyn Connection,
+    project: &Project,
+) -> Result<bool> {
+    let client_identity = project
+        .working_dir
+        .metadata()
+        .ok()
+        .and_then(|found| os::file_id(&found));
+    Ok(
+        match connection
             .storage()
             .await?
             .directory_identity(&project.working_dir)
@@ -67,7 +67,17 @@ impl ServerState {
             // Release 0.1.0 had no remote clients.
             Err(error) if error.kind() == Kind::Unsupported => true,
             server_identity => client_identity.is_some() && server_identity? == client_identity,
-        };
+        },
+    )
+}
+
+impl ServerState {
+    pub(super) async fn observe(
+        connection: &dyn Connection,
+        project: &Project,
+        options: Options,
+    ) -> Result<Self> {
+        let is_local = shares_directory(connection, project).await?;
         let membership = connection.membership().await?;
         let mut server = Self {
             options,
@@ -86,8 +96,8 @@ impl ServerState {
         {
             server.local_node = local.name;
             server.nodes = membership.nodes().await?;
-            server.services = services::list(&*membership, &project.name).await?;
-            server.tasks = membership.services().await?.list_tasks().await?;
+            let deployed = Deployed::read(&*membership.services().await?, &project.name).await?;
+            (server.services, server.tasks) = (deployed.services, deployed.tasks);
             server.cluster_volumes = match membership.volumes().await?.cluster_volumes().await {
                 Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
                 copies => copies?,

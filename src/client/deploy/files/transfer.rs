@@ -27,6 +27,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Transfer {
     /// The ways in which the target behaves differently from a host that has the files.
     pub warnings: Vec<String>,
+    /// The copies that the services mount.
+    pub(crate) sent: orc_compose::record::SentFiles,
     pub(super) cluster: bool,
     pub(super) images: BTreeMap<String, Source>,
     /// The images of directories that running containers may be writing to.

@@ -14,7 +14,7 @@ use crate::deploy::execute::ProjectContext;
 use crate::files::transfer::move_volume;
 use crate::handover::journal;
 use crate::stack::anonymous;
-use crate::stack::release::{deployed, has_cluster};
+use crate::stack::services::{deployed, has_cluster};
 use crate::target::location::{Location, active_node};
 
 /// All copies of all volumes that the cluster knows.

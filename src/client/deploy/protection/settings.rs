@@ -7,6 +7,7 @@ use orc_base::{Context, Error, Kind, Result, fs, os, text};
 use orc_compose::model::Project;
 use orc_compose::model::protection::{self, BACKUP, BackupSettings, STANDBY};
 use orc_compose::output::render::{self, Format};
+use orc_compose::record::Revision;
 use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
 use orc_host::swarm::standby::StandbyRequest;
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
@@ -15,7 +16,7 @@ use serde_json::Value;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
-use crate::deploy::revisions;
+use crate::deploy::record;
 use crate::protection::definition;
 use crate::scoped::check::require_socket;
 use crate::target::location::Location;
@@ -111,7 +112,11 @@ fn scope(context: &ProjectContext<'_>) -> Result<Scope> {
 pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     let (project, last) = (
         context.project,
-        revisions::read(context).await?.revisions.pop(),
+        record::read(context)
+            .await?
+            .revisions
+            .into_iter()
+            .rfind(Revision::is_deployable_file),
     );
     let has_files = !project.files.is_empty();
     if has_files
@@ -142,16 +147,10 @@ async fn stored_policy(context: &ProjectContext<'_>) -> Result<Option<Policy>> {
     if context.connection.is_scoped() {
         return Ok(None);
     }
-    match context
-        .connection
-        .backups()
-        .await?
-        .policy(&Scope::project_subject(&context.project.name))
-        .await
-    {
-        Err(error) if error.kind() == Kind::Unsupported => Ok(None),
-        policy => policy,
-    }
+    let subject = Scope::project_subject(&context.project.name);
+    record::ignore_unsupported(
+        async { context.connection.backups().await?.policy(&subject).await }.await,
+    )
 }
 
 /// What `up` registers with the daemon.

@@ -118,6 +118,7 @@ mod tests {
     #[test]
     fn fingerprint_covers_versions_and_requests() {
         let remote = |source: &str, request: &str| RemoteInfo {
+            is_cached: true,
             sources: vec![source.into()],
             access_requests: vec![request.into()],
             programs: Vec::new(),

@@ -209,6 +209,16 @@ async fn assign(
                 if has_new || image.is_none() || !service.spec.is_compose() {
                     known.existing = task_volumes(host, deployed, service, has_new).await?;
                 }
+                // A rollback returns to the volumes that another mount had replaced.
+                if let Some(replicas) = inherited.get(name).filter(|_| {
+                    has_new
+                        && known
+                            .existing
+                            .iter()
+                            .all(|replica| replica.volumes.is_empty())
+                }) {
+                    known.existing.clone_from(replicas);
+                }
             }
             None => known.existing = inherited.get(name).cloned().unwrap_or_default(),
         }

@@ -2,12 +2,94 @@
 
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
+use orc_compose::plan::Up;
 use orc_compose::stack::model::Stack;
 use orc_compose::stack::position::{locate_error, unsupported};
-use orc_host::container::NetworkMode;
-use orc_host::swarm::Node;
+use orc_compose::stack::resources::Surroundings;
+use orc_compose::stack::volumes::containers;
+use orc_compose::state::deployed::Deployed;
+use orc_compose::state::labels;
+use orc_host::container::{ContainerFilter, NetworkMode};
+use orc_host::swarm::{Node, ServiceSpec};
 use orc_swarm::lower::check::check;
 use orc_swarm::lower::export::compose_name;
+
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::record::ignore_unsupported;
+use crate::stack::services::has_cluster;
+
+/// Checks external networks and volumes, and ports. A kubeconfig does not show them all.
+pub(crate) async fn check_surroundings(
+    context: &ProjectContext<'_>,
+    up: &Up,
+    stack: &Stack,
+    deployed: &Deployed,
+) -> Result<()> {
+    let (project, mut found) = (context.project, Surroundings::default());
+    if context.connection.is_scoped() {
+        return Ok(());
+    }
+    let has_external_volume = project.volumes.values().any(|volume| volume.external);
+    if has_cluster(context).await? {
+        let cluster = context.services().await?;
+        found.networks = cluster.list_networks().await?;
+        let has_new_port = |spec: &ServiceSpec| {
+            !spec.ports.is_empty()
+                && deployed
+                    .service(&spec.name)
+                    .is_none_or(|old| old.spec.ports != spec.ports)
+        };
+        if !stack.changed_networks.is_empty() || stack.services.iter().any(has_new_port) {
+            found.services = cluster.list_services().await?;
+        }
+        if has_external_volume {
+            let copies = ignore_unsupported(
+                context
+                    .connection
+                    .membership()
+                    .await?
+                    .volumes()
+                    .await?
+                    .cluster_volumes()
+                    .await,
+            )?;
+            found
+                .volumes
+                .extend(copies.into_iter().map(|copy| copy.name));
+        }
+    }
+    found.services.retain(|service| {
+        let (name, key) = (&service.spec.name, deployed.key(&service.spec.name));
+        let is_removed = deployed.service(name).is_some()
+            && (up.remove.contains(key) || up.remove_orphans && project.service(key).is_none());
+        let is_updated = stack
+            .services
+            .iter()
+            .flat_map(containers)
+            .any(|(other, _)| other == name);
+        !is_removed && !is_updated && service.parent_service().is_none()
+    });
+    if has_external_volume {
+        found.volumes.extend(
+            context
+                .host
+                .list_volumes()
+                .await?
+                .into_iter()
+                .map(|volume| volume.name),
+        );
+    }
+    found.local_networks = context.host.list_networks().await?;
+    found.containers = context
+        .host
+        .list_containers(&ContainerFilter::default())
+        .await?;
+    found.containers.retain(|container| {
+        container.spec.sandbox.is_none()
+            && container.labels.get(labels::PROJECT) != Some(&project.name)
+    });
+    found.check(project, stack, deployed)
+}
 
 /// Reports each invalid service with its file and line.
 pub(crate) fn validate_services(project: &Project, stack: &Stack) -> Result<()> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Error, Result};
-use orc_compose::state::deployed::Deployed;
 use orc_compose::state::task_containers;
+use orc_compose::state::watcher::Watcher;
 use orc_host::container::Container;
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::Stream;
@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 type Containers = BTreeMap<String, Container>;
 
-/// Streams `create`, `start`, `die` and `destroy` events from now on, by polling the tasks.
+/// Streams `create`, `start`, `die` and `destroy` events from now on.
 pub(crate) async fn watch(
     cluster: Arc<dyn Services>,
     project: &str,
@@ -29,15 +29,16 @@ pub(crate) async fn watch(
             "a cluster keeps no past container events: remove `--since`, or see `orc compose ps --cluster -a`",
         ));
     }
-    let first = read(&*cluster, project).await?;
-    let state = (cluster, project.to_owned(), filter);
-    let batches = stream::try_unfold((first, state), |(before, state)| async move {
-        let (cluster, project, filter) = &state;
+    let mut watcher = Watcher::start(cluster, project).await;
+    let first = read(&mut watcher).await?;
+    let state = (watcher, filter);
+    let batches = stream::try_unfold((first, state), |(before, mut state)| async move {
+        let (watcher, filter) = &mut state;
         if filter.until.is_some_and(|until| until <= SystemClock.now()) {
             return Ok::<_, Error>(None);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        let now = read(&**cluster, project).await?;
+        let now = read(watcher).await?;
         let mut events = diff_events(&before, &now);
         events.retain(|event| filter.matches(event));
         Ok(Some((stream::iter(events).map(Ok), (now, state))))
@@ -45,8 +46,8 @@ pub(crate) async fn watch(
     Ok(batches.try_flatten().boxed())
 }
 
-async fn read(cluster: &dyn Services, project: &str) -> Result<Containers> {
-    let all = task_containers::from_deployed(&Deployed::read(cluster, project).await?).into_iter();
+async fn read(watcher: &mut Watcher) -> Result<Containers> {
+    let all = task_containers::from_deployed(&*watcher.read(None).await?).into_iter();
     Ok(all
         .filter(|container| !container.id.is_empty())
         .map(|container| (container.id.clone(), container))

@@ -9,8 +9,9 @@ use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{Recreate, Up};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::release::plan_job;
+use orc_compose::state::watcher::Watcher;
 use orc_host::stream::Begin;
-use orc_host::swarm::{Services, Task, TaskState};
+use orc_host::swarm::TaskState;
 use orc_terminal::out;
 use tokio::time::Instant;
 
@@ -52,7 +53,7 @@ pub(crate) async fn run(
     let services = &*context.services().await?;
     let mut detached = false;
     let attached = async {
-        let container = wait_for_container(services, &name).await?;
+        let container = wait_for_container(context, &name).await?;
         let attach_options = AttachOptions {
             stdin: true,
             from: Begin::Start,
@@ -91,11 +92,8 @@ async fn create(context: &ProjectContext<'_>, job: &Job) -> Result<()> {
         .refresh_images(up, context.observe().await?, "run")
         .await?;
     let plan = async || {
-        let edit = |mut stack| {
-            job.replace_service(&mut stack, context.project)
-                .map(|()| stack)
-        };
-        let (project, stack, deployed) = release::prepare(context, &up, &observed, edit).await?;
+        let (project, stack, deployed) =
+            release::prepare(context, &up, &observed, Some(job)).await?;
         plan_job(&project, &stack, &deployed, &up, job)
     };
     let (mut planned, mut _lock) = (plan().await?, None);
@@ -116,12 +114,21 @@ async fn create(context: &ProjectContext<'_>, job: &Job) -> Result<()> {
 }
 
 /// Waits until the task is starting, and returns its container ID. Prints the reason if it stays pending.
-async fn wait_for_container(services: &dyn Services, name: &str) -> Result<String> {
-    let service = services.inspect_service(name).await?.id;
+async fn wait_for_container(context: &ProjectContext<'_>, name: &str) -> Result<String> {
+    let mut watcher = Watcher::start(context.services().await?, &context.project.name).await;
     let started_at = Instant::now();
     let mut reported = false;
     loop {
-        match task(services, &service).await? {
+        let deployed = watcher.read(None).await?;
+        let service = deployed
+            .service(name)
+            .ok_or_else(|| Error::not_found(format!("service {name} was removed")))?;
+        match deployed
+            .tasks
+            .iter()
+            .find(|task| task.service == service.id)
+            .cloned()
+        {
             Some(task) if task.state == TaskState::Rejected => {
                 return Err(Error::unavailable(task.error).within(format!("run {name}")));
             }
@@ -140,9 +147,4 @@ async fn wait_for_container(services: &dyn Services, name: &str) -> Result<Strin
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-}
-
-async fn task(services: &dyn Services, service: &str) -> Result<Option<Task>> {
-    let mut tasks = services.list_tasks().await?.into_iter();
-    Ok(tasks.find(|task| task.service == service))
 }

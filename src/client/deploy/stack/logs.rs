@@ -15,7 +15,7 @@ use orc_terminal::prefix::Prefixes;
 use crate::containers;
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;
-use crate::stack::release::deployed;
+use crate::stack::services::deployed;
 
 /// Shows the logs of `services`, or of all. `index` selects one replica.
 pub(crate) async fn show(

@@ -7,6 +7,7 @@ use orc_base::Result;
 use orc_compose::converge::NoopObserver;
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Action, Goal, Plan, PullPolicy, Recreate, Up};
+use orc_compose::stack::job::Job;
 use orc_compose::stack::model::{Semantics, Stack};
 use orc_compose::stack::plan::difference;
 use orc_compose::stack::sidecars::with_sidecars;
@@ -15,40 +16,21 @@ use orc_compose::stack::{deploy, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
 use orc_host::container::Mount;
-use orc_host::swarm::{LocalState, ServiceSpec};
+use orc_host::swarm::ServiceSpec;
 use orc_host::volume::project_files::copy_tag;
 use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Objects, Scope};
 use orc_notation::reference;
 use orc_terminal::out;
 
+use crate::data::{guard, inventory};
 use crate::deploy::execute::ProjectContext;
 use crate::files;
 use crate::scoped::check::without_builds;
 use crate::stack::deployment::{self, DeployRequest};
 use crate::stack::images::{self, Resolve};
+use crate::stack::services::{deployed, has_cluster};
 use crate::stack::{anonymous, check, platforms, routes, volumes};
-
-/// Whether the daemon is in a cluster.
-pub(crate) async fn has_cluster(context: &ProjectContext<'_>) -> Result<bool> {
-    Ok(!matches!(
-        context.connection.membership().await?.state().await?,
-        LocalState::Inactive
-    ))
-}
-
-/// The project's deployed services and tasks. Empty if there is no cluster yet.
-pub(crate) async fn deployed(context: &ProjectContext<'_>) -> Result<Deployed> {
-    let project = context.project.name.clone();
-    if has_cluster(context).await? {
-        Deployed::read(&*context.services().await?, &project).await
-    } else {
-        Ok(Deployed {
-            project,
-            ..Deployed::default()
-        })
-    }
-}
 
 /// Plans the pulls and builds. They run on this manager, so a bad image fails before any task stops.
 pub(crate) async fn plan_images(
@@ -152,7 +134,7 @@ pub(crate) async fn plan(
     up: &Up,
     observed: &Observed,
 ) -> Result<Plan> {
-    let (project, stack, deployed) = prepare(context, up, observed, Ok).await?;
+    let (project, stack, deployed) = prepare(context, up, observed, None).await?;
     let plan = release::plan(&project, &stack, &deployed, up)?;
     if !context.options.dry_run && !context.connection.is_scoped() && !plan.is_empty() {
         super::prefetch::images(
@@ -165,12 +147,12 @@ pub(crate) async fn plan(
     Ok(plan)
 }
 
-/// Returns the selected part of the project, its stack after `edit`, and the deployed state.
+/// Returns the selected part of the project, its stack, and the deployed state. `job` replaces its service.
 pub(crate) async fn prepare(
     context: &ProjectContext<'_>,
     up: &Up,
     observed: &Observed,
-    edit: impl FnOnce(Stack) -> Result<Stack>,
+    job: Option<&Job>,
 ) -> Result<(Project, Stack, Deployed)> {
     let dry_run = context.options.dry_run;
     if !up.refreshed {
@@ -179,9 +161,18 @@ pub(crate) async fn prepare(
             .await?;
     }
     let scope = up.scope(context.project)?;
+    let data = inventory::read(context, observed).await?;
+    let warnings = guard::check(context, up, &data).await?;
     let mut sent = context.project.clone();
-    let transfer =
-        files::prepare(context.connection, &mut sent, up, context.target.location()).await?;
+    let ties = files::ties::add(context, &mut sent, up, &data, job).await?;
+    let transfer = files::prepare(
+        context.connection,
+        &mut sent,
+        up,
+        &data,
+        context.target.location(),
+    )
+    .await?;
     images::pin_mounts(&*context.host, &mut sent).await?;
     let sent = select_services(&sent, up)?;
     let project = select_services(context.project, up)?;
@@ -200,7 +191,10 @@ pub(crate) async fn prepare(
     let mut stack =
         deployment::desired_stack(&context.with_project(&sent), &request, &deployed.services)
             .await?;
-    stack.warnings.extend(transfer.warnings.iter().cloned());
+    stack
+        .warnings
+        .extend(transfer.warnings.iter().cloned().chain(warnings));
+    stack.sent.clone_from(&transfer.sent);
     if up.no_deps {
         let is_selected = |name: &str| scope.contains(deployed.key(name));
         stack.services.retain(|spec| {
@@ -212,7 +206,9 @@ pub(crate) async fn prepare(
                     .any(|item| is_selected(&item.name))
         });
     }
-    let mut stack = edit(stack)?;
+    if let Some(job) = job {
+        job.replace_service(&mut stack, context.project)?;
+    }
     if !dry_run {
         transfer.upload(context.connection).await?;
         connect::ensure_cluster(&*context.connection.membership().await?).await?;
@@ -238,7 +234,13 @@ pub(crate) async fn prepare(
         &observed.inherited_volumes,
     )
     .await?;
+    ties.finish(&mut stack, &deployed, up);
+    check::check_surroundings(context, up, &stack, &deployed).await?;
     if !dry_run {
+        // What the planner refuses must not leave a volume moved or pointed at another checkout.
+        if job.is_none() {
+            release::plan(&project, &stack, &deployed, up)?;
+        }
         transfer.create_volumes(context.connection).await?;
         let is_handed_over = |spec: &ServiceSpec| {
             observed.inherited_volumes.contains_key(&spec.name)
@@ -256,6 +258,7 @@ pub(crate) async fn prepare(
             )
             .await?;
         }
+        volumes::reserve_for_disabled(context, &stack.services).await;
         deployment::provision(context, &request, &mut stack, &deployed.services).await?;
     }
     Ok((project, stack, deployed))
@@ -371,7 +374,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> 
             "cannot remove unused secrets and configs: {error}"
         ));
     }
-    files::collect_garbage(context).await;
+    files::collect_garbage(context, false).await;
     if up.start {
         let (scope, deployed) = (up.scope(context.project)?, deployed(context).await?);
         let specs = || {

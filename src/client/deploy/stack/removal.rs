@@ -12,7 +12,7 @@ use orc_terminal::progress::Progress;
 use tokio::time::Instant;
 
 use crate::deploy::execute::ProjectContext;
-use crate::stack::release::has_cluster;
+use crate::stack::services::has_cluster;
 use crate::stack::{images, volumes};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -55,7 +55,7 @@ pub(crate) async fn finish_down(context: &ProjectContext<'_>, options: &Down) ->
         volumes::remove(&*context.connection.membership().await?, project, options).await?;
     }
     if has_cluster(context).await? {
-        crate::files::collect_garbage(context).await;
+        crate::files::collect_garbage(context, options.volumes).await;
     }
     if options.images.is_some() {
         images::remove_build_tags(&*context.host, project, &[]).await?;

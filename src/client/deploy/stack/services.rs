@@ -2,7 +2,31 @@
 
 use orc_base::Result;
 use orc_compose::stack::deploy::stack_of;
-use orc_host::swarm::{Membership, Service};
+use orc_compose::state::deployed::Deployed;
+use orc_host::swarm::{LocalState, Membership, Service};
+
+use crate::deploy::execute::ProjectContext;
+
+/// Whether the daemon is in a cluster.
+pub(crate) async fn has_cluster(context: &ProjectContext<'_>) -> Result<bool> {
+    Ok(!matches!(
+        context.connection.membership().await?.state().await?,
+        LocalState::Inactive
+    ))
+}
+
+/// The project's deployed services and tasks. Empty if there is no cluster yet.
+pub(crate) async fn deployed(context: &ProjectContext<'_>) -> Result<Deployed> {
+    let project = context.project.name.clone();
+    if has_cluster(context).await? {
+        Deployed::read(&*context.services().await?, &project).await
+    } else {
+        Ok(Deployed {
+            project,
+            ..Deployed::default()
+        })
+    }
+}
 
 /// The services of a stack. Empty if there is no such stack.
 pub async fn list(membership: &dyn Membership, stack: &str) -> Result<Vec<Service>> {

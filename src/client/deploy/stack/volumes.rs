@@ -53,8 +53,68 @@ pub async fn prepare(
         Err(error) if error.kind() == Kind::Unsupported && !request.allow_empty => Ok(true),
         Err(error) => Err(error),
         Ok(prepared) => {
-            prepared.warnings.iter().for_each(|text| out::warning(text));
+            out::warnings(&prepared.warnings);
+            for (volume, node) in prepared
+                .moves
+                .iter()
+                .filter(|_| !allow_empty && !prepared.warnings.is_empty())
+            {
+                out::note(&format!(
+                    "To take the data along while its node is up, run `orc volume move {volume} {node}`"
+                ));
+            }
             Ok(prepared.needs_constraints)
+        }
+    }
+}
+
+/// Puts new volumes on one node if a service that is not being deployed mounts them together, such as a backup job in
+/// a profile. Where that is impossible, running that service reports it.
+pub(crate) async fn reserve_for_disabled(
+    context: &crate::deploy::execute::ProjectContext<'_>,
+    services: &[ServiceSpec],
+) {
+    let (project, mut all) = (context.project, services.to_vec());
+    for service in project.disabled.values() {
+        let volumes = service
+            .volumes
+            .iter()
+            .filter_map(|mount| project.volumes.get(mount.source.as_ref()?));
+        let mounts = volumes.filter_map(|volume| {
+            services
+                .iter()
+                .flat_map(ServiceSpec::mounts)
+                .find(|mount| local_volume(mount) == Some(&volume.name))
+        });
+        let mut spec = ServiceSpec {
+            name: format!("{}_{}", project.name, service.name),
+            labels: [
+                (orc_host::swarm::COMPOSE.into(), "true".into()),
+                (orc_host::swarm::STACK.into(), project.name.clone()),
+            ]
+            .into(),
+            ..ServiceSpec::default()
+        };
+        spec.task.container.mounts = mounts.cloned().collect();
+        all.extend((spec.task.container.mounts.len() > 1).then_some(spec));
+    }
+    if all.len() > services.len() && !context.connection.is_scoped() {
+        let request = PrepareRequest {
+            services: all,
+            allow_empty: false,
+        };
+        let reserved = async {
+            context
+                .connection
+                .membership()
+                .await?
+                .volumes()
+                .await?
+                .prepare_volumes(&request)
+                .await
+        };
+        if let Err(error) = reserved.await {
+            tracing::debug!(%error, "the volumes of an inactive service are not on one node");
         }
     }
 }

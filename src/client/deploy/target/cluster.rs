@@ -1,5 +1,6 @@
 //! The target that runs a project as services of the daemon's cluster.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use async_trait::async_trait;
@@ -8,7 +9,8 @@ use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_compose::converge::cluster::Cluster;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{self, Goal, Plan, Up};
-use orc_compose::stack::lifecycle;
+use orc_compose::record::Running;
+use orc_compose::stack::{lifecycle, resources};
 use orc_compose::state::observe::{Observed, observe};
 use orc_compose::state::task_containers;
 use orc_host::container::Container;
@@ -26,7 +28,8 @@ use crate::deploy::execute::{ProjectContext, Target};
 use crate::deploy::lock::ProjectLock;
 use crate::deploy::up;
 use crate::providers;
-use crate::stack::release::{self, deployed};
+use crate::stack::release;
+use crate::stack::services::deployed;
 use crate::stack::{anonymous, events, job, logs, platforms, removal};
 use crate::target::attached::{AttachOptions, AttachTarget};
 use crate::target::location::Location;
@@ -62,6 +65,30 @@ impl Target for ClusterTarget {
         Ok(observed)
     }
 
+    async fn running(&self, context: &ProjectContext<'_>, _: &Observed) -> Result<Running> {
+        let deployed = deployed(context).await?;
+        if deployed.services.is_empty() {
+            return Ok(Running::default());
+        }
+        Running::on_cluster(&deployed, &context.services().await?.list_networks().await?)
+    }
+
+    async fn changed_volumes(
+        &self,
+        context: &ProjectContext<'_>,
+        _: &Observed,
+        up: &Up,
+    ) -> Result<BTreeSet<String>> {
+        if context.project.volumes.is_empty() || context.connection.is_scoped() {
+            return Ok(BTreeSet::new());
+        }
+        Ok(resources::changed_volumes(
+            context.project,
+            &deployed(context).await?,
+            &up.scope(context.project)?,
+        ))
+    }
+
     async fn plan(
         &self,
         context: &ProjectContext<'_>,
@@ -69,6 +96,7 @@ impl Target for ClusterTarget {
         observed: &Observed,
     ) -> Result<Plan> {
         let project = context.project;
+        crate::files::warn_about_unsent_changes(context, goal, observed).await;
         // Provider and image steps run locally, as they do for a project on the host.
         let local = || plan::plan(project, observed, goal);
         let mut plan = match goal {

@@ -6,11 +6,13 @@ use orc_base::Error;
 use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::one_off::RunOptions;
-use orc_compose::plan::{Down, Goal, Up};
+use orc_compose::plan::{BuildPolicy, Down, Goal, Up};
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::lock::ProjectLock;
-use crate::deploy::up;
+use crate::deploy::state::RecordedState;
+use crate::deploy::{record, up};
 use crate::handover::journal;
 use crate::protection::settings;
 use crate::scoped::check::require_socket;
@@ -63,6 +65,17 @@ async fn lock_and_prepare<'a>(
 ) -> Result<(Cow<'a, Project>, ProjectLock, bool), Failure> {
     let lock = context.lock_unchecked().await?;
     let (name, location) = (&context.project.name, context.target.location());
+    if context.project.remote.is_cached && up_options.build == BuildPolicy::Missing {
+        // The existing images were built from another commit.
+        let record = record::read_or_empty(context).await?;
+        if record
+            .good()
+            .next()
+            .is_some_and(|last| last.working_dir != context.project.working_dir)
+        {
+            up_options.build = BuildPolicy::Always;
+        }
+    }
     let deployment = location::find(context.connection, name).await?;
     let is_on_both = deployment == Deployment::Both && requested.is_some();
     if !is_on_both && deployment != Deployment::Only(location.other()) {
@@ -97,7 +110,7 @@ async fn lock_and_prepare<'a>(
     Ok((project, lock, true))
 }
 
-/// `create` and `scale`, which record no revision.
+/// `create` and `scale`.
 pub async fn converge(
     context: &ProjectContext<'_>,
     up_options: Up,
@@ -108,11 +121,48 @@ pub async fn converge(
     let project = providers::resolve_variables(context, &up_options, verb).await?;
     let context = context.with_project(&project);
     let (up_options, observed) = context.confirm_volume_recreation(up_options, yes).await?;
-    let (up_options, observed) = context.refresh_images(up_options, observed, verb).await?;
-    context
-        .apply_from(&Goal::Up(up_options), &observed, verb)
-        .await?;
+    up::converge(&context, up_options, observed, verb).await?;
     Ok(OK)
+}
+
+/// `start`, `stop`, `restart`, `kill` and `rm`.
+pub async fn change_state(
+    context: &ProjectContext<'_>,
+    goal: &Goal,
+    verb: &str,
+) -> orc_base::Result<()> {
+    // `stop` and `kill` skip the project lock, so that they can end a hung command that holds it.
+    let _lock = match goal {
+        Goal::Stop(_) | Goal::Kill(_) => context.check_location().await.map(|()| None)?,
+        _ => Some(context.lock().await?),
+    };
+    context.apply(goal, verb).await.map(drop)
+}
+
+/// [`change_state`] without the project's files: jobs, hooks and dependencies are those of the last good revision.
+pub async fn change_recorded_state(
+    context: &ProjectContext<'_>,
+    goal: &Goal,
+    verb: &str,
+) -> orc_base::Result<()> {
+    let record = record::read_or_empty(context).await?;
+    let Some(revision) = record
+        .good()
+        .next()
+        .filter(|revision| revision.author.is_none())
+    else {
+        return change_state(context, goal, verb).await;
+    };
+    let project = revision.definition(
+        &context.project.name,
+        &crate::deploy::options::environment(),
+    )?;
+    change_state(
+        &context.with_project(&handover::whole_project(&project)),
+        goal,
+        verb,
+    )
+    .await
 }
 
 /// `watch`: brings the project up unless `no_up` is set, and runs until it is interrupted.
@@ -131,12 +181,13 @@ pub async fn watch(
     watch.add_uploaded_files(&context, &up_options).await?;
     or_interrupted(async {
         if !no_up {
-            let (up_options, observed) = context
-                .refresh_images(up_options.clone(), context.observe().await?, "up")
-                .await?;
-            context
-                .apply_from(&Goal::Up(up_options), &observed, "up")
-                .await?;
+            up::converge(
+                &context,
+                up_options.clone(),
+                context.observe().await?,
+                "watch",
+            )
+            .await?;
         }
         drop(lock);
         match implementation(context.target.location())
@@ -156,6 +207,7 @@ pub async fn run(
 ) -> Outcome {
     require_socket(context.connection, "`run`")?;
     context.check_location().await?;
+    crate::deploy::release::check_member(context, &record::read_or_empty(context).await?)?;
     let needed = Up {
         services: vec![service.to_owned()],
         no_deps: options.no_deps,
@@ -182,6 +234,15 @@ pub async fn down(
     if options.volumes || options.images.is_some() {
         require_socket(context.connection, "removing volumes or images")?;
     }
+    let mut context = context.clone();
+    if options.volumes
+        && context.target.location() == Location::Cluster
+        && requested.is_none()
+        && location::find(context.connection, &context.project.name).await? == Deployment::None
+    {
+        // All that is left of it is on this host.
+        context.target = implementation(Location::Host);
+    }
     if options.volumes && context.target.location() == Location::Cluster && requested.is_none() {
         let name = &context.project.name;
         return Err(Error::invalid(format!(
@@ -189,7 +250,6 @@ pub async fn down(
         ))
         .into());
     }
-    let mut context = context.clone();
     // Scripts for releases 0.1.0 and 0.2.0 use the flag to remove a project wherever it runs.
     if requested == Some(Location::Cluster)
         && location::is_manager(context.connection).await?
@@ -199,7 +259,21 @@ pub async fn down(
     }
     let _lock = context.lock().await?;
     let named = options.services.clone();
-    context.apply(&Goal::Down(options), "down").await?;
+    let observed = context.observe().await?;
+    // Only the services know where their data is. But nothing must keep the user from removing them.
+    let remembered = async {
+        let mut state = RecordedState::open(&context, observed.clone()).await?;
+        state.forget(&context, &options);
+        state.try_save(&context).await
+    };
+    if let Err(error) = record::ignore_unsupported(remembered.await) {
+        out::warning(&format!(
+            "the location of the project's data was not saved: {error}"
+        ));
+    }
+    context
+        .apply_from(&Goal::Down(options), &observed, "down")
+        .await?;
     if !context.options.dry_run {
         let is_down = |service: &str| {
             named.iter().any(|name| name == service)

@@ -1,5 +1,6 @@
 //! The target that runs a project as containers of one daemon.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use async_trait::async_trait;
@@ -8,6 +9,7 @@ use orc_commands::exit::{Failure, INTERRUPTED, Outcome, exit_code};
 use orc_commands::ufw;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{self, Goal, Plan, Up};
+use orc_compose::record::Running;
 use orc_compose::state::labels;
 use orc_compose::state::observe::{Observed, look_up_networks, observe};
 use orc_host::container::{Container, ContainerFilter};
@@ -60,19 +62,34 @@ impl Target for HostTarget {
         Ok(observed)
     }
 
+    async fn running(&self, _: &ProjectContext<'_>, observed: &Observed) -> Result<Running> {
+        Ok(Running::on_host(observed))
+    }
+
+    async fn changed_volumes(
+        &self,
+        context: &ProjectContext<'_>,
+        observed: &Observed,
+        up: &Up,
+    ) -> Result<BTreeSet<String>> {
+        plan::changed_volumes(context.project, observed, up)
+    }
+
     async fn plan(
         &self,
         context: &ProjectContext<'_>,
         goal: &Goal,
         observed: &Observed,
     ) -> Result<Plan> {
+        files::warn_about_unsent_changes(context, goal, observed).await;
         let (Goal::Up(up) | Goal::RunProviders(up)) = goal else {
             return plan::plan(context.project, observed, goal);
         };
         check_identities(context).await?;
-        let (project, warnings) = files::prepare_for_host(context, up).await?;
+        let (project, transfer) = files::prepare_for_host(context, up, observed).await?;
         let mut plan = plan::plan(&project, observed, goal)?;
-        plan.warnings.extend(warnings);
+        plan.warnings.extend(transfer.warnings);
+        plan.sent = transfer.sent;
         Ok(plan)
     }
 
@@ -82,15 +99,15 @@ impl Target for HostTarget {
         up: &Up,
         observed: &Observed,
     ) -> Result<Plan> {
-        let (project, warnings) = files::prepare_for_host(context, up).await?;
+        let (project, transfer) = files::prepare_for_host(context, up, observed).await?;
         let mut plan = plan::preview(&project, observed, up)?;
-        plan.warnings.extend(warnings);
+        plan.warnings.extend(transfer.warnings);
         Ok(plan)
     }
 
     async fn finish(&self, context: &ProjectContext<'_>, goal: &Goal) -> Result<()> {
         if matches!(goal, Goal::Up(_) | Goal::Down(_)) {
-            files::collect_garbage(context).await;
+            files::collect_garbage(context, matches!(goal, Goal::Down(down) if down.volumes)).await;
         }
         if matches!(goal, Goal::Up(up) if up.start) {
             ufw::warn_project(&*context.host, &context.project.name).await;

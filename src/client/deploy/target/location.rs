@@ -1,11 +1,11 @@
 //! Finds out whether a project runs on the host or on its cluster.
 
-use std::fmt;
-
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
+pub use orc_compose::record::Location;
 use orc_compose::stack::deploy::stack_of;
 use orc_compose::stack::volumes::has_generated_name;
+use orc_compose::state::deployed::Deployed;
 use orc_compose::state::labels;
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::volumes::VolumeState;
@@ -15,43 +15,6 @@ use orc_host::volume::project_files::is_project_volume;
 use crate::connection::Connection;
 use crate::containers::names;
 use crate::handover::journal;
-use crate::stack::services;
-
-/// Where a project runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Location {
-    /// As containers of the daemon.
-    Host,
-    /// As services of the daemon's cluster.
-    Cluster,
-}
-
-impl Location {
-    #[must_use]
-    pub fn other(self) -> Self {
-        match self {
-            Self::Host => Self::Cluster,
-            Self::Cluster => Self::Host,
-        }
-    }
-
-    /// The flag that selects it.
-    pub fn flag(self) -> &'static str {
-        match self {
-            Self::Host => "--no-cluster",
-            Self::Cluster => "--cluster",
-        }
-    }
-}
-
-impl fmt::Display for Location {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Host => "this host",
-            Self::Cluster => "the cluster",
-        })
-    }
-}
 
 /// Where a project is currently deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,10 +29,18 @@ pub enum Deployment {
 
 /// Whether the daemon is an active manager.
 pub async fn is_manager(connection: &dyn Connection) -> Result<bool> {
+    Ok(local_node(connection)
+        .await?
+        .is_some_and(|node| node.is_manager))
+}
+
+/// This daemon's node, if it is active in a cluster.
+pub(crate) async fn local_node(connection: &dyn Connection) -> Result<Option<LocalNode>> {
     match connection.membership().await?.state().await {
-        Ok(state) => Ok(matches!(state, LocalState::Active(node) if node.is_manager)),
+        Ok(LocalState::Active(node)) => Ok(Some(node)),
+        Ok(_) => Ok(None),
         // Another engine, such as dockerd.
-        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => Ok(false),
+        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -86,10 +57,14 @@ pub async fn find(connection: &dyn Connection, project: &str) -> Result<Deployme
         .any(|container| container.spec.sandbox.is_none() && !names::is_one_off(container));
     let is_manager = is_manager(connection).await?;
     let on_cluster = is_manager
-        && match services::list(&*connection.membership().await?, project).await {
+        && match async {
+            Deployed::read(&*connection.membership().await?.services().await?, project).await
+        }
+        .await
+        {
             // A project that runs on the host must not depend on the cluster's quorum.
             Err(_) if on_host => false,
-            listed => !listed?.is_empty(),
+            listed => !listed?.services.is_empty(),
         };
     Ok(match (on_host, on_cluster) {
         (false, false) if is_manager && has_cluster_leftovers(connection, project).await? => {

@@ -13,6 +13,7 @@ use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::lock::LockExpiry;
 use crate::deploy::options::RunOptions;
+use crate::deploy::record;
 use crate::scoped::check;
 use crate::target::attached::AttachTarget;
 use crate::target::cluster::ClusterTarget;
@@ -57,7 +58,7 @@ pub async fn for_build(mut context: ProjectContext<'_>) -> ProjectContext<'_> {
     context
 }
 
-/// Opens the project on the `requested` location, or else where it currently runs. A new project runs on the
+/// Opens the project on the `requested` location, or else where it runs or last ran. A new project runs on the
 /// host, except on a member of a context group that has a cluster.
 pub async fn open<'a>(
     connection: &'a dyn Connection,
@@ -72,24 +73,31 @@ pub async fn open<'a>(
         return open_at(connection, options, project, Location::Cluster).await;
     }
     let name = &project.name;
+    let announce = |found: Location| {
+        let is_implied = requested.unwrap_or(Location::Host) == found;
+        if !is_implied && !matches!(options.progress, Mode::Quiet | Mode::Json) {
+            out::note(&format!("Project {name} runs on {found}"));
+        }
+        requested.unwrap_or(found)
+    };
     let location = match location::find(connection, name).await? {
         Deployment::None => {
             location::check_worker(connection, project).await?;
-            let is_member_cluster =
-                connection.member().is_some() && location::is_manager(connection).await?;
-            requested.unwrap_or(if is_member_cluster {
-                Location::Cluster
-            } else {
-                Location::Host
-            })
-        }
-        Deployment::Only(found) => {
-            let is_implied = requested.unwrap_or(Location::Host) == found;
-            if !is_implied && !matches!(options.progress, Mode::Quiet | Mode::Json) {
-                out::note(&format!("Project {name} runs on {found}"));
+            match requested {
+                Some(requested) => requested,
+                None if !location::is_manager(connection).await? => Location::Host,
+                None => match record::read_at(connection, name, Location::Host)
+                    .await
+                    .ok()
+                    .and_then(|record| record.location)
+                {
+                    Some(Location::Cluster) => announce(Location::Cluster),
+                    None if connection.member().is_some() => Location::Cluster,
+                    _ => Location::Host,
+                },
             }
-            requested.unwrap_or(found)
         }
+        Deployment::Only(found) => announce(found),
         Deployment::Both => {
             let chosen = requested.unwrap_or(Location::Host);
             out::warning(&format!(
@@ -99,6 +107,28 @@ pub async fn open<'a>(
         }
     };
     open_at(connection, options, project, location).await
+}
+
+/// The names of the Compose projects on the cluster; none if that does not respond.
+pub async fn cluster_projects(connection: &dyn Connection) -> Vec<String> {
+    let listed = record::optional(async {
+        connection
+            .membership()
+            .await?
+            .services()
+            .await?
+            .list_services()
+            .await
+    });
+    let services = listed.await.unwrap_or_default();
+    let names = services
+        .iter()
+        .filter(|service| service.spec.is_compose())
+        .filter_map(|service| stack_of(&service.spec.labels));
+    std::collections::BTreeSet::from_iter(names)
+        .into_iter()
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The containers of all projects, at one location or at both.

@@ -89,7 +89,7 @@ impl Backend for ClusterBackend<'_> {
             .filter(|action| action.verb() != "wait");
         context.execute(&plan, "up").await?;
         if self.prune {
-            crate::files::collect_garbage(context).await;
+            crate::files::collect_garbage(context, false).await;
         }
         Ok(!plan.is_empty())
     }

@@ -1,7 +1,7 @@
 //! Table rows and JSON for `compose history`.
 
 use orc_base::Time;
-use orc_compose::state::history::Revision;
+use orc_compose::record::Revision;
 use serde_json::{Value, json};
 
 use crate::format::{Column, Row};
@@ -11,6 +11,9 @@ pub const COLUMNS: &[Column] = &[
     ("REVISION", "Revision"),
     ("WHEN", "RunningSince"),
     ("BY", "By"),
+    ("STATUS", "Status"),
+    ("USER", "User"),
+    ("COMMIT", "Commit"),
     ("CHANGES", "Changes"),
 ];
 
@@ -21,6 +24,19 @@ pub fn row(revision: &Revision, previous: Option<&Revision>, now: Time) -> Row {
         .with("Revision", revision.number)
         .with("RunningSince", describe::ago(revision.time, now))
         .with("By", revision.by.clone() + &author.unwrap_or_default())
+        .with("Status", revision.outcome.as_str())
+        .with(
+            "User",
+            revision
+                .author
+                .clone()
+                .or(revision.user.clone())
+                .unwrap_or_default(),
+        )
+        .with(
+            "Commit",
+            format!("{:.12}", revision.commit.as_deref().unwrap_or_default()),
+        )
         .with("Changes", changes(revision, previous))
         .with("Time", revision.time.to_string())
         .with("Services", images(revision))
@@ -41,7 +57,7 @@ fn changes(revision: &Revision, previous: Option<&Revision>) -> String {
 
 fn images(revision: &Revision) -> Value {
     let services = revision.services.iter();
-    let image = |deployed: &orc_compose::state::history::ServiceRevision| json!({"Image": deployed.image, "ImageID": deployed.image_id, "Digests": deployed.digests, "ConfigHash": deployed.hash});
+    let image = |deployed: &orc_compose::record::ServiceRevision| json!({"Image": deployed.image, "ImageID": deployed.image_id, "Digests": deployed.digests, "ConfigHash": deployed.hash, "Replicas": deployed.replicas});
     services
         .map(|(name, deployed)| (name.clone(), image(deployed)))
         .collect::<serde_json::Map<_, _>>()
@@ -54,6 +70,9 @@ pub fn to_json(revision: &Revision) -> Value {
         "Revision": revision.number,
         "Time": revision.time.to_string(),
         "By": revision.by,
+        "Status": revision.outcome.as_str(),
+        "User": revision.author.as_ref().or(revision.user.as_ref()),
+        "Commit": revision.commit,
         "Services": images(revision),
         "File": revision.text,
     })

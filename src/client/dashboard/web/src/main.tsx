@@ -30,9 +30,10 @@ function Page({ model }: { model: Model }): VNode {
   if (section === "routes") return <Routes />;
   if (section === "storage") return <Storage />;
   if (section === "projects" || section === "namespaces" || href === "/containers") {
-    return (
-      <ProjectPage project={model.projects.find((one) => one.href === href)} name={first || "Standalone containers"} />
-    );
+    const project =
+      model.projects.find((one) => one.href === href) ??
+      model.projects.find((one) => section === "projects" && one.composeName === first);
+    return <ProjectPage project={project} name={project?.name || first || "Standalone containers"} />;
   }
   if (section === "containers") {
     const byId = (): Instance | undefined =>

@@ -81,6 +81,17 @@ test("a stack has its graph, scales, and rolls back", async () => {
   assert.match(onManager("orc service inspect -f '{{.Spec.TaskTemplate.ContainerSpec.Env}}' shop_web"), /RELEASE=one/);
 });
 
+test("a project keeps its address, revisions and actions on the cluster", async () => {
+  const file = "services: {app: {image: 'example/busybox:1', command: sleep 999, init: true, environment: [V]}}";
+  for (const version of [1, 2]) onManager(`echo "${file}" | V=${version} orc compose -p blog -f - up --cluster --wait`);
+  await page.goto(`${ui.origin}/projects/blog?tab=revisions`);
+  await act(page, "Roll back", "blog to revision 1");
+  await eventually(() => onManager("orc compose -p blog exec -T app env | grep -x V=1"));
+  await act(page, "Stop", "project blog");
+  await eventually(() => assert.equal(onManager("orc compose -p blog ps -q"), ""));
+  onManager("orc compose -p blog down");
+});
+
 test("a stuck rollout of a Deployment is shown, and can be undone", async () => {
   onManager(`kubectl create deployment app --image=example/busybox:1 -- httpd -f
              kubectl rollout status deployment app

@@ -17,17 +17,20 @@ interface Revision {
   number: number;
   time: string;
   note: string;
+  /** Its status, unless that is a good one. */
+  problem?: string;
   text: string;
   /** The action that returns to it, if there is one. */
   rollback?: object;
 }
 
 async function ofProject(name: string): Promise<Revision[]> {
-  type Stored = { number: number; time: string; by: string; file: object; images: Labels };
-  return (await get<Stored[]>("revisions", { project: name })).map(({ number, time, by, file, images }) => ({
+  type Stored = { number: number; time: string; by: string; status: string; file: object; images: Labels };
+  return (await get<Stored[]>("revisions", { project: name })).map(({ number, time, by, status, file, images }) => ({
     number,
     time,
     note: by,
+    problem: ["succeeded", "recovered"].includes(status) ? undefined : status,
     text: format.yaml({ ...file, "x-image-ids": images }),
     rollback: { on: "project", name, verb: "rollback", revision: number },
   }));
@@ -106,15 +109,19 @@ function List({ revisions, subject }: { revisions: Revision[]; subject: string }
         <div class="heading">
           <div class="row">
             <h3>Revision {revision.number}</h3>
-            {isCurrent && <span class="badge running">Current</span>}
+            {revision.problem ? (
+              <span class="badge failing">{revision.problem}</span>
+            ) : (
+              isCurrent && <span class="badge running">Current</span>
+            )}
             <span class="muted">{`${revision.note} · ${format.age(revision.time)} ago`}</span>
           </div>
-          {!isCurrent && revision.rollback && (
+          {!isCurrent && !revision.problem && revision.rollback && (
             <Action
               verb="Roll back"
               subject={`${subject} to revision ${revision.number}`}
               action={revision.rollback}
-              warning="Containers that differ are replaced. Volume data and your files are not rolled back."
+              warning="Containers that differ are replaced, and newer services are removed. Volume data and your files are not rolled back."
             />
           )}
         </div>
@@ -129,11 +136,12 @@ function List({ revisions, subject }: { revisions: Revision[]; subject: string }
 }
 
 export function Revisions({ project }: { project: Project }): VNode {
+  const composeName = project.isCluster ? project.composeName : project.name;
   const [wanted, select] = useParameter("service");
   const services = [...project.services.values()].filter((one) => !["Compose", "Group", "Job"].includes(one.kind));
-  const service = services.find((one) => one.name === wanted) ?? services[0];
+  const service = services.find((one) => one.name === wanted) ?? (composeName ? undefined : services[0]);
   const load = (): Promise<Revision[]> =>
-    service ? ofService(service) : project.isCluster ? Promise.resolve([]) : ofProject(project.name);
+    service ? ofService(service) : composeName ? ofProject(composeName) : Promise.resolve([]);
   const loaded = useLoad(`${project.href}/${service?.name}`, load, { everyMs: 5000 });
   return (
     <>

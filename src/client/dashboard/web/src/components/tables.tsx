@@ -19,11 +19,20 @@ export function usageColumns<T>(instances: (row: T) => Instance[]): Column<T>[] 
   ];
 }
 
-export function ContainerActions({ subject, instances }: { subject: string; instances: Instance[] }): VNode {
+export function ContainerActions({
+  subject,
+  instances,
+  only,
+}: {
+  subject: string;
+  instances: Instance[];
+  only?: string[];
+}): VNode {
   const having = (...states: string[]): string[] =>
     instances.map(({ id }) => id).filter((id) => states.includes(store.containers.get(id)?.State ?? ""));
   const button = (verb: string, ids: string[], warning?: string): VNode | false =>
-    ids.length > 0 && (
+    ids.length > 0 &&
+    only?.includes(verb) !== false && (
       <Action
         verb={verb}
         subject={subject}

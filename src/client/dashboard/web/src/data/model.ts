@@ -50,6 +50,8 @@ export interface Project {
   name: string;
   title: string;
   isCluster: boolean;
+  /** The name of the Compose project that `orc up` runs in this namespace. */
+  composeName?: string;
   href: string;
   status: Status;
   services: Map<string, Service>;
@@ -212,6 +214,7 @@ class Builder {
     const service = this.service(true, namespace, kind, metadata.name);
     const template = spec.template.metadata;
     service.swarmName = metadata.labels?.[T.SWARM_SERVICE];
+    if (metadata.labels?.[T.IS_COMPOSE]) service.project.composeName = metadata.labels[T.STACK];
     service.desired =
       (kind === "DaemonSet" ? status.desiredNumberScheduled : kind === "Job" ? spec.completions : spec.replicas) ?? 1;
     service.dependsOn = list(template?.annotations?.["orc.dev/after"]).map((entry) => entry.split(":")[0] ?? "");

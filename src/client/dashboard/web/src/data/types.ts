@@ -7,6 +7,8 @@ export type Labels = Record<string, string | undefined>;
 export const PROJECT = "com.docker.compose.project";
 export const SERVICE = "com.docker.compose.service";
 export const SWARM_SERVICE = "com.docker.swarm.service.name";
+export const STACK = "com.docker.stack.namespace";
+export const IS_COMPOSE = "orc.dev/compose";
 export const POD_NAME = "io.kubernetes.pod.name";
 
 const key = (name: string): string => name.replaceAll(".", "\\.");
@@ -157,7 +159,8 @@ export const SCHEDULE = "orc.dev/schedule";
 export const WORKLOAD_FIELDS = [
   ...METADATA,
   ...within("metadata.annotations", [key(IDLE_REPLICAS), key(SCHEDULE)]),
-  ...within("metadata", ["generation", `labels.${key(SWARM_SERVICE)}`]),
+  "metadata.generation",
+  ...within("metadata.labels", [SWARM_SERVICE, STACK, IS_COMPOSE].map(key)),
   ...within("spec", [
     "replicas",
     "completions",

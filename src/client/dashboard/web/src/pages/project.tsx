@@ -50,6 +50,25 @@ function StartAgain({ name }: { name: string }): VNode | null {
   return <Action verb="Start" subject={`project ${name}`} action={{ on: "project", name, verb: "start" }} />;
 }
 
+/** As `compose start`, `restart` and `stop`, which know about jobs, schedules and the order of services. */
+function ProjectActions({ name }: { name: string }): VNode {
+  const button = (verb: string, warning?: string): VNode => (
+    <Action
+      verb={verb}
+      subject={`project ${name}`}
+      action={{ on: "project", name, verb: verb.toLowerCase() }}
+      warning={warning}
+    />
+  );
+  return (
+    <>
+      {button("Start")}
+      {button("Restart", "Open connections are dropped.")}
+      {button("Stop", "It stays stopped until you start it again.")}
+    </>
+  );
+}
+
 export function ProjectPage({ project, name }: { project?: Project; name: string }): VNode {
   const above: [string, string] = ["Overview", "/"];
   if (!project) {
@@ -63,12 +82,14 @@ export function ProjectPage({ project, name }: { project?: Project; name: string
     );
   }
   const { isCluster, title, status } = project;
+  const composeName = isCluster ? project.composeName : project.name;
   const logs = isCluster ? { namespace: name } : { project: name };
   return (
     <>
       <Heading title={title} above={above} status={status}>
+        {composeName && <ProjectActions name={composeName} />}
         {!isCluster && project.name && (
-          <ContainerActions subject={`project ${name}`} instances={instancesOf(project)} />
+          <ContainerActions subject={`project ${name}`} instances={instancesOf(project)} only={["Unpause", "Remove"]} />
         )}
         {!project.name && (
           <Action

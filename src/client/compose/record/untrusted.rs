@@ -10,11 +10,10 @@ use orc_base::{Error, Result};
 use orc_host::swarm::{Service, SourceKind};
 
 use crate::load::files::{Files, PathKind};
-use crate::load::seccomp;
-use crate::model::resources::FileSource;
+use crate::model::Project;
 use crate::model::service::ServiceVolume;
-use crate::model::{Project, Severity};
-use crate::state::history::Revision;
+use crate::record::Revision;
+use crate::stack::sources::mounted_version;
 use crate::state::observe::Observed;
 
 struct NoFiles;
@@ -46,20 +45,19 @@ pub fn project(
             revision.number
         ))
     };
-    project.disabled.clear();
-    // Each missing file is replaced or rejected below.
-    project
-        .findings
-        .retain(|item| !matches!(item.severity, Severity::Missing | Severity::MissingAtStart));
+    // The names keep stopped services from counting as orphans.
+    for (name, service) in &mut project.disabled {
+        *service = crate::model::service::Service {
+            name: name.clone(),
+            ..Default::default()
+        };
+    }
     for service in project.services.values_mut() {
         if service.provider.is_some() || !service.models.is_empty() {
             return Err(Error::denied(format!(
                 "service {} of revision {} would run a program on this machine: deploy it with `orc up`",
                 service.name, revision.number
             )));
-        }
-        if let Some(profile) = seccomp::profile_path(service) {
-            NoFiles.read(Path::new(profile))?;
         }
         for mount in service
             .volumes
@@ -123,23 +121,6 @@ pub fn project(
     project.working_dir.clone_from(&own.working_dir);
     project.relative_binds.clear();
     Ok(project)
-}
-
-/// The version of a secret or config that services mount now.
-fn mounted_version(deployed: &[Service], kind: SourceKind, name: &str) -> Option<FileSource> {
-    let tasks = deployed
-        .iter()
-        .flat_map(|service| service.spec.containers());
-    let mut files = tasks.flat_map(|task| match kind {
-        SourceKind::Secret => &task.secrets,
-        SourceKind::Config => &task.configs,
-    });
-    let file = files.find(|file| crate::stack::sources::version(name, &file.source).is_some())?;
-    Some(FileSource {
-        external: true,
-        name: Some(file.source.clone()),
-        ..FileSource::default()
-    })
 }
 
 #[cfg(test)]

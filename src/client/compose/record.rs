@@ -1,0 +1,51 @@
+//! The record of a project: its identity, the revisions that ran, and where its data is. Does no I/O.
+//!
+//! A command that changes a project holds its lock, and takes the record through these steps:
+//!
+//! ```text
+//! reconcile with what runs ─▶ begin (stored) ─▶ the plan is executed ─▶ succeed or fail (stored)
+//! ```
+//!
+//! What runs is the authority. A service is linked to its revision by a [fingerprint](Running), so the next
+//! command also accounts for a client that was killed, a rollback by the cluster, and changes by other tools.
+
+pub mod data;
+mod document;
+mod history;
+mod location;
+mod reconcile;
+mod release;
+mod replay;
+mod revision;
+mod running;
+mod stored;
+pub mod untrusted;
+
+use orc_base::Time;
+use serde::{Deserialize, Serialize};
+
+pub use location::Location;
+pub use revision::{FileRevision, Outcome, Revision, SentFile, SentFiles, ServiceRevision, Spec};
+pub use running::{Running, RunningService};
+
+/// Use [`Record::from_json`] and [`Record::to_json`] for the stored form.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Record {
+    /// Random. It stays the same for all checkouts and on both targets.
+    pub id: String,
+    /// Decides between the copy of a host and that of its cluster.
+    pub updated: Option<Time>,
+    /// Where the project runs, or ran before `down`.
+    pub location: Option<Location>,
+    /// The member of a context group whose override file was deployed.
+    pub member: Option<String>,
+    /// The name that the node which wrote the record had in its cluster.
+    pub node: String,
+    /// Oldest first.
+    #[serde(skip_serializing)]
+    pub revisions: Vec<Revision>,
+    pub data: data::Inventory,
+    /// The services that had run to their end when they were last seen.
+    pub completed: std::collections::BTreeSet<String>,
+}

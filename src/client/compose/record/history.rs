@@ -1,0 +1,160 @@
+//! Finds revisions, and limits how many are kept.
+
+use std::collections::BTreeSet;
+
+use orc_base::{Error, Result};
+use orc_host::storage::in_use::KEPT_REVISIONS;
+
+use crate::record::{Record, Revision, Running};
+
+/// The others have a limit of their own, so that failures never displace a good revision.
+const MAX_GOOD: usize = 20;
+const MAX_OTHERS: usize = 10;
+
+impl Record {
+    pub fn find(&self, number: u64) -> Result<&Revision> {
+        let found = self
+            .revisions
+            .iter()
+            .find(|revision| revision.number == number);
+        found.ok_or_else(|| {
+            let numbers = Vec::from_iter(
+                self.revisions
+                    .iter()
+                    .map(|revision| revision.number.to_string()),
+            );
+            Error::not_found(if numbers.is_empty() {
+                format!("revision {number} not found: no revisions are recorded")
+            } else {
+                format!(
+                    "revision {number} not found: available revisions are {}",
+                    numbers.join(", ")
+                )
+            })
+        })
+    }
+
+    /// The good revisions, newest first.
+    pub fn good(&self) -> impl Iterator<Item = &Revision> {
+        self.revisions
+            .iter()
+            .rev()
+            .filter(|revision| revision.outcome.is_good())
+    }
+
+    /// The newest revision of each good state, newest first.
+    fn states(&self) -> impl Iterator<Item = &Revision> {
+        let mut is_repeated = false;
+        self.good()
+            .filter(move |revision| !std::mem::replace(&mut is_repeated, revision.repeats))
+    }
+
+    /// The last good state before the latest revision. After a failure that changed nothing, that is what runs.
+    pub fn rollback_target(&self) -> Result<&Revision> {
+        let latest = self.revisions.last().map(|latest| latest.number);
+        let target = self
+            .states()
+            .find(|revision| Some(revision.number) != latest);
+        target.ok_or_else(|| Error::not_found("no previous revision to roll back to"))
+    }
+
+    /// The revisions whose images and files are in use.
+    pub(super) fn retained(&self) -> impl Iterator<Item = &Revision> {
+        self.states()
+            .take(KEPT_REVISIONS)
+            .chain(self.revisions.last())
+    }
+
+    /// The newest revision that has a service as it runs, preferably a good one.
+    pub fn version_of(&self, service: &str, running: &Running) -> Option<&Revision> {
+        let fingerprint = running.fingerprint(service)?;
+        self.good()
+            .chain(self.revisions.iter().rev())
+            .find(|revision| {
+                revision
+                    .services
+                    .get(service)
+                    .is_some_and(|found| found.fingerprint.as_ref() == Some(fingerprint))
+            })
+    }
+
+    /// The services that a rollback to `target` removes.
+    pub fn added_since(&self, target: &Revision, running: &Running) -> BTreeSet<String> {
+        // A revision of an earlier release lacks the services of other profiles and files, although they ran.
+        let is_complete = target
+            .services
+            .values()
+            .all(|service| service.replicas.is_some());
+        let is_newer = |name: &String| {
+            let first = self
+                .revisions
+                .iter()
+                .find_map(|revision| Some((revision.number, revision.services.get(name)?)));
+            first.is_some_and(|(number, service)| {
+                number > target.number && service.adopted.is_none()
+            })
+        };
+        let missing = running
+            .services
+            .keys()
+            .filter(|name| !target.services.contains_key(*name));
+        missing
+            .filter(|name| is_complete || is_newer(name))
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn push(&mut self, mut revision: Revision) {
+        revision.number = self
+            .revisions
+            .last()
+            .map_or(1, |last| last.number.saturating_add(1));
+        self.revisions.push(revision);
+    }
+
+    /// Applies the limits on the number of revisions.
+    pub fn trim(&mut self, running: &Running) {
+        for (is_good, limit) in [(true, MAX_GOOD), (false, MAX_OTHERS)] {
+            let is_counted = |revision: &Revision| revision.outcome.is_good() == is_good;
+            while self
+                .revisions
+                .iter()
+                .filter(|revision| is_counted(revision))
+                .count()
+                > limit
+                && self.drop_oldest(running, is_counted)
+            {}
+        }
+    }
+
+    /// Drops the oldest candidate that neither runs nor is the next target of a rollback, if there is one.
+    pub fn drop_oldest(
+        &mut self,
+        running: &Running,
+        is_candidate: impl Fn(&Revision) -> bool,
+    ) -> bool {
+        let versions = running
+            .services
+            .keys()
+            .filter_map(|name| self.version_of(name, running));
+        let needed = BTreeSet::from_iter(
+            self.retained()
+                .chain(versions)
+                .map(|revision| revision.number),
+        );
+        let is_spare =
+            |revision: &Revision| is_candidate(revision) && !needed.contains(&revision.number);
+        let Some(index) = self.revisions.iter().position(is_spare) else {
+            return false;
+        };
+        let dropped = self.revisions.remove(index);
+        if dropped.outcome.is_good()
+            && let Some(next) = self.revisions[index..]
+                .iter_mut()
+                .find(|revision| revision.outcome.is_good())
+        {
+            next.repeats &= dropped.repeats;
+        }
+        true
+    }
+}

@@ -1,0 +1,266 @@
+//! Records a command that deploys a project, or a part of it.
+//!
+//! Its `intent` is the project that it was given, and `deployed` names the services that it brings up to date.
+//! All others are recorded as they run.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::Result;
+
+use crate::record::document::Document;
+use crate::record::{Outcome, Record, Revision, Running, RunningService, ServiceRevision};
+use crate::state::observe::Observed;
+
+impl Record {
+    /// Adds the state that a command is about to deploy. `staying` lacks the services that it removes.
+    pub fn begin(
+        &mut self,
+        intent: &Revision,
+        deployed: &BTreeSet<String>,
+        staying: &Running,
+    ) -> Result<()> {
+        let revision = self.combine(intent, deployed, staying)?;
+        self.push(Revision {
+            outcome: Outcome::Unfinished,
+            ..revision
+        });
+        Ok(())
+    }
+
+    /// Ends the revision of [`Self::begin`] with `outcome`. Services that have a version which no revision knows got
+    /// it from this one. If it is the last good state, whose health was never checked, it is dropped: that is what a
+    /// rollback has to undo.
+    pub fn fail(&mut self, outcome: Outcome, after: &Running, observed: &Observed) {
+        // After an interruption, another tool may have been at work.
+        self.link_latest(after, observed, |service, found| {
+            outcome == Outcome::Failed || found.hash().is_none_or(|hash| hash == service.hash)
+        });
+        let Some(attempt) = self.revisions.pop() else {
+            return;
+        };
+        if !self
+            .good()
+            .next()
+            .is_some_and(|good| !good.waited && attempt.is_same_state(good, after))
+        {
+            self.push(Revision { outcome, ..attempt });
+        }
+    }
+
+    /// Notes that a service was rolled back to a revision. From another checkout, it gets another fingerprint.
+    pub fn restored(&mut self, service: &str, number: u64, after: &Running, observed: &Observed) {
+        let revision = self
+            .revisions
+            .iter_mut()
+            .find(|revision| revision.number == number);
+        if let Some((recorded, found)) = revision
+            .and_then(|revision| revision.services.get_mut(service))
+            .zip(after.services.get(service))
+        {
+            recorded.link(found, observed);
+        }
+    }
+
+    /// Records what runs after a command, in place of the revision of [`Self::begin`] if there is one.
+    pub fn succeed(
+        &mut self,
+        intent: &Revision,
+        deployed: &BTreeSet<String>,
+        (before, after): (&Running, &Running),
+        observed: &Observed,
+    ) -> Result<()> {
+        self.revisions
+            .pop_if(|latest| latest.outcome == Outcome::Unfinished);
+        // A plan also recreates the other users of a changed network or volume.
+        let replaced = after.services.keys().filter(|name| {
+            intent.services.contains_key(*name)
+                && before.fingerprint(name) != after.fingerprint(name)
+        });
+        let deployed = BTreeSet::from_iter(deployed.iter().chain(replaced).cloned());
+        let mut revision = self.combine(intent, &deployed, after)?;
+        for (name, service) in revision
+            .services
+            .iter_mut()
+            .filter(|(name, _)| deployed.contains(*name))
+        {
+            if let Some(running) = after.services.get(name) {
+                service.link(running, observed);
+            }
+        }
+        self.add(revision, before);
+        Ok(())
+    }
+
+    /// Adds a finished revision, unless the latest one is the same state.
+    fn add(&mut self, mut revision: Revision, before: &Running) {
+        let Some(latest) = self.revisions.last_mut() else {
+            return self.push(revision);
+        };
+        let is_continued = latest.outcome.is_good()
+            || [Outcome::Created, revision.outcome].contains(&latest.outcome);
+        if is_continued && revision.is_same_state(latest, before) {
+            // Whoever changes a revision with a kubeconfig becomes its author.
+            let is_trusted = latest.author.is_none() && revision.author.is_none();
+            let is_linked =
+                |(a, b): (&ServiceRevision, &ServiceRevision)| a.fingerprint == b.fingerprint;
+            if !latest.outcome.is_good() {
+                latest.outcome = revision.outcome;
+            }
+            if is_trusted
+                || !revision
+                    .services
+                    .values()
+                    .zip(latest.services.values())
+                    .all(is_linked)
+            {
+                *latest = Revision {
+                    number: latest.number,
+                    time: latest.time,
+                    by: latest.by.clone(),
+                    user: latest.user.take(),
+                    commit: latest.commit.take(),
+                    outcome: latest.outcome,
+                    repeats: latest.repeats,
+                    waited: latest.waited || revision.waited,
+                    ..revision
+                };
+            }
+            return;
+        }
+        revision.repeats = !latest.outcome.is_good()
+            && self
+                .good()
+                .next()
+                .is_some_and(|good| revision.changes(Some(good)).is_empty());
+        self.push(revision);
+    }
+
+    /// The `deployed` services of `intent`, and the other services of `running` from their own revisions.
+    pub(super) fn combine(
+        &self,
+        intent: &Revision,
+        deployed: &BTreeSet<String>,
+        running: &Running,
+    ) -> Result<Revision> {
+        let mut combined = intent.clone();
+        combined.services.retain(|name, _| deployed.contains(name));
+        let others = Vec::from_iter(
+            running
+                .services
+                .iter()
+                .filter(|(name, _)| !deployed.contains(*name)),
+        );
+        if others.is_empty() && combined.services.len() == intent.services.len() {
+            return Ok(combined);
+        }
+        let (mut document, mut sources) = (Document::of(intent)?, BTreeMap::new());
+        document.retain_services(|name| deployed.contains(name));
+        for (name, service) in others {
+            let Some(version) = self.version_of(name, running) else {
+                continue;
+            };
+            let source = match sources.entry(version.number) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    new.insert(Document::of(version)?.in_directory(&intent.working_dir))
+                }
+            };
+            document.import(source, name);
+            combined.author = combined.author.or(version.author.clone());
+            if !version.outcome.is_good()
+                && (service.is_failing || service.is_up && !service.is_ready)
+            {
+                combined.outcome = Outcome::Degraded;
+            }
+            let recorded = ServiceRevision {
+                replicas: Some(service.replicas),
+                stopped: !service.is_up,
+                ..version.services[name].clone()
+            };
+            combined.services.insert(name.clone(), recorded);
+        }
+        document.store(&mut combined)?;
+        Ok(combined)
+    }
+
+    /// Links the services of the latest revision to the versions that run: to a known version if it has the same
+    /// definition, and to an unknown one if `is_own` accepts it.
+    pub(super) fn link_latest(
+        &mut self,
+        running: &Running,
+        observed: &Observed,
+        is_own: impl Fn(&ServiceRevision, &RunningService) -> bool,
+    ) {
+        let Some(mut latest) = self.revisions.pop() else {
+            return;
+        };
+        let mut changes = BTreeMap::new();
+        for (name, found) in &running.services {
+            let Some(service) = latest
+                .services
+                .get(name)
+                .filter(|service| service.fingerprint.is_none())
+            else {
+                continue;
+            };
+            let is_linked = self.version_of(name, running).map_or_else(
+                || is_own(service, found),
+                |known| {
+                    let changes = changes
+                        .entry(known.number)
+                        .or_insert_with(|| latest.changes(Some(known)));
+                    changes
+                        .iter()
+                        .all(|(other, reasons)| other != name || *reasons == ["replicas"])
+                },
+            );
+            if is_linked && let Some(service) = latest.services.get_mut(name) {
+                service.link(found, observed);
+            }
+        }
+        self.revisions.push(latest);
+    }
+}
+
+impl Revision {
+    /// A service in `existing` that has another fingerprint got an input that is not recorded, such as a secret.
+    fn is_same_state(&self, other: &Self, existing: &Running) -> bool {
+        let is_unchanged = |(name, service): (&String, &ServiceRevision)| {
+            let old = other
+                .services
+                .get(name)
+                .and_then(|old| old.fingerprint.as_ref());
+            !existing.services.contains_key(name)
+                || old
+                    .zip(service.fingerprint.as_ref())
+                    .is_none_or(|(old, new)| old == new)
+        };
+        self.services.iter().all(is_unchanged) && self.changes(Some(other)).is_empty()
+    }
+
+    /// The services that run exactly as in this revision.
+    pub fn unchanged_services(&self, running: &Running) -> BTreeSet<String> {
+        let unchanged = running.services.iter().filter(|(name, found)| {
+            found.is_uniform
+                && self
+                    .services
+                    .get(*name)
+                    .is_some_and(|service| service.fingerprint.as_ref() == Some(&found.fingerprint))
+        });
+        unchanged.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+impl ServiceRevision {
+    /// The image ID comes from the container, because a tag may have moved since that was created.
+    pub(super) fn link(&mut self, running: &RunningService, observed: &Observed) {
+        self.fingerprint = Some(running.fingerprint.clone());
+        if let Some(hash) = running.hash() {
+            hash.clone_into(&mut self.hash);
+        }
+        if !running.container.image_id.is_empty() {
+            self.set_image(&running.container.image_id, observed);
+        }
+    }
+}

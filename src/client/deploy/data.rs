@@ -1,0 +1,4 @@
+//! Where a project's data is, and the checks that keep its services with that data.
+
+pub(crate) mod guard;
+pub mod inventory;

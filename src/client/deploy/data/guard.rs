@@ -1,0 +1,244 @@
+//! Compares the mounts of a Compose file with the inventory, before anything changes.
+//!
+//! An edit that plainly asks for other data gets a warning. Anything else that would lose sight of data is refused.
+
+use std::path::Path;
+
+use orc_base::{Error, Result};
+use orc_compose::plan::{Recreate, Up, orphan_conflict};
+use orc_compose::record::Location;
+use orc_compose::record::data::{Change, DataMount, DataSource, Inventory, is_shared};
+use orc_compose::stack::position::locate;
+use orc_compose::state::observe::Observed;
+use orc_host::swarm::volumes::VolumeState;
+use orc_host::volume::project_files::{PathKind, PathState};
+
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::record::optional;
+use crate::files::server::shares_directory;
+use crate::target::location::{self, Deployment, local_node};
+
+pub(crate) const OVERRIDE_HINT: &str = "or use `--allow-empty-volumes` to start without that data";
+
+/// Returns the warnings.
+pub(crate) async fn check(
+    context: &ProjectContext<'_>,
+    up: &Up,
+    data: &Inventory,
+) -> Result<Vec<String>> {
+    let (project, mut warnings, mut errors) = (context.project, Vec::new(), Vec::new());
+    if context.connection.is_scoped() {
+        return Ok(warnings);
+    }
+    for service in up
+        .scope(project)?
+        .iter()
+        .filter_map(|name| project.service(name))
+    {
+        let name = &service.name;
+        let exists = data.existing.contains(name);
+        if up.unchanged.contains(name) || exists && up.recreate_of(name) == Recreate::Never {
+            continue;
+        }
+        let located = |text: String| locate(project, &format!("services.{name}.volumes: {text}"));
+        let binds = service
+            .volumes
+            .iter()
+            .filter(|mount| mount.kind == "bind" && context.target.location() == Location::Host);
+        for (path, target) in
+            binds.filter_map(|mount| Some((Path::new(mount.source.as_ref()?), &mount.target)))
+        {
+            if let Some(mount) = data
+                .last_use(name, path)
+                .filter(|mount| !mount.nodes.contains(""))
+                && !is_shared(service, path)
+                && !project.relative_binds.contains(path)
+                && has_data(context, mount).await
+            {
+                let text = located(format!(
+                    "the data of {target} is in {mount}, which this host cannot mount"
+                ));
+                if !up.allow_empty_volumes {
+                    errors.push(Error::conflict(format!("{text}: run the project on the cluster, declare the path in `x-orc-shared`, {OVERRIDE_HINT}")));
+                }
+                warnings.push(text);
+            }
+        }
+        for (mount, change) in data.changes(project, service) {
+            let target = &mount.target;
+            let refusal = match (&change, &mount.source) {
+                _ if mount.is_stranded => Some(
+                    "which is not in this host's cluster: restore it here with `orc volume import`"
+                        .to_owned(),
+                ),
+                (Change::Kept, DataSource::Path(path)) => {
+                    let new = service
+                        .volumes
+                        .iter()
+                        .find(|new| new.target == *target)
+                        .and_then(|new| new.source.as_deref().map(Path::new));
+                    let (Some(new), Some(node), false) = (new, mount.nodes.first(), exists) else {
+                        continue;
+                    };
+                    let Some(old) = inspect(context, node, path).await else {
+                        continue;
+                    };
+                    let is_orphans = data.existing.contains(&mount.service)
+                        && !up.remove_orphans
+                        && !up.remove.contains(&mount.service);
+                    if new == path && old.kind == PathKind::Missing {
+                        warnings.push(located(format!(
+                            "{mount} no longer exists, so {target} starts empty"
+                        )));
+                    } else if new != path
+                        && is_orphans
+                        && old.writer.is_some()
+                        && inspect(context, node, new).await.is_some_and(|new| {
+                            old.kind == PathKind::Missing && new.kind.has_content()
+                                || new.identity == old.identity
+                        })
+                    {
+                        // The planner compares only the names of paths.
+                        errors.push(orphan_conflict(name, &mount.source, &mount.service));
+                    }
+                    continue;
+                }
+                (Change::Kept, DataSource::Volume(_))
+                    if mount.nodes.is_empty() && mount.project_path.is_none() && !exists =>
+                {
+                    warnings.push(located(format!(
+                        "{mount} no longer exists, so {target} starts empty"
+                    )));
+                    continue;
+                }
+                (Change::Kept, _) => continue,
+                (Change::ReplacedByCopy(path), _)
+                    if !up.rollback && is_out_of_sight(context, mount).await? =>
+                {
+                    Some(format!(
+                        "and {path} may be an outdated copy: keep {} as a writable mount",
+                        mount.project_path.as_deref().unwrap_or_default()
+                    ))
+                }
+                _ => None,
+            };
+            if !has_data(context, mount).await {
+                continue;
+            }
+            match refusal.filter(|_| !up.allow_empty_volumes) {
+                Some(reason) => errors.push(Error::conflict(located(format!(
+                    "the data of {target} is in {mount}, {reason}, {OVERRIDE_HINT}"
+                )))),
+                None => warnings.push(located(format!(
+                    "the data of {target} is left behind in {mount}"
+                ))),
+            }
+        }
+    }
+    Error::all(errors)?;
+    Ok(warnings)
+}
+
+/// Fails if a project on the host would get an empty volume under a name that the cluster has on another node, as
+/// after renaming the project.
+pub(crate) async fn check_new_volumes(
+    context: &ProjectContext<'_>,
+    up: &Up,
+    observed: &Observed,
+) -> Result<()> {
+    let (project, scope) = (context.project, up.scope(context.project)?);
+    let mounts = scope
+        .iter()
+        .filter_map(|name| project.service(name))
+        .flat_map(|service| &service.volumes);
+    let names = mounts.filter_map(|mount| Some(&project.volumes.get(mount.source.as_ref()?)?.name));
+    let new = Vec::from_iter(names.filter(|name| !observed.volumes.contains_key(*name)));
+    if new.is_empty() || up.allow_empty_volumes {
+        return Ok(());
+    }
+    let Some(local) = local_node(context.connection)
+        .await?
+        .filter(|node| node.is_manager)
+    else {
+        return Ok(());
+    };
+    // A handover fetches them.
+    if matches!(
+        location::find(context.connection, &project.name).await?,
+        Deployment::Both | Deployment::Only(Location::Cluster)
+    ) {
+        return Ok(());
+    }
+    let listed = optional(async {
+        context
+            .connection
+            .membership()
+            .await?
+            .volumes()
+            .await?
+            .cluster_volumes()
+            .await
+    });
+    let mut copies = listed.await.unwrap_or_default();
+    copies.retain(|copy| {
+        new.contains(&&copy.name)
+            && copy.state == VolumeState::Bound
+            && copy.node != local.name
+            && !copy.has_storage_class()
+    });
+    Error::all(copies.iter().map(|copy| {
+        Error::conflict(format!(
+            "volume {0} is on node {1}: add `--cluster`, run `orc volume move {0} {2}`, {OVERRIDE_HINT}",
+            copy.name, copy.node, local.name
+        ))
+    }))
+}
+
+/// Whether the data of a project path is somewhere else than in the user's checkout.
+async fn is_out_of_sight(context: &ProjectContext<'_>, mount: &DataMount) -> Result<bool> {
+    let is_in_project = mount
+        .project_path
+        .as_ref()
+        .is_some_and(|path| !path.starts_with(".."));
+    Ok(match mount.source {
+        DataSource::Path(_) => {
+            is_in_project && !shares_directory(context.connection, context.project).await?
+        }
+        _ => true,
+    })
+}
+
+/// True in case of doubt.
+async fn has_data(context: &ProjectContext<'_>, mount: &DataMount) -> bool {
+    let DataSource::Path(path) = &mount.source else {
+        return mount.is_stranded
+            || !mount.nodes.is_empty()
+            || matches!(mount.source, DataSource::SharedVolume(_));
+    };
+    for node in &mount.nodes {
+        if inspect(context, node, path)
+            .await
+            .is_none_or(|state| state.kind.has_content())
+        {
+            return true;
+        }
+    }
+    false
+}
+
+/// `None` if the node does not answer.
+pub(crate) async fn inspect(
+    context: &ProjectContext<'_>,
+    node: &str,
+    path: &Path,
+) -> Option<PathState> {
+    let files = context
+        .connection
+        .membership()
+        .await
+        .ok()?
+        .project_files(node)
+        .await
+        .ok()?;
+    files.inspect_path(path.to_owned(), false).await.ok()
+}

@@ -1,0 +1,107 @@
+//! `failure_action: rollback` on a host. A cluster rolls back by itself.
+
+use orc_base::{Error, Result};
+use orc_compose::plan::{Goal, Up};
+use orc_compose::record::Revision;
+use orc_compose::state::observe::Observed;
+use orc_host::ingress::replacement;
+use orc_terminal::out;
+
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::replay;
+use crate::deploy::state::RecordedState;
+
+/// Rolls back each service whose update failed, according to its `rollback_config`. Returns `failure` with
+/// the result of each rollback added, and the revision of each restored service.
+pub(crate) async fn roll_back_failed<'s>(
+    context: &ProjectContext<'_>,
+    state: &RecordedState,
+    services: &'s [(String, Option<String>)],
+    failure: Error,
+) -> (Error, Vec<(&'s str, u64)>) {
+    let (mut failure, mut restored) = (failure, Vec::new());
+    for (service, previous_hash) in services {
+        failure = match roll_back_service(context, state, service, previous_hash.as_deref()).await {
+            Ok(number) => {
+                restored.push((service.as_str(), number));
+                failure.within(format!("{service} was rolled back to revision {number}"))
+            }
+            Err(_) if is_untouched(context, &state.observed, service).await => {
+                failure.within(format!("{service} keeps its previous version"))
+            }
+            Err(error) => {
+                let text = format!("cannot roll back {service}: {error}");
+                Error::new(failure.kind(), format!("{failure}\n{text}"))
+            }
+        };
+    }
+    (failure, restored)
+}
+
+/// Whether a service still runs the same containers, as after a failed canary. If so, it needs no revision to
+/// roll back to.
+async fn is_untouched(context: &ProjectContext<'_>, before: &Observed, service: &str) -> bool {
+    let running = |observed: &Observed| -> Vec<String> {
+        let all = observed.service_containers(service).into_iter();
+        all.filter(|container| container.state.is_active() && !replacement::is_pending(container))
+            .map(|container| container.id.clone())
+            .collect()
+    };
+    let stable = running(before);
+    !stable.is_empty()
+        && context
+            .target
+            .observe(context)
+            .await
+            .is_ok_and(|now| running(&now) == stable)
+}
+
+/// `previous_hash` is that of the container which the update replaced.
+async fn roll_back_service(
+    context: &ProjectContext<'_>,
+    state: &RecordedState,
+    service: &str,
+    previous_hash: Option<&str>,
+) -> Result<u64> {
+    let (record, running) = (&state.record, &state.running);
+    let has_hash = |revision: &&Revision| {
+        revision
+            .services
+            .get(service)
+            .is_some_and(|found| Some(found.hash.as_str()) == previous_hash)
+    };
+    let revision = record
+        .version_of(service, running)
+        .into_iter()
+        .chain(record.good())
+        .find(has_hash);
+    let revision = revision.ok_or_else(|| {
+        Error::not_found("previous revision not found (see `orc compose history`)")
+    })?;
+    let (mut project, mut revision) = replay::load(
+        context,
+        state,
+        &replay::with_started(revision.clone(), service),
+    )
+    .await?;
+    project
+        .provider_outputs
+        .clone_from(&context.project.provider_outputs);
+    let context = &context.with_project(&project);
+    let up = Up {
+        services: vec![service.to_owned()],
+        no_deps: true,
+        rollback: true,
+        ..Up::default()
+    };
+    out::note(&format!(
+        "Rolling back {service} to revision {}",
+        revision.number
+    ));
+    let mut observed = context.observe().await?;
+    replay::restore_data(context, state, &mut observed).await?;
+    let plan = context.plan_from(&Goal::Up(up.clone()), &observed).await?;
+    replay::check_files(context, &mut revision, &up, &plan).await?;
+    context.execute(&plan, "rollback").await?;
+    Ok(revision.number)
+}

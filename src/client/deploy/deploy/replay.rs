@@ -1,0 +1,324 @@
+//! Loads a revision for a rollback, with or without a checkout, and reports the files that it cannot restore.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use orc_base::{Error, Result};
+use orc_compose::model::Project;
+use orc_compose::model::resources::FileSource;
+use orc_compose::plan::{Plan, Up};
+use orc_compose::record::data::DataSource;
+use orc_compose::record::{Location, Revision, Spec, untrusted};
+use orc_compose::stack::sources::mounted_version;
+use orc_compose::state::observe::Observed;
+use orc_host::swarm::{Service, SourceKind};
+use orc_terminal::out;
+
+use crate::data::{guard, inventory};
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::options::environment;
+use crate::deploy::state::RecordedState;
+use crate::files::{manifest, names};
+use crate::stack::services::deployed;
+
+/// Returns the project of a revision, and the revision with the paths of that project.
+pub(crate) async fn load(
+    context: &ProjectContext<'_>,
+    state: &RecordedState,
+    revision: &Revision,
+) -> Result<(Project, Revision)> {
+    let (own, location) = (context.project, context.target.location());
+    for (name, service) in &revision.services {
+        if let (Some(Spec::Container(_)), Location::Cluster)
+        | (Some(Spec::Service(_)), Location::Host) = (&service.adopted, location)
+        {
+            return Err(Error::conflict(format!(
+                "service {name} of revision {} was not deployed by `orc up`, so it can be restored only on {}",
+                revision.number,
+                location.other()
+            )));
+        }
+    }
+    if context.connection.is_scoped() {
+        let deployed = context.services().await?.list_services().await?;
+        return Ok((
+            untrusted::project(revision, own, &deployed, &state.observed)?,
+            revision.clone(),
+        ));
+    }
+    let revision = revision.in_directory(&directory(context, state, revision).await)?;
+    let mut variables = environment();
+    variables.extend(own.environment.clone());
+    let mut project = revision.project(&own.name, &variables, &state.observed)?;
+    if location == Location::Cluster {
+        use_deployed_sources(&mut project, &deployed(context).await?.services);
+    }
+    Ok((project, revision))
+}
+
+/// Gives `observed` the data that a rollback returns to: the anonymous volumes that services last had, and the
+/// directories of the last good revision if only failed releases have used those of another checkout.
+pub(super) async fn restore_data(
+    context: &ProjectContext<'_>,
+    state: &RecordedState,
+    observed: &mut Observed,
+) -> Result<()> {
+    let recorded = &state.record.data;
+    for (service, replicas) in recorded
+        .anonymous
+        .iter()
+        .filter(|_| !context.connection.is_scoped())
+    {
+        observed
+            .inherited_volumes
+            .entry(service.clone())
+            .or_insert_with(|| replicas.clone());
+    }
+    let mut data = inventory::read(context, observed).await?;
+    for (relative, current) in data.mounted_paths() {
+        if let Some(good) = recorded
+            .good_paths
+            .get(&relative)
+            .filter(|good| **good != current)
+            && is_on_server(context, good).await
+        {
+            out::warning(&format!(
+                "{relative} returns to {}, and what the failed release wrote is left behind in {}",
+                good.display(),
+                current.display()
+            ));
+            let current = DataSource::Path(current);
+            for mount in data
+                .mounts
+                .iter_mut()
+                .filter(|mount| mount.source == current)
+            {
+                mount.source = DataSource::Path(good.clone());
+            }
+        }
+    }
+    observed.data = Some(data);
+    Ok(())
+}
+
+/// Disables the tools that have already run: services of a profile that nothing depends on, such as a seed job.
+pub(super) fn skip_completed_tools(project: &mut Project, completed: &BTreeSet<String>) {
+    let others = project.services.values().filter(|service| {
+        service.profiles.is_empty()
+            || service
+                .restart
+                .as_deref()
+                .is_some_and(|policy| policy != "no")
+            || !completed.contains(&service.name)
+    });
+    let needed = project.with_dependencies(&others.map(|service| service.name.clone()).collect());
+    project.disabled.extend(
+        project
+            .services
+            .extract_if(.., |name, _| !needed.contains(name)),
+    );
+}
+
+/// For deploying a service that the revision has as stopped.
+pub(super) fn with_started(mut revision: Revision, service: &str) -> Revision {
+    revision
+        .services
+        .entry(service.to_owned())
+        .and_modify(|recorded| recorded.stopped = false);
+    revision
+}
+
+/// The checkout for what a revision does not store. On a host, bind mounts are live, so the revision's own is best.
+async fn directory(
+    context: &ProjectContext<'_>,
+    state: &RecordedState,
+    revision: &Revision,
+) -> PathBuf {
+    let latest = state
+        .record
+        .revisions
+        .iter()
+        .rev()
+        .find(|other| other.author.is_none())
+        .unwrap_or(revision);
+    let candidates = [
+        &revision.working_dir,
+        &latest.working_dir,
+        &context.project.working_dir,
+    ];
+    if context.target.location() == Location::Host {
+        for directory in candidates {
+            if is_on_server(context, directory).await {
+                return directory.clone();
+            }
+        }
+    }
+    candidates
+        .into_iter()
+        .rev()
+        .find(|directory| directory.is_dir())
+        .unwrap_or(&latest.working_dir)
+        .clone()
+}
+
+async fn is_on_server(context: &ProjectContext<'_>, path: &Path) -> bool {
+    path.has_root()
+        && guard::inspect(context, "", path)
+            .await
+            .is_some_and(|state| state.kind.has_content())
+}
+
+fn is_on_client(project: &Project, source: &FileSource) -> bool {
+    source.external
+        || source.content.is_some()
+        || source.file_content.is_some()
+        || source.file.as_ref().is_some_and(|file| file.exists())
+        || source
+            .environment
+            .as_ref()
+            .is_some_and(|name| project.environment.contains_key(name))
+}
+
+/// Replaces each secret and config that the client lacks by the version that the cluster's services use.
+fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
+    for (kind, sources) in [
+        (SourceKind::Secret, project.secrets.clone()),
+        (SourceKind::Config, project.configs.clone()),
+    ] {
+        for (key, source) in sources {
+            if is_on_client(project, &source) {
+                continue;
+            }
+            let name = source
+                .name
+                .clone()
+                .unwrap_or_else(|| format!("{}_{key}", project.name));
+            let name = mounted_version(deployed, kind, &name)
+                .and_then(|found| found.name)
+                .unwrap_or(name);
+            let is_secret = kind == SourceKind::Secret;
+            // Without its own settings, a mount has the owner and mode that the file had.
+            let tasks = deployed
+                .iter()
+                .flat_map(|service| service.spec.containers());
+            let mounted = tasks
+                .flat_map(|task| {
+                    if is_secret {
+                        &task.secrets
+                    } else {
+                        &task.configs
+                    }
+                })
+                .find(|file| file.source == name);
+            let references = project.services.values_mut().flat_map(|service| {
+                if is_secret {
+                    &mut service.secrets
+                } else {
+                    &mut service.configs
+                }
+            });
+            for reference in
+                references.filter(|reference| reference.source == key && source.file.is_some())
+            {
+                if let Some(file) = mounted {
+                    crate::files::secrets::default_attributes(
+                        reference,
+                        (file.uid, file.gid, file.mode),
+                    );
+                }
+            }
+            let all = if is_secret {
+                &mut project.secrets
+            } else {
+                &mut project.configs
+            };
+            all.insert(
+                key,
+                FileSource {
+                    external: true,
+                    name: Some(name),
+                    ..source
+                },
+            );
+        }
+    }
+}
+
+/// Compares the files that the services will see with those of `revision`, and updates that. Fails if one is gone.
+pub(crate) async fn check_files(
+    context: &ProjectContext<'_>,
+    revision: &mut Revision,
+    up: &Up,
+    plan: &Plan,
+) -> Result<()> {
+    let (project, number, scope) = (context.project, revision.number, up.scope(context.project)?);
+    let mut current = manifest::describe(project, &plan.sent);
+    let (mut missing, mut differing, mut unknown) =
+        (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for (name, recorded) in revision
+        .services
+        .iter_mut()
+        .filter(|(name, _)| scope.contains(*name))
+    {
+        let (Some(service), is_unchanged) = (project.service(name), up.unchanged.contains(name))
+        else {
+            continue;
+        };
+        if recorded.adopted.is_some() && !is_unchanged {
+            out::warning(&format!(
+                "service {name} of revision {number} was not deployed by `orc up`: its hooks and the files that were copied into it are not recorded"
+            ));
+        }
+        let secrets = service
+            .secrets
+            .iter()
+            .filter_map(|reference| project.secrets.get(&reference.source));
+        let secrets = secrets.filter(|source| !is_on_client(project, source));
+        let mut needed = Vec::from_iter(secrets.filter_map(|source| source.file.as_deref()));
+        let mut files = current.remove(name).unwrap_or_default();
+        for (target, path) in manifest::sources(project, service) {
+            let (Some(old), new) = (
+                recorded.files.get_mut(&target),
+                files.remove(&target).unwrap_or_default(),
+            ) else {
+                continue;
+            };
+            if old.sent.is_some() && (is_unchanged || old.sent == new.sent) {
+                continue;
+            }
+            let relative = names::relative_path(project, path);
+            if !path.exists() && old.digest.as_deref() != Some("") {
+                needed.push(path);
+                unknown.insert(relative);
+                continue;
+            }
+            if old.digest.is_none() || new.digest.is_none() {
+                unknown.insert(relative);
+            } else {
+                differing.extend(manifest::differences(&relative, old, &new));
+            }
+            *old = new;
+        }
+        for path in needed.into_iter().filter(|_| !is_unchanged) {
+            if !is_on_server(context, path).await {
+                missing.insert(names::relative_path(project, path));
+            }
+        }
+    }
+    let list = |paths: BTreeSet<String>| Vec::from_iter(paths).join(", ");
+    if !missing.is_empty() {
+        return Err(Error::not_found(format!(
+            "revision {number} needs {}, which the server does not have: run the command in a checkout that does",
+            list(missing)
+        )));
+    }
+    for (paths, verb) in [(differing, "differ"), (unknown, "may differ")] {
+        if !paths.is_empty() {
+            out::warning(&format!(
+                "these files are not rolled back, and {verb} from revision {number}: {}",
+                list(paths)
+            ));
+        }
+    }
+    Ok(())
+}

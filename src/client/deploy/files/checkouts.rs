@@ -1,0 +1,74 @@
+//! Decides which checkout's copy of a writable path a project uses, when it last ran from another one.
+
+use std::path::{Path, PathBuf};
+
+use orc_base::{Error, Result, fs};
+use orc_compose::model::Project;
+use orc_compose::plan::Up;
+use orc_host::volume::project_files::PathKind;
+
+use crate::data::guard::OVERRIDE_HINT;
+use crate::files::names::with_location;
+use crate::files::server::ServerState;
+
+/// Returns `root` or `previous`, and a warning if one of the two is left out. A local change replaces what `is_config`.
+pub(super) async fn choose(
+    server: &ServerState,
+    project: &Project,
+    up: &Up,
+    (root, previous): (&Path, PathBuf),
+    is_config: bool,
+) -> Result<(PathBuf, Option<String>)> {
+    let (name, old) = (with_location(project, root), previous.display());
+    let is_users_choice = server.is_local && !project.remote.is_cached && !up.rollback;
+    let (before, now) = tokio::try_join!(
+        server.inspect("", &previous, false),
+        server.inspect("", root, false)
+    )?;
+    let warning = match before.kind {
+        _ if before.kind.has_content() && before.identity == now.identity => None,
+        PathKind::Empty | PathKind::Special => None,
+        // The project's directory was renamed.
+        PathKind::Missing
+            if is_config
+                || now.kind.has_content() && (!server.is_local || has_visible_files(root)) =>
+        {
+            None
+        }
+        PathKind::Missing
+            if is_users_choice || up.allow_empty_volumes || server.is_local && root.exists() =>
+        {
+            Some(format!("{name} was {old}, which no longer exists"))
+        }
+        PathKind::Missing => {
+            return Err(Error::conflict(format!(
+                "{name} has its data in {old}, which no longer exists on the server: run the command in the directory that has it now, {OVERRIDE_HINT}"
+            )));
+        }
+        // As in Compose. A cluster is deployed from fresh checkouts, whose data directories are empty.
+        _ if is_config
+            || is_users_choice && (!server.options.cluster || has_visible_files(root)) =>
+        {
+            Some(format!(
+                "{name} is now that of this checkout, and its data is left behind in {old}"
+            ))
+        }
+        _ => {
+            let warning = format!(
+                "{name} is writable, so its data stays in {old} and the copy in this checkout is not used"
+            );
+            return Ok((previous, Some(warning)));
+        }
+    };
+    Ok((root.to_owned(), warning))
+}
+
+/// Git keeps an empty directory only through a file such as `.gitkeep`.
+fn has_visible_files(path: &Path) -> bool {
+    let is_visible = |entry: &PathBuf| {
+        entry
+            .file_name()
+            .is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
+    };
+    path.is_file() || fs::list(path).map_or(path.exists(), |entries| entries.iter().any(is_visible))
+}

@@ -1,0 +1,379 @@
+//! Ties services to a node for what is not a volume: absolute paths, and after a handover the host's network and devices.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use orc_apply::connect;
+use orc_base::{Error, Result};
+use orc_compose::model::Project;
+use orc_compose::model::service::Service;
+use orc_compose::plan::{Recreate, Up};
+use orc_compose::record::Spec;
+use orc_compose::record::data::{Inventory, is_data_path, is_shared, overlaps};
+use orc_compose::stack::job::Job;
+use orc_compose::stack::model::Stack;
+use orc_compose::stack::plan::difference;
+use orc_compose::stack::position::locate;
+use orc_compose::stack::sidecars;
+use orc_compose::stack::steps::started_spec;
+use orc_compose::stack::volumes::containers;
+use orc_compose::state::deployed::Deployed;
+use orc_host::container::Mount;
+use orc_host::swarm::{Availability, Node, NodeState, ServiceSpec};
+use orc_swarm::lower::placement::node_matches;
+
+use crate::data::guard::OVERRIDE_HINT;
+use crate::deploy::execute::ProjectContext;
+use crate::files::server::{Options, ServerState};
+use crate::files::{mounts, placement};
+
+/// The constraints that were added to a project.
+#[derive(Default)]
+pub(crate) struct Ties {
+    /// The constraint of each service, and the message that explains it.
+    added: BTreeMap<String, (String, String)>,
+    warnings: Vec<String>,
+}
+
+/// A service's absolute bind sources that may hold data, and whether it writes to them.
+fn absolute_paths<'p>(
+    project: &'p Project,
+    service: &'p Service,
+) -> impl Iterator<Item = (&'p Path, bool)> {
+    let binds = service.volumes.iter().filter(|mount| mount.kind == "bind");
+    let paths =
+        binds.filter_map(|mount| Some((Path::new(mount.source.as_ref()?), !mount.read_only)));
+    paths.filter(|(path, _)| {
+        !project.relative_binds.contains(*path) && is_data_path(path) && !is_shared(service, path)
+    })
+}
+
+/// Those of [`absolute_paths`] that some service of the project writes.
+fn data_paths(project: &Project, service: &Service) -> Vec<PathBuf> {
+    let all = || {
+        project
+            .services
+            .values()
+            .chain(project.disabled.values())
+            .flat_map(|other| absolute_paths(project, other))
+    };
+    let own = absolute_paths(project, service).filter(|(path, writes)| {
+        *writes || all().any(|(other, writes)| writes && path.starts_with(other))
+    });
+    own.map(|(path, _)| path.to_owned()).collect()
+}
+
+/// The key through which a service depends on the address or the hardware of its host.
+fn host_dependency(service: &Service) -> Option<&'static str> {
+    let keys = [
+        (
+            "network_mode",
+            service.network_mode.as_deref() == Some("host"),
+        ),
+        (
+            "ports",
+            service
+                .ports
+                .iter()
+                .any(|port| port.mode.as_deref() == Some("host")),
+        ),
+        ("devices", !service.devices.is_empty()),
+        ("gpus", !service.gpus.is_empty()),
+        (
+            "extra_hosts",
+            service
+                .extra_hosts
+                .iter()
+                .any(|entry| entry.ends_with("host-gateway")),
+        ),
+    ];
+    keys.into_iter()
+        .find_map(|(key, applies)| applies.then_some(key))
+}
+
+fn constraints(service: &Service) -> impl Iterator<Item = &String> {
+    let own = service
+        .deploy
+        .as_ref()
+        .and_then(|deploy| deploy.placement.as_ref());
+    match &service.adopted {
+        Some(Spec::Service(spec)) => Some(&spec.task.constraints),
+        _ => own.map(|placement| &placement.constraints),
+    }
+    .into_iter()
+    .flatten()
+}
+
+struct Planner<'a> {
+    project: &'a Project,
+    server: &'a ServerState,
+    data: &'a Inventory,
+    up: &'a Up,
+    /// The node of each path that has been placed.
+    chosen: Vec<(PathBuf, String)>,
+}
+
+impl Planner<'_> {
+    fn can_run_on(&self, service: &Service, key: &str) -> bool {
+        let main = |service| &sidecars::main(self.project, service).name;
+        let others = self
+            .project
+            .services
+            .values()
+            .filter(|other| other.name != service.name && main(*other) == main(service));
+        let task = others.chain([service]);
+        let is_ready = |node: &Node| {
+            node.state == NodeState::Ready && node.spec.availability != Availability::Drain
+        };
+        self.server.nodes.iter().any(|node| {
+            node.name == self.server.node_name(key)
+                && (!self.up.allow_empty_volumes || is_ready(node))
+                && task
+                    .clone()
+                    .flat_map(constraints)
+                    .all(|text| node_matches(text, node).unwrap_or(true))
+        })
+    }
+
+    /// `None` if the service is spread over several nodes, or if none can run it.
+    async fn node_of_paths(
+        &self,
+        service: &Service,
+        paths: &[PathBuf],
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<String>> {
+        let (project, server) = (self.project, self.server);
+        let (mut is_spread, mut found): (_, Option<&String>) =
+            (placement::needs_several_nodes(service), None);
+        for path in paths {
+            let used = self.data.last_use(&service.name, path);
+            is_spread |= used.is_some_and(|mount| mount.nodes.len() > 1);
+            let chosen = self
+                .chosen
+                .iter()
+                .find(|(other, _)| overlaps(path, other))
+                .map(|(_, node)| node);
+            let chosen = chosen.filter(|_| used.is_none_or(|mount| mount.service != service.name));
+            let Some(node) = chosen.or(used
+                .filter(|mount| mount.nodes.len() == 1)
+                .and_then(|mount| mount.nodes.first()))
+            else {
+                continue;
+            };
+            let obstacle = match found {
+                _ if !self.can_run_on(service, node) => "where the service cannot run".to_owned(),
+                Some(other) if other != node => format!(
+                    "and the service's other data on node {}",
+                    server.node_name(other)
+                ),
+                _ => {
+                    found = Some(node);
+                    continue;
+                }
+            };
+            if server
+                .inspect(node, path, false)
+                .await
+                .is_ok_and(|state| !state.kind.has_content())
+            {
+                continue;
+            }
+            let text = locate(
+                project,
+                &format!(
+                    "services.{}.volumes: the data of {} is on node {}, {obstacle}",
+                    service.name,
+                    path.display(),
+                    server.node_name(node)
+                ),
+            );
+            if !self.up.allow_empty_volumes {
+                return Err(Error::conflict(format!(
+                    "{text}: change its constraints or mounts, declare the path in `x-orc-shared`, {OVERRIDE_HINT}"
+                )));
+            }
+            warnings.push(text);
+        }
+        if is_spread || found.is_some() {
+            return Ok(found.filter(|_| !is_spread).cloned());
+        }
+        let key = format!("service {}_{}", project.name, service.name);
+        let allowed = placement::allowed_nodes(
+            server,
+            project,
+            &key,
+            &mounts::writable_roots(project, [].into()),
+            &BTreeMap::new(),
+        )?;
+        for node in &allowed {
+            for path in paths {
+                if server
+                    .inspect(node, path, false)
+                    .await
+                    .is_ok_and(|state| state.kind.has_content())
+                {
+                    return Ok(Some(node.clone()));
+                }
+            }
+        }
+        Ok(allowed.into_iter().next())
+    }
+
+    /// The paths of `run -v` are on the daemon's host, so the job's other data must be there too.
+    fn check_job(&self, service: &Service) -> Result<()> {
+        let mut volumes = service
+            .volumes
+            .iter()
+            .filter_map(|mount| self.project.volumes.get(mount.source.as_ref()?));
+        let volume = volumes.find_map(|volume| {
+            let node = self
+                .server
+                .volume_node(&volume.name)
+                .filter(|node| !node.is_empty())?;
+            Some(format!("volume {} on node {node}", volume.name))
+        });
+        let mut own = self
+            .data
+            .mounts
+            .iter()
+            .filter(|mount| mount.service == service.name && !mount.is_anonymous);
+        let other = own
+            .find(|mount| !mount.nodes.is_empty() && !mount.nodes.contains(""))
+            .map(ToString::to_string);
+        let reason = match volume.or(other) {
+            Some(data) => format!("also mounts {data}"),
+            None if self.can_run_on(service, "") => return Ok(()),
+            None => "has constraints that exclude it".to_owned(),
+        };
+        Err(Error::conflict(format!(
+            "the path of `--volume` is on node {}, but service {} {reason}: pipe the data through standard input and output, or use `orc compose cp`",
+            self.server.local_node, service.name
+        )))
+    }
+}
+
+/// Adds the constraints to `project`, which is a copy of that of `context`.
+pub(crate) async fn add(
+    context: &ProjectContext<'_>,
+    project: &mut Project,
+    up: &Up,
+    data: &Inventory,
+    job: Option<&Job>,
+) -> Result<Ties> {
+    let (written, mut ties) = (context.project, Ties::default());
+    let binds_data =
+        |mount: &Mount| matches!(mount, Mount::Bind { source, .. } if is_data_path(source));
+    let job = job
+        .filter(|job| job.options.mounts.iter().any(binds_data))
+        .map(|job| &job.service);
+    let selected = sidecars::with_sidecars(written, &up.services)?;
+    let services = project
+        .services
+        .values_mut()
+        .filter(|service| selected.contains(&service.name));
+    let mut services =
+        Vec::from_iter(services.map(|service| (data_paths(written, service), service)));
+    services.retain(|(paths, service)| {
+        !paths.is_empty()
+            || job == Some(&service.name)
+            || data.origin.is_some() && host_dependency(service).is_some()
+    });
+    if services.is_empty() || context.connection.is_scoped() {
+        return Ok(ties);
+    }
+    if !context.options.dry_run {
+        connect::ensure_cluster(&*context.connection.membership().await?).await?;
+    }
+    let server = &ServerState::observe(context.connection, written, Options::CLUSTER).await?;
+    let mut planner = Planner {
+        project: written,
+        server,
+        data,
+        up,
+        chosen: Vec::new(),
+    };
+    // Those with the least choice come first.
+    services.sort_by_key(|(_, service)| constraints(service).next().is_none());
+    for (paths, service) in services.into_iter().filter(|_| !server.nodes.is_empty()) {
+        let name = service.name.clone();
+        if let Some(count) = up.scale.get(&name) {
+            (
+                service.scale,
+                service.deploy.get_or_insert_default().replicas,
+            ) = (None, Some(*count));
+        }
+        let (node, subject) = if let Some(path) = paths.first() {
+            (
+                planner
+                    .node_of_paths(service, &paths, &mut ties.warnings)
+                    .await?,
+                format!("volumes: bind source {}", path.display()),
+            )
+        } else {
+            let origin = data.origin.clone().filter(|node| {
+                planner.can_run_on(service, node) && !placement::needs_several_nodes(service)
+            });
+            let key = host_dependency(service);
+            (
+                key.and(origin),
+                format!("{}: this", key.unwrap_or_default()),
+            )
+        };
+        let explain = |text: &str| locate(written, &format!("services.{name}.{subject} {text}"));
+        let added = node
+            .as_ref()
+            .and_then(|node| placement::pin(service, server.node_name(node)));
+        if job == Some(&name) {
+            planner.check_job(service)?;
+            placement::pin(service, &server.local_node);
+        } else if let Some(node) = node {
+            let message = explain(&format!(
+                "ties the service to node {}",
+                server.node_name(&node)
+            ));
+            ties.added
+                .extend(added.map(|constraint| (name.clone(), (constraint, message))));
+            planner
+                .chosen
+                .extend(paths.into_iter().map(|path| (path, node.clone())));
+        } else if server.nodes.len() > 1 {
+            ties.warnings
+                .push(explain("refers to whichever node runs the task"));
+        }
+    }
+    Ok(ties)
+}
+
+impl Ties {
+    /// Reports the ties that are new. One that alone would restart a service waits for that service's next update.
+    pub(crate) fn finish(self, stack: &mut Stack, deployed: &Deployed, up: &Up) {
+        stack.warnings.extend(self.warnings);
+        for (key, (constraint, mut message)) in self.added {
+            let has_service = |spec: &&mut ServiceSpec| {
+                containers(spec).any(|(name, _)| deployed.key(name) == key)
+            };
+            let Some(spec) = stack.services.iter_mut().find(has_service) else {
+                continue;
+            };
+            if let Some(service) = deployed.service(&spec.name) {
+                let current = started_spec(&service.spec);
+                if current.task.constraints.contains(&constraint) {
+                    continue;
+                }
+                let mut untied = spec.clone();
+                untied.task.constraints.retain(|text| *text != constraint);
+                untied.task.force_update = current.task.force_update;
+                if up.recreate_of(&key) != Recreate::Force
+                    && current == service.spec
+                    && difference(&current, &untied).is_none()
+                {
+                    *spec = untied;
+                    message += &format!(
+                        ", but only after its next update: run `orc up --force-recreate {key}`"
+                    );
+                }
+            }
+            stack.warnings.push(message);
+        }
+    }
+}
