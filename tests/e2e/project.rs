@@ -2,6 +2,7 @@
 //! directory exists only on the first node.
 
 mod coverage;
+mod edits;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -200,6 +201,13 @@ transcripts! {
     attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;
+    rollback: host, cluster;
+    mounts: host, cluster;
+    changes: host, cluster;
+    adoption: host, cluster;
+    checkouts: cluster;
+    inventory: cluster;
+    members: host;
     managers: cluster;
     diagnosis: host, cluster;
     values: host, cluster;

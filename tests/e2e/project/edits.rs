@@ -1,0 +1,148 @@
+//! Runs the generated edits of `tests/edits` on the manager of a real cluster.
+
+use std::collections::BTreeMap;
+
+use orc_edits::{Command, Seen, System};
+
+use crate::support::cluster::Cluster;
+
+struct Manager(Cluster);
+
+impl Manager {
+    fn sh(&self, script: &str) -> (bool, String) {
+        let script = format!("exec 2>&1 </dev/null; {script}");
+        let mut command = self.0.host().command([
+            "timeout", "300", "orc", "lab", "exec", "n1", "--", "bash", "-ec",
+        ]);
+        let output = command.arg(script).output().expect("run the script");
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stdout).into_owned(),
+        )
+    }
+
+    fn ok(&self, script: &str) -> String {
+        let (has_succeeded, output) = self.sh(script);
+        assert!(has_succeeded, "{script}: {output}");
+        output
+    }
+}
+
+const COMPOSE: &str = "orc compose -p shop --progress quiet";
+
+impl System for Manager {
+    const IS_LAB: bool = true;
+
+    fn root(&self) -> String {
+        "/orc/projects".into()
+    }
+
+    fn rename(&mut self, from: &str, to: &str) {
+        self.ok(&format!("mv {from} {to}"));
+    }
+
+    fn execute(&mut self, directory: &str, file: &str, command: &Command) -> (bool, String) {
+        let up = format!("{COMPOSE} up --wait");
+        let until =
+            |test: &str| format!("for _ in $(seq 200); do {test} && break; sleep 0.3; done");
+        let line = match command {
+            Command::Up {
+                service,
+                remove_orphans,
+                scale,
+            } => format!(
+                "{up} {} {} {}",
+                if *remove_orphans {
+                    "--remove-orphans"
+                } else {
+                    ""
+                },
+                scale
+                    .as_ref()
+                    .map(|(name, count)| format!("--scale {name}={count}"))
+                    .unwrap_or_default(),
+                service.as_deref().unwrap_or_default()
+            ),
+            Command::KilledUp { service, version } => {
+                let runs = format!(
+                    "[ \"$({COMPOSE} exec -T {service} sh -c 'echo $V' 2>&1)\" = {version} ]"
+                );
+                format!(
+                    "{up} {service} & {}; kill -9 $! || true; wait $!",
+                    until(&runs)
+                )
+            }
+            Command::HandOver { to_cluster } => format!(
+                "{up} --remove-orphans --{}cluster",
+                if *to_cluster { "" } else { "no-" }
+            ),
+            Command::Rollback { has_checkout } => format!(
+                "cd {}; {COMPOSE} rollback --wait",
+                if *has_checkout { "." } else { "/" }
+            ),
+            Command::Run { service, row } => format!(
+                "{COMPOSE} run --rm -T {service} sh -c '[ ! -d /data ] || echo {row} >>/data/rows'"
+            ),
+            Command::Down => format!("{COMPOSE} down --remove-orphans"),
+            Command::Prune => {
+                self.0
+                    .host()
+                    .script("for n in n2 n3; do orc lab exec $n -- orc volume prune -af; done");
+                "orc system prune -af; orc volume prune -af".into()
+            }
+            Command::LoseNode => {
+                self.0.host().script("orc lab kill n2; orc lab start n2");
+                let responds = until(&format!("{COMPOSE} exec -T $s true"));
+                format!("for s in $({COMPOSE} config --services); do {responds}; done; {up}")
+            }
+        };
+        self.sh(&format!(
+            "mkdir -p {directory}; cd {directory}; cat >compose.yaml <<'EOF'\n{file}EOF\n{line}"
+        ))
+    }
+
+    fn observe(&mut self, row: u32) -> BTreeMap<String, Seen> {
+        let mut all: BTreeMap<String, Seen> = BTreeMap::new();
+        for line in self
+            .ok(&format!("cd /; {COMPOSE} ps --format json"))
+            .lines()
+        {
+            let container: serde_json::Value = serde_json::from_str(line).expect(line);
+            let text = |key: &str| container[key].as_str().expect(line);
+            let seen = all.entry(text("Service").to_owned()).or_default();
+            let append = if seen.replicas == 0 {
+                format!("echo {row} >>/data/rows")
+            } else {
+                "true".into()
+            };
+            let output = self.ok(&format!(
+                "orc exec {} sh -c 'echo $V; [ ! -d /data ] || {{ touch /data/rows; grep -vx {row} /data/rows; {append}; }}'",
+                text("ID")
+            ));
+            let mut numbers = output.lines().map(|line| line.parse().expect(&output));
+            let found = Seen {
+                version: numbers.next().expect("a version"),
+                replicas: seen.replicas,
+                port: serde_json::from_value(container["Publishers"][0]["PublishedPort"].clone())
+                    .expect(line),
+                rows: numbers.collect(),
+            };
+            assert!(
+                seen.replicas == 0 || *seen == found,
+                "the replicas differ: {seen:?}, {found:?}"
+            );
+            *seen = Seen {
+                replicas: found.replicas + 1,
+                ..found
+            };
+        }
+        all
+    }
+}
+
+#[test]
+fn edits_match_the_model() {
+    for seed in orc_edits::seeds(1) {
+        orc_edits::run(&mut Manager(Cluster::new("edits", 1, 2)), seed, 20);
+    }
+}

@@ -1,0 +1,317 @@
+//! Chooses edits and commands from a seed.
+
+use std::collections::BTreeSet;
+
+use crate::model::{Data, Fault, Model, Service};
+use crate::{Command, System};
+
+const MAX_SERVICES: usize = 3;
+
+struct Sequence<'s, S> {
+    system: &'s mut S,
+    model: Model,
+    random: u64,
+    /// Names, versions and rows are never used twice.
+    counter: u32,
+    directory: String,
+    /// Whether the user moves the project's directory, or else makes new checkouts.
+    renames: bool,
+    has_internal_network: bool,
+    commands: u32,
+    log: String,
+}
+
+/// Runs at least `steps` commands. Panics with all of them at the first difference from the model.
+pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
+    let mut sequence = Sequence {
+        directory: format!("{}/checkout0", system.root()),
+        system,
+        model: Model::default(),
+        random: seed,
+        counter: 0,
+        renames: seed.is_multiple_of(2),
+        has_internal_network: false,
+        commands: 0,
+        log: format!("FIRST_SEED={seed} SEEDS=1\n"),
+    };
+    sequence.add_service();
+    sequence.add_service();
+    sequence.release(None);
+    if S::IS_LAB && !seed.is_multiple_of(3) {
+        sequence.hand_over();
+    }
+    while sequence.commands < steps {
+        sequence.step();
+    }
+    sequence.check(&Command::Down);
+}
+
+impl<S: System> Sequence<'_, S> {
+    /// SplitMix64.
+    fn below(&mut self, bound: usize) -> usize {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        ((mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) >> 33) as usize % bound
+    }
+
+    fn number(&mut self) -> u32 {
+        self.counter += 1;
+        self.counter
+    }
+
+    fn pick(&mut self) -> String {
+        let index = self.below(self.model.file.len());
+        self.model
+            .file
+            .keys()
+            .nth(index)
+            .expect("the file has a service")
+            .clone()
+    }
+
+    fn service(&mut self, name: &str) -> &mut Service {
+        self.model.file.entry(name.to_owned()).or_default()
+    }
+
+    fn new_data(&mut self) -> Option<Data> {
+        let key = self.number();
+        [
+            Data::Volume(key),
+            Data::Relative(key),
+            Data::Relative(key),
+            Data::Absolute(key),
+        ]
+        .get(self.below(6))
+        .copied()
+    }
+
+    fn add_service(&mut self) {
+        let name = format!("s{}", self.number());
+        self.service(&name).data = self.new_data();
+    }
+
+    fn edit(&mut self) {
+        let (name, other, number) = (self.pick(), self.pick(), self.number());
+        let (old, others) = (self.service(&name).clone(), self.service(&other).clone());
+        match self.below(9) {
+            0 if self.model.file.len() < MAX_SERVICES => self.add_service(),
+            1 if self.model.file.len() > 1 => drop(self.model.file.remove(&name)),
+            2 => {
+                self.model.file.remove(&name);
+                *self.service(&format!("s{number}")) = old;
+            }
+            3 => self.service(&name).port = old.port.xor(Some(8000 + number as u16)),
+            4 => (self.service(&name).port, self.service(&other).port) = (others.port, old.port),
+            5 => (self.service(&name).data, self.service(&other).data) = (others.data, old.data),
+            6 => self.service(&name).data = self.new_data(),
+            7 => self.service(&name).network ^= 1,
+            _ => self.service(&name).version = number,
+        }
+    }
+
+    fn step(&mut self) {
+        let name = self.pick();
+        match self.below(if S::IS_LAB { 20 } else { 16 }) {
+            0..=5 => {
+                self.edit();
+                self.edit();
+                let only = (self.below(3) == 0).then(|| self.pick());
+                self.release(only);
+            }
+            6..=9 => {
+                let has_checkout = self.below(2) == 0;
+                self.check(&Command::Rollback { has_checkout });
+            }
+            10 | 11 => self.break_service(name),
+            12 => {
+                let next = format!("{}/checkout{}", self.system.root(), self.number());
+                if self.renames {
+                    self.system.rename(&self.directory, &next);
+                } else {
+                    self.model.checkout += 1;
+                }
+                self.directory = next;
+                self.release_all();
+            }
+            13 => self.check(&Command::Down),
+            14 => {
+                self.release_all();
+                self.check(&Command::Prune);
+            }
+            15 => {
+                self.has_internal_network ^= true;
+                self.release_all();
+                self.check(&Command::Up {
+                    service: None,
+                    remove_orphans: false,
+                    scale: None,
+                });
+            }
+            16 | 17 => self.hand_over(),
+            18 => {
+                self.release_all();
+                let row = self.number();
+                self.check(&Command::Run { service: name, row });
+            }
+            _ => {
+                self.release_all();
+                self.check(&Command::LoseNode);
+            }
+        }
+    }
+
+    fn change_version(&mut self, name: Option<String>) -> String {
+        let name = name.unwrap_or_else(|| self.pick());
+        self.service(&name).version = self.number();
+        name
+    }
+
+    fn hand_over(&mut self) {
+        self.change_version(None);
+        self.check(&Command::HandOver {
+            to_cluster: !self.model.is_on_cluster,
+        });
+    }
+
+    fn release_all(&mut self) {
+        self.change_version(None);
+        self.check(&Command::Up {
+            service: None,
+            remove_orphans: true,
+            scale: None,
+        });
+    }
+
+    /// Whether a service can be deployed alone: nothing else has its port or data, or the network that is edited.
+    fn is_independent(&self, name: &str) -> bool {
+        let own = &self.model.file[name];
+        let mut others = self
+            .model
+            .running
+            .iter()
+            .filter(|(other, _)| *other != name);
+        others.all(|(_, other)| {
+            (own.port.is_none() || own.port != other.port)
+                && (own.data.is_none() || own.data != other.data)
+                && own.network & other.network == 0
+        })
+    }
+
+    fn release(&mut self, only: Option<String>) {
+        let name = self.change_version(only.clone());
+        let service = only.filter(|name| self.is_independent(name));
+        let Model { file, running, .. } = &self.model;
+        let is_in_the_way = running.iter().any(|(name, old)| {
+            !file.contains_key(name) && (old.port.is_some() || old.network == 1)
+        });
+        let can_scale = file[&name].port.is_none();
+        let remove_orphans = is_in_the_way || self.below(2) == 0;
+        let scale = (can_scale && self.below(4) == 0).then_some((name, 2));
+        self.check(&Command::Up {
+            service,
+            remove_orphans,
+            scale,
+        });
+    }
+
+    /// How far a failing release gets is certain only for one replica of one service.
+    fn break_service(&mut self, name: String) {
+        if self.model.running.get(&name) != self.model.file.get(&name)
+            || !self.is_independent(&name)
+        {
+            return;
+        }
+        let (kind, version) = (self.below(4), self.number());
+        let service = self.service(&name);
+        (service.version, service.fault) = (
+            version,
+            [
+                Fault::NoImage,
+                Fault::Unhealthy,
+                Fault::Unhealthy,
+                Fault::RolledBack,
+            ][kind],
+        );
+        self.check(&match kind {
+            1 => Command::KilledUp {
+                service: name.clone(),
+                version,
+            },
+            _ => Command::Up {
+                service: Some(name.clone()),
+                remove_orphans: false,
+                scale: None,
+            },
+        });
+        self.service(&name).fault = Fault::None;
+        self.change_version(Some(name));
+    }
+
+    fn file(&self) -> String {
+        let (mut text, mut volumes) = ("name: shop\nservices:\n".to_owned(), BTreeSet::new());
+        for (name, service) in &self.model.file {
+            let image = if service.fault == Fault::NoImage {
+                "missing, pull_policy: never"
+            } else {
+                "'example/busybox:1'"
+            };
+            text += &format!(
+                "  {name}: {{image: {image}, command: sleep 9999, init: true, environment: [V={}]",
+                service.version
+            );
+            if service.fault == Fault::RolledBack {
+                text += ", deploy: {update_config: {failure_action: rollback}}";
+            }
+            if matches!(service.fault, Fault::Unhealthy | Fault::RolledBack) {
+                text += ", healthcheck: {test: [CMD, 'false'], interval: 2s, retries: 1}";
+            }
+            text.extend((service.network == 1).then_some(", networks: [default, back]"));
+            text.extend(service.port.map(|port| format!(", ports: ['{port}:80']")));
+            let source = service.data.map(|data| match data {
+                Data::Volume(key) => {
+                    volumes.insert(format!("v{key}: {{}}"));
+                    format!("v{key}")
+                }
+                Data::Relative(key) => format!("./d{key}"),
+                Data::Absolute(key) => format!("{}/a{key}", self.system.root()),
+            });
+            text.extend(source.map(|source| format!(", volumes: ['{source}:/data']")));
+            text += "}\n";
+        }
+        let volumes = Vec::from_iter(volumes).join(", ");
+        text + &format!(
+            "volumes: {{{volumes}}}\nnetworks: {{back: {{internal: {}}}}}\n",
+            self.has_internal_network
+        )
+    }
+
+    fn check(&mut self, command: &Command) {
+        let (file, before, row) = (self.file(), self.model.clone(), self.number());
+        let (has_succeeded, output) = self.system.execute(&self.directory, &file, command);
+        self.commands += 1;
+        self.log += &format!("\n{file}$ cd {}; {command:?}\n{output}\n", self.directory);
+        let log = &self.log;
+        assert_eq!(
+            has_succeeded,
+            self.model.apply(command),
+            "{log}wrong exit status"
+        );
+        assert_eq!(
+            self.system.observe(row),
+            self.model.observe(row),
+            "{log}wrong services or data"
+        );
+        for name in self.model.running.keys() {
+            let is_named = |line: &str| {
+                line.contains(&format!("services.{name}.")) && line.contains("left behind")
+            };
+            let has_left_data = before
+                .store(name)
+                .is_some_and(|store| Some(store) != self.model.store(name));
+            assert!(
+                !has_left_data || output.lines().any(is_named),
+                "{log}{name} left its data without a warning"
+            );
+        }
+    }
+}

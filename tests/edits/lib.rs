@@ -1,0 +1,80 @@
+//! Generates sequences of edits to the project `shop` and of commands on it, and checks a [`System`] against a model.
+//!
+//! The model uses none of orc's code. It says which version of each service runs, and which rows that must see.
+
+mod generator;
+mod model;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+pub use generator::run;
+
+#[derive(Debug, Clone)]
+pub enum Command {
+    /// With `--wait`.
+    Up {
+        service: Option<String>,
+        remove_orphans: bool,
+        scale: Option<(String, u64)>,
+    },
+    /// `up` of one service, whose client is killed once the new version runs.
+    KilledUp {
+        service: String,
+        version: u32,
+    },
+    /// `up --remove-orphans` on the other target.
+    HandOver {
+        to_cluster: bool,
+    },
+    Rollback {
+        has_checkout: bool,
+    },
+    /// Appends a row in a one-off container.
+    Run {
+        service: String,
+        row: u32,
+    },
+    Down,
+    Prune,
+    /// Kills a worker, and starts it again.
+    LoseNode,
+}
+
+/// A running service.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Seen {
+    /// Its variable `V`.
+    pub version: u32,
+    pub replicas: u64,
+    pub port: Option<u16>,
+    /// The content of `/data/rows`.
+    pub rows: Vec<u32>,
+}
+
+pub trait System {
+    /// Whether it has real containers and a cluster, which `Run`, `HandOver` and `LoseNode` need.
+    const IS_LAB: bool;
+
+    /// The directory for checkouts and absolute paths.
+    fn root(&self) -> String;
+    fn rename(&mut self, from: &str, to: &str);
+    /// Writes the Compose file to `directory` and runs the command there. Returns its success and its messages.
+    fn execute(&mut self, directory: &str, file: &str, command: &Command) -> (bool, String);
+    /// Returns what runs, and then appends `row` to the data of each service.
+    fn observe(&mut self, row: u32) -> BTreeMap<String, Seen>;
+}
+
+/// `SEEDS` seeds from `FIRST_SEED` on.
+pub fn seeds(default_count: u64) -> Range<u64> {
+    let setting = |name: &str| {
+        Some(
+            std::env::var(name)
+                .ok()?
+                .parse()
+                .expect("the variable must be a number"),
+        )
+    };
+    let first = setting("FIRST_SEED").unwrap_or(1);
+    first..first + setting("SEEDS").unwrap_or(default_count)
+}
