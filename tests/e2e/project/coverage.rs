@@ -49,8 +49,9 @@ fn parity_commands() -> Vec<String> {
 /// The Compose files that run on both targets: those of examples, and the here-documents of transcripts.
 fn parity_files() -> Vec<Value> {
     let documents = parity_commands().into_iter().filter_map(|command| {
-        let (_, rest) = command.split_once(".yaml <<")?.1.split_once('\n')?;
-        Some(rest.rsplit_once('\n')?.0.to_owned())
+        let (header, rest) = command.split_once(".yaml <<")?.1.split_once('\n')?;
+        let delimiter = header.split(' ').next()?.trim_matches('\'');
+        Some(rest.split_once(&format!("\n{delimiter}"))?.0.to_owned())
     });
     example_files()
         .filter(|path| {
