@@ -2,7 +2,7 @@
 //! manage what the other created.
 
 /// The project's name: on containers, networks and volumes.
-pub const PROJECT: &str = "com.docker.compose.project";
+pub const PROJECT: &str = orc_host::container::origin::COMPOSE_PROJECT;
 /// The service's name.
 pub const SERVICE: &str = "com.docker.compose.service";
 /// The replica number, starting at 1.

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use orc_base::{Context as _, Error, Result};
 use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
+use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::ingress::{
     Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
 };
@@ -52,7 +53,7 @@ impl ScopedDaemon {
                 .filter_map(|spec| spec.labels.get(STACK)),
         );
         for project in projects {
-            let filter = ContainerFilter::labelled("com.docker.compose.project", project);
+            let filter = ContainerFilter::labelled(COMPOSE_PROJECT, project);
             let containers = self.daemon.list_containers(&filter).await?;
             if containers
                 .iter()

@@ -7,8 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::network::cluster::{POD_CONTAINER, POD_NAME, POD_NAMESPACE, POD_WORKLOAD, STACK};
 
+/// The label that names the Compose project of a container, network, volume or image.
+pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// The labels that name a container's project, in order of precedence.
-pub const PROJECT_LABELS: [&str; 2] = ["com.docker.compose.project", STACK];
+pub const PROJECT_LABELS: [&str; 2] = [COMPOSE_PROJECT, STACK];
 /// The labels that name a container's service.
 pub const SERVICE_LABELS: [&str; 3] = [
     "com.docker.compose.service",

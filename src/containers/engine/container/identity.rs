@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use orc_base::{Context as _, Result, fs};
 use orc_host::container::Content;
+use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::volume::{Access, VolumeContent, VolumeFile};
 use orc_identity::{CertificateAuthority, DIRECTORY, Key, Settings, Subject};
 use orc_runtime::spec::Mount;
@@ -57,7 +58,7 @@ fn issue(core: &Core, record: &ContainerRecord, settings: &Settings) -> Result<(
         .as_deref()
         .or(label("com.docker.compose.service"));
     let subject = Subject::service(
-        label("com.docker.compose.project").unwrap_or("default"),
+        label(COMPOSE_PROJECT).unwrap_or("default"),
         service.unwrap_or(record.name.as_str()),
     );
     let key = Key::generate()?;

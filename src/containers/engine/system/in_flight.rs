@@ -4,13 +4,14 @@
 //! it, or it would plan from a state that is about to change.
 
 use orc_host::container::ContainerSpec;
+use orc_host::container::origin::COMPOSE_PROJECT;
 use tokio::sync::watch;
 
 use crate::core::Core;
 
 /// The Compose project that a container belongs to.
 pub(crate) fn project_of(spec: &ContainerSpec) -> Option<&String> {
-    spec.labels.get("com.docker.compose.project")
+    spec.labels.get(COMPOSE_PROJECT)
 }
 
 /// Registers an in-flight container creation until dropped.
