@@ -140,7 +140,8 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         Impact::Host,
         "com.docker.compose.bridge com.docker.compose.envfile com.docker.compose.extends com.docker.compose.file
          com.docker.network.bridge.* com.docker.network.enable_ipv6 com.docker.network.endpoint.ifname
-         com.docker.network.endpoint.sysctls orc.dev/image-view orc.dev/project-directory orc.dev/rebound",
+         com.docker.network.endpoint.sysctls orc.dev/image-view orc.dev/project-directory orc.dev/project-file
+         orc.dev/rebound",
     ),
 ];
 

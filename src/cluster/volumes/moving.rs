@@ -499,7 +499,7 @@ impl Mover<'_> {
         self.check_containers(name, false).await?;
         self.remove_obsolete(name, to).await?;
         let (source, target) = ((self.cluster.connect)(from), (self.cluster.connect)(to));
-        Transfer::open(&*source, &*target, name).await
+        Transfer::open(self.cluster, &*source, &*target, name).await
     }
 
     /// Sends the changed blocks of a snapshot. Returns false if that failed, as on a full disk or an older node.
@@ -568,6 +568,13 @@ impl Mover<'_> {
         let (MovePlan { from, to, .. }, name) = (&self.plan, &transfer.spec.name);
         let (source, target) = ((self.cluster.connect)(from), (self.cluster.connect)(to));
         let pass = async {
+            if transfer.file.is_some() {
+                // Only a snapshot can select one file of a volume.
+                let only = std::slice::from_ref(transfer);
+                return transfer::sync(&*source, &*target, only, None, FREEZE_TIMEOUT)
+                    .await
+                    .map(drop);
+            }
             let manifest = target.replica_manifest(&transfer.replica.value).await?;
             let changes = source.volume_changes(name, manifest).await?;
             target
@@ -619,8 +626,10 @@ impl Mover<'_> {
         self.cluster
             .transact_standbys(RECORD_KINDS, announce)
             .await?;
-        for Transfer { spec, replica } in transfers {
-            let committed = target.commit_replica(&replica.value, spec).await;
+        let source = (self.cluster.connect)(&self.plan.from);
+        for transfer in transfers {
+            let spec = transfer.final_spec(&*source).await?;
+            let committed = target.commit_replica(&transfer.replica.value, &spec).await;
             committed.context(|| format!("create volume {} on node {to}", spec.name))?;
         }
         let is_reported = |cache: &Cache| {

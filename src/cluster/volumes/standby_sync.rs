@@ -170,7 +170,7 @@ impl SyncPlan {
         );
         let (mut transfers, mut origins) = (Vec::new(), Vec::new());
         for name in &self.volumes {
-            transfers.push(Transfer::open(&*source, &*target, name).await?);
+            transfers.push(Transfer::open(cluster, &*source, &*target, name).await?);
             origins.push((
                 self.from.clone(),
                 source.inspect_volume(name).await?.created,
@@ -196,14 +196,14 @@ impl SyncPlan {
             self.settings.freeze_timeout,
         )
         .await?;
-        for Transfer { spec, replica } in &transfers {
+        for transfer @ Transfer { spec, replica, .. } in &transfers {
             target
                 .update_standby(
                     &spec.name,
                     &StandbyAction::Save {
                         replica: replica.value.clone(),
                         generation: number,
-                        spec: spec.clone(),
+                        spec: transfer.final_spec(&*source).await?,
                     },
                 )
                 .await?;

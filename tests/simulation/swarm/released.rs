@@ -92,3 +92,13 @@ fn stored_platforms_become_node_affinity() {
         ])
     );
 }
+
+#[test]
+fn moved_file_label_is_read() {
+    let stored = include_str!("../../fixtures/optional-members/moved-file-labels.json");
+    let labels = serde_json::from_str(stored).unwrap();
+    assert_eq!(
+        orc_host::volume::project_files::replaced_file(&labels),
+        Some(("3f9c2a71b0de", "/srv/shop/a:b.sh"))
+    );
+}

@@ -1,5 +1,6 @@
 //! Images and volumes that carry a Compose project's local files to hosts that do not have them.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use async_trait::async_trait;
@@ -22,8 +23,16 @@ pub const FILE_VOLUME: &str = "_.file.";
 pub const SEED_LABEL: &str = "orc.dev/seed";
 /// Volume label: the project directory that the volume replaces.
 pub const DIRECTORY_LABEL: &str = "orc.dev/project-directory";
+/// Volume label: the project file that the volume replaces, as `FINGERPRINT:PATH`. The fingerprint is from the time
+/// of the copy, and empty if the file has none.
+pub const FILE_LABEL: &str = "orc.dev/project-file";
 /// Volume label: the bind was pointed at another checkout, so its path is a part of its services' version.
 pub const REBOUND_LABEL: &str = "orc.dev/rebound";
+
+/// The fingerprint and the path in a volume's [`FILE_LABEL`].
+pub fn replaced_file(labels: &BTreeMap<String, String>) -> Option<(&str, &str)> {
+    labels.get(FILE_LABEL)?.split_once(':')
+}
 
 /// Whether a volume holds a project's file or directory.
 pub fn is_project_volume(name: &str) -> bool {
@@ -119,6 +128,12 @@ pub trait ProjectFiles: Send + Sync {
 
     /// Prepares a volume for mounting.
     async fn attach_volume(&self, name: &str, request: &AttachRequest) -> Result<()>;
+
+    /// The fingerprint that a file had when a move copied it into this volume. `None` for any other volume.
+    async fn moved_version(&self, name: &str) -> Result<Option<String>> {
+        let _ = name;
+        Ok(None)
+    }
 
     /// Removes an unused volume if no data is lost: a bind, an unmodified file version, or a directory that
     /// can be copied back to its path. Returns where the path's previous content was moved.

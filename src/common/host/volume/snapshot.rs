@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Host;
 use crate::stream::{Bytes, Stream};
+use crate::volume::project_files::ProjectFiles;
 use crate::volume::{VolumeData, VolumeSpec};
 
 /// How long containers may stay frozen, unless the user sets another limit.
@@ -166,6 +167,6 @@ pub trait Snapshots: Send + Sync {
 }
 
 /// The API of a node's daemon.
-pub trait NodeDaemon: Host + VolumeData + Snapshots {}
+pub trait NodeDaemon: Host + VolumeData + Snapshots + ProjectFiles {}
 
-impl<T: Host + VolumeData + Snapshots> NodeDaemon for T {}
+impl<T: Host + VolumeData + Snapshots + ProjectFiles> NodeDaemon for T {}

@@ -19,6 +19,13 @@ pub(super) struct NodeFiles {
 }
 
 impl NodeFiles {
+    fn local(client: &Client) -> Self {
+        Self {
+            client: client.clone(),
+            node: String::new(),
+        }
+    }
+
     fn volume_uri(&self, name: &str) -> RequestUri {
         RequestUri::with_name("/orc/v1/project-files/volumes/{}", name).param("node", &self.node)
     }
@@ -54,9 +61,41 @@ impl ProjectFiles for NodeFiles {
             .await
     }
 
+    async fn moved_version(&self, name: &str) -> Result<Option<String>> {
+        let uri = RequestUri::with_name("/orc/v1/project-files/versions/{}", name);
+        let request = ApiRequest::get(uri.param("node", &self.node));
+        request
+            .read(&self.client.connections)
+            .await
+            .map_err(map_outdated_daemon)
+    }
+
     async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
         ApiRequest::delete(self.volume_uri(name))
             .read(&self.client.connections)
             .await
+    }
+}
+
+#[async_trait]
+impl ProjectFiles for Client {
+    async fn inspect_path(&self, path: PathBuf, fingerprint: bool) -> Result<PathState> {
+        NodeFiles::local(self).inspect_path(path, fingerprint).await
+    }
+
+    async fn seed_volume(&self, name: &str, tar: Stream<Bytes>) -> Result<()> {
+        NodeFiles::local(self).seed_volume(name, tar).await
+    }
+
+    async fn attach_volume(&self, name: &str, request: &AttachRequest) -> Result<()> {
+        NodeFiles::local(self).attach_volume(name, request).await
+    }
+
+    async fn moved_version(&self, name: &str) -> Result<Option<String>> {
+        NodeFiles::local(self).moved_version(name).await
+    }
+
+    async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
+        NodeFiles::local(self).release_volume(name).await
     }
 }

@@ -41,6 +41,12 @@ pub(crate) async fn attach(mut call: Call) -> Result<Reply> {
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
+/// `GET /orc/v1/project-files/versions/{name}`
+pub(crate) async fn moved_version(mut call: Call) -> Result<Reply> {
+    let files = files(&mut call).await?;
+    reply::ok(&files.moved_version(&call.name).await?)
+}
+
 /// `DELETE /orc/v1/project-files/volumes/{name}`
 pub(crate) async fn release(mut call: Call) -> Result<Reply> {
     let files = files(&mut call).await?;

@@ -146,6 +146,7 @@ pub(crate) static ROUTES: &[Route] = &table! {
     PUT "/orc/v1/volumes/{}/archive" volume_data::import;
     POST "/orc/v1/volumes/{}/changes" volume_data::changes;
     POST "/orc/v1/project-files/inspect" project_files::inspect;
+    GET "/orc/v1/project-files/versions/{}" project_files::moved_version;
     PUT "/orc/v1/project-files/volumes/{}" project_files::seed;
     POST "/orc/v1/project-files/volumes/{}" project_files::attach;
     DELETE "/orc/v1/project-files/volumes/{}" project_files::release;

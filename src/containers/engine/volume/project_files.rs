@@ -14,6 +14,7 @@ use orc_host::container::Mount;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{
     AttachRequest, DIRECTORY_LABEL, FILE_VOLUME, PathKind, PathState, ProjectFiles, REBOUND_LABEL,
+    replaced_file,
 };
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeData, VolumeSpec};
 use rustix::fs::{CWD, RenameFlags};
@@ -83,6 +84,11 @@ impl ProjectFiles for Engine {
         self.write_volume(name, &content).await
     }
 
+    async fn moved_version(&self, name: &str) -> Result<Option<String>> {
+        let volume = self.core.volumes.get(name)?;
+        Ok(replaced_file(&volume.labels).map(|(version, _)| version.to_owned()))
+    }
+
     async fn release_volume(&self, name: &str) -> Result<Option<PathBuf>> {
         let (Ok(volume), false) = (self.core.volumes.get(name), is_used(&self.core, name)) else {
             return Ok(None);
@@ -101,7 +107,7 @@ impl ProjectFiles for Engine {
                             || format!("copy volume {} to {}", volume.name, path.display());
                         Ok((true, outdated.context(context)?))
                     }
-                    _ => Ok((is_disposable(&volume)?, None)),
+                    _ => Ok((release_file(&core, &volume)?, None)),
                 },
             )
             .await?;
@@ -131,7 +137,7 @@ fn copy_file_back(volume: &Volume, path: &Path) -> Result<bool> {
     let path = path.canonicalize()?;
     let source = Path::new(&volume.mountpoint).join(path.file_name().unwrap_or_default());
     let metadata = source.symlink_metadata()?;
-    if !metadata.is_file() || !fingerprint(&path).is_some_and(|text| volume.name.ends_with(&text)) {
+    if !metadata.is_file() || !is_original(volume, &path) {
         return Ok(false);
     }
     if !is_disposable(volume)? {
@@ -182,17 +188,34 @@ fn bind_volume_spec(name: &str, path: &Path) -> Result<VolumeSpec> {
     Ok(spec)
 }
 
+/// Whether `path` has the content that the volume started with.
+fn is_original(volume: &Volume, path: &Path) -> bool {
+    fingerprint(path).is_some_and(|text| match replaced_file(&volume.labels) {
+        Some((original, _)) => text == original,
+        None => volume.name.ends_with(&text),
+    })
+}
+
+/// Writes a moved file back to its path, unless that was edited. Returns whether the volume is now redundant.
+fn release_file(core: &Core, volume: &Volume) -> Result<bool> {
+    let Some((_, path)) = replaced_file(&volume.labels) else {
+        return is_disposable(volume);
+    };
+    let path = Path::new(path);
+    let is_free = path.is_file() && find_writer(core, path).is_none();
+    Ok(is_free && (is_disposable(volume)? || copy_file_back(volume, path)?))
+}
+
 /// Whether the volume is an unmodified copy of a project file.
 fn is_disposable(volume: &Volume) -> Result<bool> {
-    if !volume.name.contains(FILE_VOLUME) {
+    if !volume.name.contains(FILE_VOLUME) && replaced_file(&volume.labels).is_none() {
         return Ok(false);
     }
     let data = Path::new(&volume.mountpoint);
-    let matches_name =
-        |path: &Path| fingerprint(path).is_some_and(|text| volume.name.ends_with(&text));
+
     Ok(
-        matches!(&fs::list(data)?[..], [file] if file.is_file() && matches_name(file))
-            || matches_name(data),
+        matches!(&fs::list(data)?[..], [file] if file.is_file() && is_original(volume, file))
+            || is_original(volume, data),
     )
 }
 

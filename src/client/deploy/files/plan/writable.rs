@@ -69,7 +69,8 @@ impl Planner<'_> {
         } else {
             names::versioned_volume(project, root, &version)
         };
-        if server.volume_node(&copy).is_some() {
+        let is_edited = self.is_edited_since_move(&name, &version).await?;
+        if is_edited || server.volume_node(&copy).is_some() {
             name.clone_from(&copy);
         }
         let is_bind = server
@@ -89,7 +90,7 @@ impl Planner<'_> {
         let mut planned = self
             .place_volume(
                 root,
-                (!is_in_cache).then_some(&*path),
+                (!is_in_cache && !is_edited).then_some(&*path),
                 name,
                 copy,
                 is_on_server,
@@ -143,6 +144,28 @@ impl Planner<'_> {
             version,
             ..self.replacement(root, store, is_file)
         }))
+    }
+
+    /// Whether `volume` is a copy that `volume move` made of another version of the file.
+    async fn is_edited_since_move(&self, volume: &str, version: &str) -> Result<bool> {
+        let server = self.server;
+        let node = server
+            .volume_node(volume)
+            .filter(|_| server.is_local && !version.is_empty());
+        let is_ready = |name: &str| {
+            server
+                .nodes
+                .iter()
+                .any(|node| node.name == name && node.state == NodeState::Ready)
+        };
+        let Some(node) = node.filter(|node| node.is_empty() || is_ready(node)) else {
+            return Ok(false);
+        };
+        let files = server.membership.project_files(&node).await?;
+        match files.moved_version(volume).await {
+            Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => Ok(false),
+            moved => Ok(moved?.is_some_and(|moved| moved != version)),
+        }
     }
 
     /// The server's copy of `root`, which may be that of the `previous` checkout.
