@@ -168,7 +168,7 @@ pub(crate) fn lookup(key: &str) -> Option<(Setter, Impact)> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+    use std::collections::{BTreeMap, BTreeSet};
     use std::path::{Path, PathBuf};
 
     use super::*;
@@ -187,6 +187,34 @@ mod tests {
             }
         }
         files
+    }
+
+    #[test]
+    fn no_key_is_spelled_out_twice() {
+        let pattern =
+            regex_lite::Regex::new(r#""(orc\.dev/[\w.-]+|com\.docker\.compose\.project)["=]"#)
+                .unwrap();
+        let mut declared = BTreeMap::new();
+        for path in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
+            if path.extension().is_some_and(|end| end != "rs")
+                || path.ends_with("tests.rs")
+                || path.ends_with("apiserver/keys.rs")
+            {
+                continue;
+            }
+            let text = std::fs::read_to_string(&path).unwrap();
+            let product = text.split("\nmod tests {").next().unwrap();
+            for line in product
+                .lines()
+                .filter(|line| line.contains("\"orc.") || line.contains("\"com."))
+            {
+                for key in pattern.captures_iter(line) {
+                    let first = declared.insert(key[1].to_owned(), path.clone());
+                    assert_eq!(first, None, "{} repeats {}", path.display(), &key[1]);
+                }
+            }
+        }
+        assert!(declared.contains_key(orc_swarm::keys::EXTRAS));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! This crate does not deal with HTTP serving, authentication, nodes or controller logic.
 
 pub mod adapter;
+pub mod annotation;
 mod claim;
 #[cfg(any(test, feature = "fake"))]
 pub mod contract;
@@ -30,6 +31,7 @@ pub mod selector;
 mod status;
 mod stored;
 pub mod streams;
+pub mod swarm_keys;
 pub mod usage;
 pub mod user;
 pub mod validation;

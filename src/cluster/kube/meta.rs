@@ -11,6 +11,7 @@ use crate::field::{Causes, Path};
 use crate::kind::ObjectKind;
 use crate::names;
 use crate::object::{Object, format_time};
+use crate::swarm_keys::{APPLIED, PREVIOUS};
 
 /// The maximum total size of an object's annotations.
 const MAX_ANNOTATION_BYTES: usize = 256 << 10;
@@ -148,7 +149,10 @@ pub(crate) fn validate_labels(label_map: Option<&Value>, path: &Path, causes: &m
 fn validate_annotations(object: &Object, path: &Path, causes: &mut Causes) {
     let mut bytes = 0;
     for (key, value) in object.annotations() {
-        bytes += key.len() + value.len();
+        // These hold four copies of a service, so only the size of the object limits them.
+        if ![APPLIED, PREVIOUS].contains(&key) {
+            bytes += key.len() + value.len();
+        }
         causes.check(path, key, names::qualified(&key.to_lowercase()));
     }
     if bytes > MAX_ANNOTATION_BYTES {

@@ -1,11 +1,16 @@
 //! The label and annotation keys of Node objects.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
+use crate::annotation::Key;
+pub use crate::swarm_keys::OVERLAY_SELECTOR;
+
 /// Which subnet of the pod CIDR the node has. Nodes without it were created manually.
 pub const POD_SUBNET_INDEX: &str = "orc.dev/share";
 /// The node's listen address, such as `10.0.0.5:2377`.
-pub const ADDRESS: &str = "orc.dev/address";
+pub const ADDRESS: Key<SocketAddr> = Key::text("orc.dev/address");
 /// The node's heartbeat interval, in milliseconds.
-pub const HEARTBEAT: &str = "orc.dev/heartbeat";
+pub const HEARTBEAT: Key<u64> = Key::text("orc.dev/heartbeat");
 /// The comma-separated serial numbers of the certificates that the node may present.
 pub const CERTIFICATES: &str = "orc.dev/certificates";
 /// The root CA state that the node's certificates should have. The node renews them if it differs.
@@ -17,14 +22,11 @@ pub const WIREGUARD_KEY: &str = "orc.dev/wireguard-key";
 /// `true` in a cluster whose overlay is encrypted.
 pub const ENCRYPTED: &str = "orc.dev/encrypted";
 /// The cluster's virtual IP, which a manager's certificate must include.
-pub const VIP: &str = "orc.dev/vip";
+pub const VIP: Key<Ipv4Addr> = Key::text("orc.dev/vip");
 /// `external` in a cluster with a cloud-controller-manager, which owns node addresses and load balancers.
 pub const CLOUD_PROVIDER: &str = "orc.dev/cloud-provider";
 /// Managers have this label.
 pub const MANAGER: &str = "node-role.kubernetes.io/control-plane";
-/// The standalone containers that the node has on overlay networks, as JSON. Written by the node.
-pub const ATTACHED: &str = "orc.dev/attached";
+
 /// The `Name` that a Docker client gave the node.
 pub const DISPLAY_NAME: &str = "orc.dev/display-name";
-/// Selects the config maps that describe overlay networks, which every node may list.
-pub const OVERLAY_SELECTOR: &str = "orc.dev/part-of=network";

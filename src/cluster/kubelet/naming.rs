@@ -116,7 +116,7 @@ fn task_name(pod: &Pod, container: &str) -> Option<String> {
         .containers
         .first()
         .is_some_and(|first| first.name == container);
-    let slot_or_node = match pod.annotations().get(SLOT) {
+    let slot_or_node = match pod.annotations().get(SLOT.name) {
         Some(slot) => slot.clone(),
         None => id::from_uid(spec.node_name.as_deref()?),
     };

@@ -15,6 +15,7 @@ use orc_engine::Engine;
 use orc_host::container::sandbox::Connection;
 use orc_host::stream::{Bytes, Stream};
 use orc_identity::Svid;
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::{NodeIdentity, Role};
@@ -31,7 +32,7 @@ const MAX_LISTED_BLOBS: usize = 10_000;
 
 /// The address of a node's daemon. A Node that was only created through the API has none.
 pub(crate) fn address(node: &Object) -> Option<SocketAddr> {
-    node.annotation(node_keys::ADDRESS)?.parse().ok()
+    or_warn(node_keys::ADDRESS.get(node))
 }
 
 /// Resolves a node name to the address in its Node object.

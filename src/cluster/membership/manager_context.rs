@@ -90,9 +90,9 @@ impl ManagerContext {
     }
 
     async fn report_volumes(&self, node: &Object) -> Result<()> {
-        let reported = node.annotation(inventory::ANNOTATION);
-        if reported
-            .is_some_and(|text| !Inventory::parse(text).is_some_and(|inventory| inventory.polled))
+        if inventory::ANNOTATION
+            .get(node)?
+            .is_some_and(|inventory| !inventory.polled)
         {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl ManagerContext {
         // The version keeps this from overwriting the report of a node that was just upgraded.
         let patch = Patch::Merge(json!({ "metadata": {
             "resourceVersion": node.resource_version(),
-            "annotations": { inventory::ANNOTATION: found.to_text() },
+            "annotations": { inventory::ANNOTATION: inventory::ANNOTATION.encode(&found) },
         } }));
         let (target, options) = (
             Target::for_object(&NODE, node),

@@ -11,6 +11,7 @@ use orc_apiserver::join::{self, Manager};
 use orc_apiserver::membership::{Membership, RotationStatus};
 use orc_base::{Error, Kind, Result};
 use orc_engine::Engine;
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::NODE;
 use orc_kube::node_keys;
 use orc_kube::pki::identity::Role;
@@ -229,8 +230,7 @@ impl NodeWatcher {
         }
         let certified = RotationStatus::from_response(&record.join_response.grant)?.to_string();
         let annotations = own_node.annotations();
-        let interval = annotations.get(node_keys::HEARTBEAT);
-        if let Some(interval) = interval.and_then(|interval| interval.parse().ok()) {
+        if let Some(interval) = or_warn(node_keys::HEARTBEAT.get(own_node)) {
             let interval = Duration::from_millis(interval);
             self.heartbeat.send_replace(interval);
             self.api.set_idle_timeout(failover_timeout(interval));
@@ -243,9 +243,10 @@ impl NodeWatcher {
         }
         // A renewal delivers these settings, and adds the virtual IP to the certificate.
         let networks = record.join_response.networks;
-        let vip = own_node
-            .annotation(node_keys::VIP)
-            .and_then(|vip| vip.parse().ok());
+        let vip = node_keys::VIP.get(own_node).unwrap_or_else(|error| {
+            tracing::warn!("{error}");
+            networks.vip
+        });
         if own_node.annotation(node_keys::ENCRYPTED).is_some() && !networks.encrypted
             || is_manager(own_node) && vip.is_some() && vip != networks.vip
         {

@@ -12,8 +12,9 @@ use orc_engine::Engine;
 use orc_host::network::Network;
 use orc_host::network::cluster::{AttachedContainer, ListOverlays};
 use orc_kube::kinds::{CONFIG_MAP, NODE};
-use orc_kube::node_keys::{ATTACHED, OVERLAY_SELECTOR};
+use orc_kube::node_keys::OVERLAY_SELECTOR;
 use orc_kube::{LabelSelector, ListOptions, Objects, Patch, Scope, Target, WriteOptions};
+use orc_swarm::keys::ATTACHED;
 use serde_json::json;
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ async fn annotate(
 ) -> Result<()> {
     let text = (!containers.is_empty()).then(|| json!(containers).to_string());
     let target = Target::new(&NODE, "", node);
-    if objects.get(&target, "").await?.annotation(ATTACHED) != text.as_deref() {
+    if objects.get(&target, "").await?.annotation(ATTACHED.name) != text.as_deref() {
         let patch = Patch::Merge(json!({ "metadata": { "annotations": { ATTACHED: text } } }));
         let options = WriteOptions::by("orc-node");
         objects.patch(&target, &patch, &options).await?;

@@ -49,7 +49,7 @@ pub fn is_retained_success(pod: &Pod) -> bool {
 
 /// Whether the pod is serving only until its replacement on another node is available.
 pub fn is_relocating(pod: &Pod) -> bool {
-    pod.annotations().contains_key(RELOCATING)
+    RELOCATING.is_set(pod)
 }
 
 pub fn node(pod: &Pod) -> Option<&str> {

@@ -8,13 +8,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::object::ResourceExt;
+use orc_kube::annotation::or_warn;
 use orc_swarm::keys::SLOT;
 
 /// The pod's slot, or zero if it has none.
 pub fn pod_slot(pod: &Pod) -> u64 {
-    let number = pod.annotations().get(SLOT);
-    number.and_then(|text| text.parse().ok()).unwrap_or(0)
+    or_warn(SLOT.get(pod)).unwrap_or(0)
 }
 
 /// The slots for the next pods, in order. `same_template` are the pods of the new pod's template, `all` those
@@ -57,7 +56,7 @@ mod tests {
         let pod = |slot: &u64| {
             let mut pod = Pod::default();
             let text = slot.to_string();
-            pod.metadata.annotations = Some([(SLOT.to_owned(), text)].into());
+            pod.metadata.annotations = Some([(SLOT.into(), text)].into());
             Arc::new(pod)
         };
         slots.iter().map(pod).collect()

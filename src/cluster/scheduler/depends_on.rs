@@ -5,56 +5,39 @@
 //! including those from an update or a node failure. Other Kubernetes implementations ignore the annotation
 //! and start all pods at once. This module does no I/O.
 
-use std::fmt;
-
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::pods::{is_ready, is_terminated, phase};
-use orc_swarm::depends_on::Condition;
+use orc_reconcile::volume::mounts::may_have_volumes;
+use orc_swarm::depends_on::{Condition, Dependency};
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::{SERVICE, START_AFTER, UNHEALTHY};
 
-/// A service that a pod waits for, and the condition that it must reach.
-struct Dependency<'a> {
-    service: &'a str,
-    condition: Condition,
-}
-
-/// Prints, for example, `shop_db to be healthy`.
-impl fmt::Display for Dependency<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (service, goal) = match self.condition {
-            Condition::Started => (self.service, "to start"),
-            Condition::Healthy => (self.service, "to be healthy"),
-            Condition::Completed => (self.service, "to complete successfully"),
-        };
-        write!(f, "{service} {goal}")
-    }
-}
-
 /// Describes the pod's unmet dependencies. `None` if it may be scheduled.
 pub fn unmet_dependencies(cache: &Cache, pod: &Pod) -> Option<String> {
-    let text = pod.annotations().get(START_AFTER)?;
-    let dependencies = text.split(',').filter_map(|text| {
-        let (service, condition) = text.split_once(':')?;
-        let condition = Condition::parse(condition)?;
-        Some(Dependency { service, condition })
-    });
-    let is_compose = Extras::from_annotations(pod.annotations())
-        .is_ok_and(|extras| extras.is_some_and(|extras| extras.compose.is_some()));
+    if !START_AFTER.is_set(pod) && !may_have_volumes(pod) {
+        return None;
+    }
+    // With unreadable mounts, the pod could be bound to a node without its data.
+    let (dependencies, extras) = match (START_AFTER.get(pod), Extras::KEY.get(pod)) {
+        (Ok(dependencies), Ok(extras)) => (dependencies?, extras),
+        (Err(error), _) | (_, Err(error)) => return Some(error.to_string()),
+    };
+    let is_compose = extras.is_some_and(|extras| extras.compose.is_some());
     let unmet: Vec<String> = dependencies
+        .iter()
         .filter(|dependency| !is_compose || is_starting(cache, pod.namespace(), dependency))
         .filter(|dependency| !is_satisfied(cache, pod.namespace(), dependency))
-        .map(|dependency| dependency.to_string())
+        .map(Dependency::describe)
         .collect();
     (!unmet.is_empty()).then(|| format!("waiting for {}", unmet.join(" and ")))
 }
 
 /// `orc up` enforces the start order itself. A later replacement pod waits only for a dependency that is starting,
 /// because on a single host a failed or stopped dependency does not block a container either.
-fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency<'_>) -> bool {
+fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool {
     let is_stuck = |pod: &Pod| {
         let conditions = pod
             .status
@@ -73,7 +56,7 @@ fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency<'_>) -> b
     let mut pods = cache.pods.in_namespace(namespace).filter(|pod| {
         pod.labels()
             .get(SERVICE)
-            .is_some_and(|name| name == dependency.service)
+            .is_some_and(|name| *name == dependency.service)
     });
     dependency.condition != Condition::Completed
         && pods.any(|pod| !pod.is_terminating() && !is_terminated(pod) && !is_stuck(pod))
@@ -81,11 +64,11 @@ fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency<'_>) -> b
 
 /// One task is enough, so that dependents can still be replaced when some tasks of the dependency have
 /// failed.
-fn is_satisfied(cache: &Cache, namespace: &str, dependency: &Dependency<'_>) -> bool {
+fn is_satisfied(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool {
     let matches_service = |labels: &orc_kube::selector::Labels| {
         labels
             .get(SERVICE)
-            .is_some_and(|name| name == dependency.service)
+            .is_some_and(|name| *name == dependency.service)
     };
     let mut pods = cache
         .pods

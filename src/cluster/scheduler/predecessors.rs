@@ -29,7 +29,7 @@ impl Replica {
         let slot = hash(&format!(
             "{}/{deployment}/{}",
             pod.namespace(),
-            pod.annotations().get(SLOT)?
+            pod.annotations().get(SLOT.name)?
         ));
         let images = pod
             .spec

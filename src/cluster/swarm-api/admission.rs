@@ -66,7 +66,7 @@ pub(super) async fn dry_run(objects: &dyn Objects, spec: &ServiceSpec, now: Time
             .flat_map(|group| group.service_objects.iter().chain([&group.workload])),
     );
     let mut before = group
-        .and_then(|group| group.applied())
+        .map_or(Ok(None), |group| group.applied())?
         .map(|applied| applied.objects)
         .unwrap_or_default();
     // `plan_changes` would skip a deleted object whose desired state has not changed.

@@ -7,6 +7,7 @@
 
 use orc_base::{Context, Result, Time};
 use orc_host::swarm::ServiceSpec;
+use orc_kube::annotation::{Key, or_warn};
 use orc_kube::{Object, kinds};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -26,11 +27,11 @@ pub struct Applied {
 
 /// The format stored in the annotation.
 #[derive(Serialize, Deserialize)]
-struct StoredApplied {
+struct StoredApplied<Spec> {
     #[serde(rename = "turn")]
     revision: u64,
     at: Time,
-    spec: Value,
+    spec: Spec,
     objects: Vec<Value>,
 }
 
@@ -52,18 +53,17 @@ impl Applied {
         }
     }
 
-    /// Parses an annotation of `object`. `None` if it is missing, invalid, or belongs to another namespace.
-    pub fn from_annotation(object: &Object, annotation: &str) -> Option<Self> {
-        let stored: StoredApplied = serde_json::from_str(object.annotation(annotation)?).ok()?;
-        if !orc_swarm::ownership::is_revision_of(object, &stored.objects) {
-            return None;
-        }
-        Some(Self {
+    /// Reads `APPLIED` or `PREVIOUS`. `None` also for a copy of a workload in another namespace.
+    pub fn from_annotation(object: &Object, annotation: &'static str) -> Result<Option<Self>> {
+        let stored = Key::<StoredApplied<ServiceSpec>>::json(annotation).get(object)?;
+        let own =
+            stored.filter(|stored| orc_swarm::ownership::is_revision_of(object, &stored.objects));
+        Ok(own.map(|stored| Self {
             revision: stored.revision,
             at: stored.at,
-            spec: serde_json::from_value(stored.spec).ok()?,
+            spec: stored.spec,
             objects: stored.objects,
-        })
+        }))
     }
 
     /// Serializes for the annotation, omitting default values.
@@ -99,7 +99,7 @@ impl Applied {
 /// The number of changes to a workload by any client. Status updates do not count.
 pub fn change_count(workload: &Object) -> u64 {
     let revision =
-        Applied::from_annotation(workload, APPLIED).map_or(0, |applied| applied.revision);
+        or_warn(Applied::from_annotation(workload, APPLIED)).map_or(0, |applied| applied.revision);
     revision + u64::try_from(workload.generation()).unwrap_or(0)
 }
 

@@ -41,7 +41,7 @@ pub(crate) async fn ensure_exists(objects: &dyn Objects, namespace: &str) -> Res
 
 /// Clears the empty marker. This changes the resource version, so a pending deletion fails.
 async fn cancel_deletion(objects: &dyn Objects, namespace: &Object) -> Result<()> {
-    if namespace.annotation(EMPTY_SINCE).is_none() {
+    if !EMPTY_SINCE.is_set(namespace) {
         return Ok(());
     }
     let target = Target::for_object(&NAMESPACE, namespace);

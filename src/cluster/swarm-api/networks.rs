@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use orc_base::{Error, Result};
-use orc_host::network::cluster::AttachedContainer;
 use orc_host::network::{Network, NetworkSpec};
 use orc_host::swarm::ServiceSpec;
 use orc_kube::kinds::{CONFIG_MAP, NODE};
-use orc_kube::node_keys::ATTACHED;
 use orc_kube::{Object, Objects};
 use orc_reconcile::commit::commit;
+use orc_swarm::keys::ATTACHED;
 use orc_swarm::network;
 
 use crate::find::find;
@@ -74,16 +73,24 @@ async fn wait_for_containers(objects: &dyn Objects, network: &str) -> Result<()>
         conditions
             .iter()
             .find(|item| item["type"] == "Ready" && item["status"] == "True")?;
-        let all: Vec<AttachedContainer> = serde_json::from_str(node.annotation(ATTACHED)?).ok()?;
+        let all = match ATTACHED.get(node) {
+            Ok(all) => all?,
+            Err(error) => return Some(Err(error)),
+        };
         let container = all.into_iter().find(|item| item.network == network)?;
-        Some(format!(
+        Some(Ok(format!(
             "{} on node {}",
             container.names.first()?,
             node.name()
-        ))
+        )))
     };
     let mut attempts = 0;
-    while let Some(user) = read::list(objects, &NODE).await?.iter().find_map(user) {
+    while let Some(user) = read::list(objects, &NODE)
+        .await?
+        .iter()
+        .find_map(user)
+        .transpose()?
+    {
         attempts += 1;
         if attempts > 10 {
             return Err(Error::invalid(format!(

@@ -4,6 +4,7 @@ use orc_base::{Error, Result};
 use orc_host::swarm::ServiceSpec;
 use orc_kube::{Object, Objects, Scope, WriteOptions};
 use orc_reconcile::commit::FIELD_MANAGER;
+use orc_swarm::names::prefix_namespaces;
 
 use crate::namespace;
 use crate::view::ServiceGroup;
@@ -28,6 +29,12 @@ pub(super) fn check_unused(
     groups: &[ServiceGroup],
     uses: impl Fn(&ServiceSpec) -> bool,
 ) -> Result<()> {
+    // A service of the same stack whose spec is unreadable may use it.
+    for group in groups {
+        if prefix_namespaces(name).any(|namespace| namespace == group.workload.namespace()) {
+            group.applied()?;
+        }
+    }
     let users: Vec<&str> = groups
         .iter()
         .filter(|group| uses(&group.service.spec))

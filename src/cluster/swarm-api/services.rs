@@ -95,7 +95,7 @@ pub(crate) async fn update(
     }
     let mut identity = Identity::from_workload(&group.workload);
     let references = read::references(objects).await?;
-    let from = match group.applied() {
+    let from = match group.applied()? {
         Some(applied) => applied,
         None => Applied::new(
             0,
@@ -127,7 +127,7 @@ pub(crate) async fn update(
         previous: Some(&previous),
         update: None,
     };
-    let canary = unfinished_canary(group);
+    let canary = unfinished_canary(group)?;
     if let Some((stable, status)) = &canary {
         (transition.previous, transition.update) = (Some(stable), Some(status.clone()));
     }
@@ -150,13 +150,17 @@ pub(crate) async fn update(
 }
 
 /// The stable version and the status of a canary update in progress. A rollback must not return to its canary.
-fn unfinished_canary(group: &ServiceGroup) -> Option<(Applied, UpdateStatus)> {
-    group
+fn unfinished_canary(group: &ServiceGroup) -> Result<Option<(Applied, UpdateStatus)>> {
+    let settings = group
         .workload
-        .annotation(orc_host::ingress::settings::CANARY)?;
-    let status = group.service.update.clone();
-    Applied::from_annotation(&group.workload, PREVIOUS)
-        .zip(status.filter(|status| status.state == UpdateState::Updating))
+        .annotation(orc_host::ingress::settings::CANARY);
+    let status = settings
+        .and(group.service.update.clone())
+        .filter(|status| status.state == UpdateState::Updating);
+    if status.is_none() {
+        return Ok(None);
+    }
+    Ok(Applied::from_annotation(&group.workload, PREVIOUS)?.zip(status))
 }
 
 /// Restores the spec that a service had before its last update.
@@ -168,10 +172,11 @@ pub(crate) async fn roll_back(
 ) -> Result<Vec<String>> {
     let groups = read::service_groups_for(objects, name).await?;
     let group = find_at_version(&groups, name, version)?;
-    let previous = Applied::from_annotation(&group.workload, PREVIOUS);
-    let (Some(previous), Some(from)) =
-        (previous, Applied::from_annotation(&group.workload, APPLIED))
-    else {
+    let previous = Applied::from_annotation(&group.workload, PREVIOUS)?;
+    let (Some(previous), Some(from)) = (
+        previous,
+        Applied::from_annotation(&group.workload, APPLIED)?,
+    ) else {
         return Err(Error::invalid(format!(
             "service {} does not have a previous spec",
             group.service.spec.name

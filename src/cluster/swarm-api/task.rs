@@ -17,6 +17,7 @@ use orc_base::Time;
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::{ServiceMode, Sidecar, Task, TaskSpec, TaskState};
 use orc_kube::Object;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::pods;
 use orc_swarm::extras::Extras;
 use orc_swarm::id;
@@ -141,8 +142,7 @@ pub(crate) fn task_id(pod: &Object, container: Option<&str>) -> String {
 /// The task spec of a pod created from an earlier template.
 fn outdated_spec(pod: &Object, typed: &PodTemplateSpec, group: &ServiceGroup) -> TaskSpec {
     let mut task = lift::task(typed, pod.namespace());
-    let extras = pod.annotation(orc_swarm::keys::EXTRAS);
-    let extras: Option<Extras> = extras.and_then(|text| serde_json::from_str(text).ok());
+    let extras = or_warn(Extras::KEY.get(pod));
     let networks = extras.unwrap_or_default().networks.into_keys();
     let to_endpoint = |network| EndpointSpec {
         network,
@@ -229,7 +229,9 @@ fn slot(pod: &Object, owner: TaskOwner<'_>) -> u64 {
         ServiceMode::ReplicatedJob { .. } => {
             number(pod.annotation(COMPLETION_INDEX)).map_or(owner.default_slot, |index| index + 1)
         }
-        ServiceMode::Replicated(_) => number(pod.annotation(SLOT)).unwrap_or(owner.default_slot),
+        ServiceMode::Replicated(_) => {
+            number(pod.annotation(SLOT.name)).unwrap_or(owner.default_slot)
+        }
     }
 }
 

@@ -48,13 +48,13 @@ impl Transition<'_> {
         // zero.
         if idle_replicas(workload).is_some() {
             desired["spec"]["replicas"] = to["spec"]["replicas"].clone();
-            set_annotation(&mut desired, IDLE_REPLICAS, None);
+            set_annotation(&mut desired, IDLE_REPLICAS.name, None);
         }
         set_annotation(&mut desired, APPLIED, Some(self.to.to_text()?));
         let previous = self.previous.map(Applied::to_text).transpose()?;
         set_annotation(&mut desired, PREVIOUS, previous);
         let update = self.update.as_ref().map(serde_json::to_string);
-        set_annotation(&mut desired, UPDATE, update.transpose()?);
+        set_annotation(&mut desired, UPDATE.name, update.transpose()?);
         actions.extend(patch_if_changed(workload, &live, &desired)?);
         Ok(actions)
     }

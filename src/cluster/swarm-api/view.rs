@@ -3,9 +3,10 @@
 
 use std::net::IpAddr;
 
-use orc_base::Time;
+use orc_base::{Result, Time};
 use orc_host::container::SCHEDULE_LABEL;
 use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, ServicePort, ServiceSpec, UpdateStatus};
+use orc_kube::annotation::or_warn;
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::Value;
 
@@ -103,7 +104,7 @@ impl ServiceGroup {
     }
 
     /// The last applied spec, if it still matches the workload.
-    pub fn applied(&self) -> Option<Applied> {
+    pub fn applied(&self) -> Result<Option<Applied>> {
         applied(&self.workload)
     }
 }
@@ -121,12 +122,14 @@ pub fn selects(service: &Object, workload: &Object) -> bool {
             .all(|(key, value)| pod_labels.get(key) == Some(value))
 }
 
-fn applied(workload: &Object) -> Option<Applied> {
-    Applied::from_annotation(workload, APPLIED).filter(|applied| applied.matches_workload(workload))
+fn applied(workload: &Object) -> Result<Option<Applied>> {
+    let applied = Applied::from_annotation(workload, APPLIED)?;
+    Ok(applied.filter(|applied| applied.matches_workload(workload)))
 }
 
 fn service(workload: &Object, service_objects: &[Object]) -> Service {
-    let applied = applied(workload);
+    // The service stays visible, so that it can be removed.
+    let applied = or_warn(applied(workload));
     let created = workload.creation_time().unwrap_or(Time::EPOCH);
     let updated = applied.as_ref().map_or(created, |applied| applied.at);
     let mut spec = match applied {
@@ -145,7 +148,8 @@ fn service(workload: &Object, service_objects: &[Object]) -> Service {
         version: change_count(workload),
         created,
         updated,
-        previous: Applied::from_annotation(workload, PREVIOUS).map(|previous| previous.spec),
+        previous: or_warn(Applied::from_annotation(workload, PREVIOUS))
+            .map(|previous| previous.spec),
         address: service_objects.iter().find_map(address),
         virtual_ip: service_objects.iter().find_map(|service_object| {
             service_object
@@ -164,13 +168,13 @@ fn service(workload: &Object, service_objects: &[Object]) -> Service {
 
 /// The replica count to restore when a service that was scaled to zero by its idle timeout wakes up.
 pub(crate) fn idle_replicas(workload: &Object) -> Option<u64> {
-    let saved = workload.annotation(IDLE_REPLICAS)?.parse().ok();
+    let saved = or_warn(IDLE_REPLICAS.get(workload)).map(u64::from);
     saved.filter(|_| workload.number(&["spec", "replicas"]) == Some(0))
 }
 
 /// The status of the last update.
 pub fn update_status(workload: &Object) -> Option<UpdateStatus> {
-    serde_json::from_str(workload.annotation(UPDATE)?).ok()
+    or_warn(UPDATE.get(workload))
 }
 
 fn explain_wait(workload: &Object, mut status: UpdateStatus) -> UpdateStatus {

@@ -1,5 +1,8 @@
 //! Compose's `depends_on` as a pod annotation, which the scheduler reads.
 
+use std::fmt;
+use std::str::FromStr;
+
 /// The container label that Compose sets: a comma-separated list of items such as `db:service_healthy:false`.
 const DEPENDS_ON: &str = "com.docker.compose.depends_on";
 
@@ -15,16 +18,55 @@ pub enum Condition {
 }
 
 impl Condition {
-    const ALL: [(Self, &str); 3] = [
-        (Self::Started, "service_started"),
-        (Self::Healthy, "service_healthy"),
-        (Self::Completed, "service_completed_successfully"),
-    ];
+    /// The name that Compose uses.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Started => "service_started",
+            Self::Healthy => "service_healthy",
+            Self::Completed => "service_completed_successfully",
+        }
+    }
 
-    /// Parses the name that Compose uses.
-    pub fn parse(name: &str) -> Option<Self> {
-        let found = Self::ALL.into_iter().find(|(_, known)| *known == name);
-        found.map(|(condition, _)| condition)
+    fn parse(name: &str) -> Option<Self> {
+        let all = [Self::Started, Self::Healthy, Self::Completed];
+        all.into_iter().find(|condition| condition.name() == name)
+    }
+}
+
+/// A service that a pod waits for, written as `shop_db:service_healthy`.
+#[derive(Debug, Clone)]
+pub struct Dependency {
+    pub service: String,
+    pub condition: Condition,
+}
+
+impl Dependency {
+    /// For example, `shop_db to be healthy`.
+    pub fn describe(&self) -> String {
+        let goal = match self.condition {
+            Condition::Started => "to start",
+            Condition::Healthy => "to be healthy",
+            Condition::Completed => "to complete successfully",
+        };
+        format!("{} {goal}", self.service)
+    }
+}
+
+impl FromStr for Dependency {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (service, condition) = text.split_once(':').ok_or("expected SERVICE:CONDITION")?;
+        Ok(Self {
+            service: service.to_owned(),
+            condition: Condition::parse(condition).ok_or("unknown condition")?,
+        })
+    }
+}
+
+impl fmt::Display for Dependency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.service, self.condition.name())
     }
 }
 

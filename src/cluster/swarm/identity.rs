@@ -3,6 +3,7 @@
 use orc_base::Result;
 use orc_host::swarm::ServiceSpec;
 use orc_kube::Object;
+use orc_kube::annotation::or_warn;
 use orc_kube::selector::Labels;
 
 use crate::id;
@@ -56,7 +57,7 @@ impl Identity {
             None => None,
         };
         let labelled_key = labelled_key.filter(|key| key.namespace == workload.namespace());
-        let iteration = workload.annotation(ITERATION);
+
         Self {
             id: service_id(workload),
             container: container.unwrap_or_default().to_owned(),
@@ -66,7 +67,7 @@ impl Identity {
                 }
                 _ => [(SERVICE.to_owned(), name.clone())].into(),
             },
-            iteration: iteration.and_then(|text| text.parse().ok()).unwrap_or(0),
+            iteration: or_warn(ITERATION.get(workload)).unwrap_or(0),
             pull_secret: pull_secret.map(str::to_owned),
             key: labelled_key.unwrap_or_else(|| NamespacedName {
                 namespace: workload.namespace().to_owned(),

@@ -3,6 +3,17 @@
 //! Keys under `orc.dev/` describe only the object that carries them. Objects derived from it do not inherit
 //! them.
 
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use orc_base::Time;
+use orc_host::network::cluster::AttachedContainer;
+use orc_host::swarm::UpdateStatus;
+use orc_kube::annotation::Key;
+pub use orc_kube::swarm_keys::{APPLIED, EXTRAS, PART_OF, PREVIOUS};
+
+use crate::depends_on::Dependency;
+
 /// The Docker service name, as a label on the workload, its Services and its pods.
 pub const SERVICE: &str = "com.docker.swarm.service.name";
 /// The prefix of the labels that Docker puts on task containers.
@@ -10,68 +21,66 @@ pub(crate) const TASK_LABEL_PREFIX: &str = "com.docker.swarm.";
 /// The service ID, which is preserved when the service's objects are replaced.
 pub const ID: &str = "orc.dev/id";
 /// The number of times that a job has been rerun.
-pub(crate) const ITERATION: &str = "orc.dev/iteration";
+pub(crate) const ITERATION: Key<u64> = Key::text("orc.dev/iteration");
 /// On a pod: the `ForceUpdate` counter, which replaces all pods without any other change.
-pub(crate) const FORCE_UPDATE: &str = "orc.dev/forced";
+pub(crate) const FORCE_UPDATE: Key<u64> = Key::text("orc.dev/forced");
 /// The exact Docker name of a secret, config or network.
 pub const NAME: &str = "orc.dev/name";
 /// On a Service: additional DNS names of its pods, such as `db.internal,store`.
-pub const ALIASES: &str = "orc.dev/aliases";
+pub const ALIASES: Key<Vec<String>> = Key::list("orc.dev/aliases");
 /// On a Service: its aliases per network, such as `shop_back=store,shop_front=www`.
-pub const NETWORK_ALIASES: &str = "orc.dev/network-aliases";
+pub const NETWORK_ALIASES: Key<Vec<String>> = Key::list("orc.dev/network-aliases");
 /// On a Service: `true` if its names resolve to its virtual IP. Services created by release 0.2.0 lack it.
 pub const RESOLVES_TO_VIP: &str = "orc.dev/resolves-to-vip";
 /// On a pod: the time since which it has been waiting for its replacement on another node.
-pub const RELOCATING: &str = "orc.dev/relocating";
+pub const RELOCATING: Key<Time> = Key::text("orc.dev/relocating");
 /// The reason of a pod's `Ready` condition while the health check of a Compose container fails.
 pub const UNHEALTHY: &str = "Unhealthy";
 /// On an EndpointSlice: the task name and hostname of each address, as JSON.
-pub const TASK_NAMES: &str = "orc.dev/task-names";
+pub const TASK_NAMES: Key<BTreeMap<Ipv4Addr, Vec<String>>> = Key::json("orc.dev/task-names");
 /// On a secret or config: its template driver.
 pub(crate) const TEMPLATING: &str = "orc.dev/templating";
 /// On a Service: the networks of its pods, such as `shop_back,shop_front`.
-pub const NETWORKS: &str = "orc.dev/networks";
+pub const NETWORKS: Key<Vec<String>> = Key::list("orc.dev/networks");
 /// On a Service: those of its networks that are internal.
-pub const INTERNAL_NETWORKS: &str = "orc.dev/internal-networks";
+pub const INTERNAL_NETWORKS: Key<Vec<String>> = Key::list("orc.dev/internal-networks");
 /// On a Service: the names of the ports that nodes publish only on 127.0.0.1, such as `tcp-80,tcp-443`.
-pub const LOOPBACK_PORTS: &str = "orc.dev/loopback-ports";
+pub const LOOPBACK_PORTS: Key<Vec<String>> = Key::list("orc.dev/loopback-ports");
 /// The Docker labels that are not valid Kubernetes labels, as JSON.
-pub(crate) const LABELS: &str = "orc.dev/labels";
-/// The last applied service spec and the objects generated from it.
-pub const APPLIED: &str = "orc.dev/applied";
-/// The previous value of [`APPLIED`].
-pub const PREVIOUS: &str = "orc.dev/previous";
+pub(crate) const LABELS: Key<BTreeMap<String, String>> = Key::json("orc.dev/labels");
 /// The status of the last update.
-pub const UPDATE: &str = "orc.dev/update";
+pub const UPDATE: Key<UpdateStatus> = Key::json("orc.dev/update");
 /// On a pod: its slot within the workload, starting at 1.
-pub const SLOT: &str = "orc.dev/slot";
+pub const SLOT: Key<u64> = Key::text("orc.dev/slot");
 /// On a pod: it is not replaced when it exits.
 pub const MAY_EXIT: &str = "orc.dev/ends";
 /// On a pod: the conditions that other services must reach before it is scheduled, such as
 /// `shop_db:service_healthy`.
-pub const START_AFTER: &str = "orc.dev/after";
+pub const START_AFTER: Key<Vec<Dependency>> = Key::list("orc.dev/after");
 /// On a pod, or as a service label: `true` if the pod may be replaced only once it is known to have stopped.
-pub const AT_MOST_ONE: &str = "orc.dev/at-most-one";
+pub const AT_MOST_ONE: Key<bool> = Key::text("orc.dev/at-most-one");
 /// On a pod: the node that its predecessor was evicted from, and the reason, such as `n2 stopped responding`.
 pub const MOVED_FROM: &str = "orc.dev/moved-from";
-/// On a pod: the settings that the pod spec cannot express.
-pub const EXTRAS: &str = "orc.dev/extras";
 /// The taint of a node with the availability `drain`.
 pub const DRAINED: &str = "orc.dev/drained";
 /// On a namespace: it was created for a stack, and is deleted once it is empty.
 pub const CREATED_FOR: &str = "orc.dev/made-for";
 /// On a stack's namespace: the time since which it has been empty.
-pub const EMPTY_SINCE: &str = "orc.dev/empty-since";
-/// On a Secret or ConfigMap: what it is part of. Such an object is not listed as a Swarm secret or config.
-pub const PART_OF: &str = "orc.dev/part-of";
+pub const EMPTY_SINCE: Key<Time> = Key::text("orc.dev/empty-since");
 /// On a ReplicaSet that has not been promoted yet: [`CANARY_TESTING`], or the reason why it failed.
 pub const CANARY_STATE: &str = "orc.dev/canary-state";
 /// The state of a canary that is still being evaluated.
 pub const CANARY_TESTING: &str = "testing";
 /// On a Deployment that was scaled to zero for being idle: its previous replica count.
-pub const IDLE_REPLICAS: &str = "orc.dev/idle-replicas";
+pub const IDLE_REPLICAS: Key<u32> = Key::text("orc.dev/idle-replicas");
 /// On the `kube-system` namespace: the node ports that the proxy listens on, such as `80,443`.
-pub const PROXY_PORTS: &str = "orc.dev/proxy-ports";
+pub const PROXY_PORTS: Key<Vec<u16>> = Key::list("orc.dev/proxy-ports");
+/// On a Node: the standalone containers that it has on overlay networks. Written by the node.
+pub const ATTACHED: Key<Vec<AttachedContainer>> = Key::json("orc.dev/attached");
+/// On a namespace: the networks of other namespaces that its users may join.
+pub const ALLOWED_NETWORKS: &str = "orc.dev/allowed-networks";
+/// On a PersistentVolume: the project of its volume.
+pub const PROJECT: &str = "orc.dev/project";
 /// The name of orc's IngressClass and GatewayClass.
 pub const INGRESS_CLASS: &str = "orc";
 

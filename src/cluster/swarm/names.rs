@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 
 pub use orc_base::name::{dns_label, rfc1035_label as label};
 use orc_base::{Error, Result};
+use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::swarm::STACK;
 use orc_kube::Object;
 
 use crate::keys::{NAME, SERVICE};
 
-/// The labels of Compose projects.
-const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 /// The namespace of objects that belong to no stack.
 pub const DEFAULT_NAMESPACE: &str = "default";

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use orc_kube::annotation::{Key, or_warn};
 use orc_kube::{Object, names};
 use serde_json::{Map, Value, json};
 
 use crate::id;
 
 /// A JSON object of the labels that are stored hashed.
-const TEXT: &str = "orc.dev/label-text";
+const TEXT: Key<Labels> = Key::json("orc.dev/label-text");
 
 type Labels = BTreeMap<String, String>;
 
@@ -28,8 +29,7 @@ pub fn encode(key: &str, value: &str) -> (String, String) {
 }
 
 pub fn read(node: &Object) -> Labels {
-    let texts: Labels =
-        serde_json::from_str(node.annotation(TEXT).unwrap_or_default()).unwrap_or_default();
+    let texts = or_warn(TEXT.get(node)).unwrap_or_default();
     let mut texts = BTreeMap::from_iter(
         texts
             .into_iter()

@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use orc_base::{Error, Result, Time};
 use orc_host::container::Content;
 use orc_host::swarm::{STACK, Source, SourceKind, SourceSpec, TEMPLATE_DRIVER};
+use orc_kube::annotation::or_warn;
 use orc_kube::names::{label_value, qualified};
 use orc_kube::{Object, ObjectKind, kinds};
 use serde_json::{Map, Value, json};
@@ -120,10 +121,10 @@ pub fn set_labels(object: &mut Object, labels: &BTreeMap<String, String>) -> Res
         .partition(|(key, value)| qualified(key).is_empty() && label_value(value).is_empty());
     object.set(&["metadata", "labels"], json!(valid));
     match invalid.is_empty() {
-        true => drop(object.remove(&["metadata", "annotations", LABELS])),
+        true => drop(object.remove(&["metadata", "annotations", LABELS.name])),
         false => {
             let invalid = serde_json::to_string(&invalid)?;
-            object.set(&["metadata", "annotations", LABELS], invalid);
+            object.set(&["metadata", "annotations", LABELS.name], invalid);
         }
     }
     Ok(())
@@ -133,8 +134,7 @@ pub fn set_labels(object: &mut Object, labels: &BTreeMap<String, String>) -> Res
 pub(crate) fn labels_of(object: &Object) -> BTreeMap<String, String> {
     let valid = object.labels().into_iter();
     let valid = valid.map(|(key, value)| (key.to_owned(), value.to_owned()));
-    let invalid = object.annotation(LABELS).unwrap_or_default();
-    let invalid: BTreeMap<String, String> = serde_json::from_str(invalid).unwrap_or_default();
+    let invalid = or_warn(LABELS.get(object)).unwrap_or_default();
     let mut all: BTreeMap<String, String> = valid.chain(invalid).collect();
     // Drop the label of a stack in another namespace, or `stack rm` would remove a copy.
     let is_own = |stack: &str| {

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::Host;
+use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::container::{ContainerFilter, Mount};
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::swarm::{STACK, ServiceSpec};
 use orc_reconcile::cache::Cache;
 use orc_reconcile::pods;
-use orc_reconcile::volume::inventory::{COMPOSE_PROJECT, project};
+use orc_reconcile::volume::inventory::project;
 use orc_reconcile::volume::mounts;
 use orc_reconcile::volume::record::{self, VolumeRecord};
 

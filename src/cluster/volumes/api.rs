@@ -293,11 +293,10 @@ fn is_unused(cache: &Cache, volume: &str) -> Result<bool> {
             ),
         }));
     }
-    if VolumeRecord::copies_of(cache, volume)
-        .iter()
-        .any(|copy| copy.move_lease().is_some())
-    {
-        return Err(Error::conflict(format!("volume {volume} is being moved")));
+    for copy in VolumeRecord::copies_of(cache, volume) {
+        if copy.move_lease()?.is_some() {
+            return Err(Error::conflict(format!("volume {volume} is being moved")));
+        }
     }
     let mut is_unused = true;
     let claim_uid = service_claims::find(cache, volume).map(ResourceExt::uid);

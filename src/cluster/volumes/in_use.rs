@@ -11,7 +11,7 @@ use orc_base::{Error, Result};
 use orc_host::container::Mount;
 use orc_host::storage::in_use::{KEPT_REVISIONS, References};
 use orc_host::swarm::STACK;
-use orc_host::volume::project_files::mounted_image;
+use orc_host::volume::project_files::{is_cluster_image, mounted_image};
 use orc_kube::kinds::{
     CONTROLLER_REVISION, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD,
     REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET,
@@ -50,21 +50,23 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     let (mut collector, mut stacks) = (Collector::default(), BTreeSet::new());
     for (kind, path) in TEMPLATES {
         for workload in without_old_revisions(list(objects, kind).await?) {
-            collector.add_pod(workload.get(path), node);
-            for applied in [APPLIED, PREVIOUS]
-                .map(|key| Applied::from_annotation(&workload, key))
-                .into_iter()
-                .flatten()
-            {
+            collector.add_pod(&workload, workload.get(path), node);
+            for key in [APPLIED, PREVIOUS] {
+                let applied = Applied::from_annotation(&workload, key).unwrap_or_else(|error| {
+                    collector.add_unreadable(workload.annotation(key), &error);
+                    stacks.extend(workload.label(STACK).map(str::to_owned));
+                    None
+                });
+                let Some(applied) = applied else { continue };
                 stacks.extend(applied.spec.labels.get(STACK).cloned());
                 for object in &applied.objects {
-                    collector.add_pod(&object["spec"]["template"], node);
+                    collector.add_pod(&workload, &object["spec"]["template"], node);
                 }
             }
         }
     }
     for pod in list(objects, &POD).await? {
-        collector.add_pod(&pod.into_value(), node);
+        collector.add_pod(&pod, &pod.clone().into_value(), node);
     }
     let cache = informer::read(objects, &[&NODE, &PERSISTENT_VOLUME]).await?;
     if cache
@@ -79,6 +81,7 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
     let Collector {
         mut references,
         templates,
+        is_incomplete,
     } = collector;
     for volume in cache.volumes.all() {
         // Bound or not, the reclaim policy decides when the data is deleted.
@@ -100,7 +103,9 @@ pub async fn read(objects: &dyn Objects, node: &str) -> Result<References> {
             .filter(|name| on_node.contains(name.as_str())),
     );
     let held = VolumeRecord::all(&cache).filter(|copy| {
-        copy.move_lease().is_some() || copy.node == node && !copy.annotation(RETAINED).is_empty()
+        is_incomplete
+            || copy.is_moving()
+            || copy.node == node && !copy.annotation(RETAINED).is_empty()
     });
     references
         .volumes
@@ -144,11 +149,25 @@ type Templates = BTreeSet<(String, variables::Variables)>;
 struct Collector {
     references: References,
     templates: Templates,
+    /// Some object has unknown mounts, so all named volumes are kept.
+    is_incomplete: bool,
 }
 
 impl Collector {
-    /// Adds a pod or a pod template.
-    fn add_pod(&mut self, pod: &Value, node: &str) {
+    /// Keeps what an unreadable annotation may refer to. An error would also stop the image collection on all nodes.
+    fn add_unreadable(&mut self, text: Option<&str>, error: &Error) {
+        tracing::warn!("keeping all named volumes: {error}");
+        self.is_incomplete = true;
+        let strings = text.unwrap_or_default().split(['"', '\\']);
+        self.references.images.extend(
+            strings
+                .filter(|name| is_cluster_image(name))
+                .map(str::to_owned),
+        );
+    }
+
+    /// Adds a pod or a pod template, which is part of `owner`.
+    fn add_pod(&mut self, owner: &Object, pod: &Value, node: &str) {
         let items = |field: &str| pod["spec"][field].as_array().into_iter().flatten();
         let containers = ["initContainers", "containers", "ephemeralContainers"]
             .into_iter()
@@ -159,10 +178,12 @@ impl Collector {
             .chain(mounted);
         let mut images = Vec::from_iter(images.filter_map(Value::as_str).map(str::to_owned));
         let extras = pod["metadata"]["annotations"][EXTRAS].as_str();
-        // A pod with invalid extras never starts, and must not block every prune.
-        let extras: Extras = extras
-            .and_then(|text| serde_json::from_str(text).ok())
-            .unwrap_or_default();
+        let extras = Extras::KEY.parse(extras).unwrap_or_else(|error| {
+            let title = format!("{} {}/{}", owner.kind(), owner.namespace(), owner.name());
+            self.add_unreadable(extras, &error.within(title));
+            None
+        });
+        let extras = extras.unwrap_or_default();
         for mount in extras
             .sidecars
             .iter()

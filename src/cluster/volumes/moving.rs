@@ -19,6 +19,7 @@ use orc_host::network::cluster::POD_UID;
 use orc_host::stream::Stream;
 use orc_host::swarm::volumes::{MoveEvent, VolumeState};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::commit::commit;
 use orc_reconcile::object::ResourceExt;
@@ -68,9 +69,11 @@ async fn run(
     events: &mpsc::UnboundedSender<MoveEvent>,
 ) -> Result<()> {
     let is_idle = |cache: &Cache| {
-        Ok(VolumeRecord::copies_of(cache, volume)
+        VolumeRecord::copies_of(cache, volume)
             .iter()
-            .all(|copy| copy.move_lease().is_none()))
+            .try_fold(true, |is_idle, copy| {
+                Ok::<_, Error>(is_idle && copy.move_lease()?.is_none())
+            })
     };
     if !is_idle(&cluster.read(RECORD_KINDS).await?)? {
         let _ = events.send(MoveEvent::Progress(format!(
@@ -193,7 +196,7 @@ fn begin(
     let mut actions = Vec::new();
     for volume in &volumes {
         let copy = source(cache, volume)?;
-        if copy.move_lease().is_some() {
+        if copy.move_lease()?.is_some() {
             return Err(Error::conflict(format!(
                 "volume {volume} is already being moved"
             )));
@@ -389,7 +392,7 @@ impl Mover<'_> {
     fn leased<'w>(&self, cache: &'w Cache) -> Result<Vec<(VolumeRecord<'w>, MoveLease)>> {
         let leased = self.plan.volumes.iter().map(|volume| {
             let copy = VolumeRecord::find(cache, volume, &self.plan.from)?;
-            let lease = copy.move_lease().filter(|lease| lease.id == self.id)?;
+            let lease = or_warn(copy.move_lease()).filter(|lease| lease.id == self.id)?;
             (copy.state() == VolumeState::Bound).then_some((copy, lease))
         });
         let leased: Option<_> = leased.collect();
@@ -423,8 +426,8 @@ impl Mover<'_> {
     async fn release(&self) -> Result<()> {
         self.cluster
             .transact(RECORD_KINDS, |cache, _| {
-                let leased_copies = VolumeRecord::all(cache)
-                    .filter(|copy| copy.move_lease().is_some_and(|lease| lease.id == self.id));
+                let leased_copies =
+                    VolumeRecord::all(cache).filter(|copy| copy.is_leased_by(&self.id));
                 Ok((
                     leased_copies
                         .map(|copy| copy.with_move(copy.state(), None))
@@ -551,12 +554,10 @@ impl Mover<'_> {
     /// Removes a node's copy if its record is obsolete and this move holds the lease.
     async fn remove_obsolete(&self, name: &str, node: &str) -> Result<()> {
         let cache = self.cluster.read(RECORD_KINDS).await?;
-        let mut leases = VolumeRecord::copies_of(&cache, name)
-            .into_iter()
-            .filter_map(VolumeRecord::move_lease);
+        let copies = VolumeRecord::copies_of(&cache, name);
         let is_obsolete = VolumeRecord::find(&cache, name, node)
             .is_some_and(|copy| copy.state() == VolumeState::Obsolete);
-        if is_obsolete && leases.any(|lease| lease.id == self.id) {
+        if is_obsolete && copies.iter().any(|copy| copy.is_leased_by(&self.id)) {
             let removed = self.cluster.remove_copy(name, node).await;
             removed
                 .context(|| format!("remove the obsolete copy of volume {name} on node {node}"))?;

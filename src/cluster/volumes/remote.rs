@@ -14,7 +14,7 @@ use orc_reconcile::cache::Cache;
 use orc_reconcile::commit::commit;
 use orc_reconcile::informer;
 use orc_reconcile::operation::Action;
-use orc_reconcile::volume::inventory::Inventory;
+use orc_reconcile::volume::inventory::ANNOTATION;
 use orc_reconcile::volume::record::VolumeRecord;
 use tokio::time::Instant;
 
@@ -120,12 +120,12 @@ impl ClusterClient {
             let inventory = cache
                 .nodes
                 .get("", node)
-                .and_then(|node| Inventory::from_node(node));
-            inventory.is_some_and(|inventory| inventory.volumes.contains_key(volume))
+                .map_or(Ok(None), |node| ANNOTATION.get(&**node));
+            inventory.map(|report| report.is_some_and(|report| report.volumes.contains_key(volume)))
         };
         let description = "the node to report the removal";
         self.wait(RECORD_KINDS, REPORT_TIMEOUT, description, |cache| {
-            Ok(!is_reported(cache))
+            Ok(!is_reported(cache)?)
         })
         .await?;
         self.transact(RECORD_KINDS, |cache, _| {

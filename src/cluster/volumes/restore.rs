@@ -30,8 +30,11 @@ pub async fn mark_restored(objects: &dyn Objects) -> Result<()> {
         actions.push(copy.patch(VolumeState::Bound, &[(RESTORED, &nodes.join(","))]));
     }
     for node in cache.nodes.all() {
-        let Some(mut inventory) = Inventory::from_node(node) else {
-            continue;
+        let mut inventory = match ANNOTATION.get(&**node) {
+            Ok(Some(inventory)) => inventory,
+            Ok(None) => continue,
+            // Its bound volumes need the protection all the same.
+            Err(_) => Inventory::default(),
         };
         // The node's next report removes the volumes that it has from `missing`, even in release 0.2.0.
         for copy in bound.iter().filter(|copy| copy.node == node.name()) {
@@ -39,7 +42,7 @@ pub async fn mark_restored(objects: &dyn Objects) -> Result<()> {
             inventory.missing.insert(copy.volume.to_owned());
         }
         inventory.restored = true;
-        let patch = json!({ "metadata": { "annotations": { ANNOTATION: inventory.to_text(), RETAINED: "true" } } });
+        let patch = json!({ "metadata": { "annotations": { ANNOTATION: ANNOTATION.encode(&inventory), RETAINED: "true" } } });
         actions.push(Action::patch(
             Ref::new::<Node>("", node.name()),
             &**node,

@@ -97,9 +97,8 @@ impl Scheduler {
                 continue;
             }
             let mut next = self.urgent_job(&cache, &records, name);
-            let source = primary(&cache, name).filter(|copy| {
-                has_data(&cache, *copy) && copy.is_reported() && copy.move_lease().is_none()
-            });
+            let source = primary(&cache, name)
+                .filter(|copy| has_data(&cache, *copy) && copy.is_reported() && !copy.is_moving());
             // Listing all pods is costly, so it is done only if a sync or a drain may be due.
             if next.is_none()
                 && running + jobs.len() < MAX_CONCURRENT_SYNCS

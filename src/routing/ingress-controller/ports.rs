@@ -11,6 +11,7 @@ use orc_base::Result;
 use orc_controllers::control::load_balancer::holds_tcp_port;
 use orc_host::ingress::RouteReport;
 use orc_host::ingress::table::{ListenerKind, Route, RouteTable};
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::NAMESPACE;
 use orc_kube::{Object, Objects, Patch, Target, WriteOptions};
 use orc_swarm::keys::PROXY_PORTS;
@@ -45,10 +46,10 @@ fn port_of(route: &Route) -> Option<u16> {
 impl ProxyPorts {
     pub(super) async fn load(objects: &dyn Objects, [http, https]: [u16; 2]) -> Result<Self> {
         let namespace = objects.get(&namespace_target(), "").await?;
-        let list = namespace.annotation(PROXY_PORTS);
+
         Ok(Self {
             configured: [(HTTP, http), (HTTPS, https)].into(),
-            held: list.map(|list| list.split(',').flat_map(str::parse).collect()),
+            held: or_warn(PROXY_PORTS.get(&namespace)).map(FromIterator::from_iter),
         })
     }
 

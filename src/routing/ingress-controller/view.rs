@@ -121,7 +121,7 @@ fn relevant_fields(kind: &str, object: Object) -> Option<Object> {
     let mut stripped = Object::new("", kind, object.namespace(), object.name());
     let has = |keys: &[&str]| keys.iter().any(|key| object.annotation(key).is_some());
     match kind {
-        "Deployment" => return has(&[CANARY, IDLE_TIMEOUT, IDLE_REPLICAS]).then_some(object),
+        "Deployment" => return has(&[CANARY, IDLE_TIMEOUT, IDLE_REPLICAS.name]).then_some(object),
         "ReplicaSet" => return has(&[CANARY_STATE]).then_some(object),
         "CustomResourceDefinition" => {
             return (object.text(&["spec", "group"]) == GATEWAY_GROUP).then_some(object);
@@ -133,7 +133,7 @@ fn relevant_fields(kind: &str, object: Object) -> Option<Object> {
                 conditions
                     .any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
             );
-            stripped.set(&["address"], object.annotation(ADDRESS));
+            stripped.set(&["address"], object.annotation(ADDRESS.name));
             stripped.set(&["cloud"], has(&[orc_kube::node_keys::CLOUD_PROVIDER]));
         }
         "ConfigMap" => stripped.set(&["values", CA_KEY], object.at(&["data", CA_KEY])?.clone()),

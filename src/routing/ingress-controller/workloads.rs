@@ -8,6 +8,7 @@ use orc_host::ingress::settings::{CANARY, Canary, IDLE_TIMEOUT, PositiveDuration
 use orc_host::ingress::table::RouteTable;
 use orc_host::ingress::traffic::UpstreamTraffic;
 use orc_ingress::{Activity, CanaryAnalysis, CanaryGroup};
+use orc_kube::annotation::or_warn;
 use orc_kube::json::from_yaml;
 use orc_kube::kinds::{DEPLOYMENT, POD, REPLICA_SET};
 use orc_kube::{LabelSelector, ListOptions, Object, Objects, Scope, Target};
@@ -180,10 +181,10 @@ impl Workloads {
                 now,
             );
             self.activity.insert(deployment.uid().to_owned(), activity);
-            let change = match deployment.annotation(IDLE_REPLICAS) {
+            let change = match IDLE_REPLICAS.get(deployment).transpose() {
                 Some(_) if replicas > 0 => Some((Value::Null, replicas)),
                 Some(saved) if activity.has_waiting_requests || timeout.is_none() => {
-                    Some((Value::Null, saved.parse().unwrap_or(1)))
+                    Some((Value::Null, or_warn(saved.map(Some)).unwrap_or(1).into()))
                 }
                 None if timeout.is_some_and(|timeout| idle >= timeout.0) => {
                     Some((replicas.to_string().into(), 0))
@@ -194,7 +195,7 @@ impl Workloads {
                 patch(
                     &DEPLOYMENT,
                     deployment,
-                    (IDLE_REPLICAS, saved),
+                    (IDLE_REPLICAS.name, saved),
                     &json!({ "replicas": replicas }),
                 )
             }));

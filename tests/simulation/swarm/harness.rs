@@ -282,7 +282,10 @@ impl NodeStreams for FakeStreams {
 
     async fn logs(&self, target: &ContainerTarget, options: &LogOptions) -> Result<LogStream> {
         assert!(options.timestamps);
-        let slot = target.pod.annotation(orc_swarm::keys::SLOT).unwrap_or("0");
+        let slot = target
+            .pod
+            .annotation(orc_swarm::keys::SLOT.name)
+            .unwrap_or("0");
         let lines: Vec<String> = (1..=2)
             .map(|line| format!("2026-01-01T00:00:0{line}.{slot}Z line {line} of {slot}\n"))
             .collect();

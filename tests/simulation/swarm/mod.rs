@@ -1,5 +1,6 @@
 //! Tests of Swarm services on a simulated cluster: the contract suite and service lifecycles.
 
+mod annotations;
 mod golden;
 mod harness;
 mod heartbeats;

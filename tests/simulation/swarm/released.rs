@@ -40,7 +40,9 @@ fn services_lower_to_the_released_objects() {
         deployment.set(&["metadata", "annotations", APPLIED], line);
         let Applied {
             spec, objects, at, ..
-        } = Applied::from_annotation(&deployment, APPLIED).unwrap();
+        } = Applied::from_annotation(&deployment, APPLIED)
+            .unwrap()
+            .unwrap();
         for endpoint in &spec.task.container.networks {
             let network = Network {
                 name: "shop_default".into(),
@@ -74,7 +76,7 @@ fn relocating_pod_keeps_its_annotation() {
     ))
     .unwrap();
     assert!(orc_reconcile::pods::is_relocating(&pod));
-    let since = &pod.metadata.annotations.unwrap()[RELOCATING];
+    let since = &pod.metadata.annotations.unwrap()[RELOCATING.name];
     assert_eq!(since.parse::<Time>().unwrap().to_string(), *since);
 }
 

@@ -48,7 +48,7 @@ fn applied_annotation_round_trips() {
             applied.to_text().unwrap(),
         );
         assert_eq!(
-            Applied::from_annotation(&workload, APPLIED),
+            Applied::from_annotation(&workload, APPLIED).unwrap(),
             Some(applied),
             "seed {seed}"
         );

@@ -16,7 +16,7 @@ use crate::protection::definition::{PRIVATE_DIR, items_mut};
 const SCHEDULED_PROFILE: &str = "scheduled";
 /// Labels and variables from which a reverse proxy takes host names.
 const ROUTING_PREFIXES: [&str; 5] = [
-    "orc.dev/route",
+    orc_host::ingress::settings::ROUTE,
     "traefik.",
     "caddy",
     "VIRTUAL_HOST",

@@ -198,7 +198,10 @@ impl NamespaceRestore<'_> {
         };
         remove_at(
             "/metadata/annotations",
-            &["orc.dev/virtual-ip", "volume.kubernetes.io/selected-node"],
+            &[
+                orc_kube::kinds::VIRTUAL_IP,
+                "volume.kubernetes.io/selected-node",
+            ],
         );
         match kind.as_str() {
             "Namespace" => {
@@ -329,7 +332,7 @@ fn isolate(kind: &str, object: &mut Value) {
         remove(
             annotations,
             &[
-                "orc.dev/route",
+                orc_host::ingress::settings::ROUTE,
                 "kubectl.kubernetes.io/last-applied-configuration",
             ],
         );

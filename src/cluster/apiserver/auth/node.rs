@@ -420,7 +420,7 @@ mod tests {
         let labelled = node(json!({ "label": "kubernetes.io/arch" }));
         assert_eq!(check_own_node(Some(&plain), &labelled), Ok(()));
         for (key, is_allowed) in [
-            (node_keys::ATTACHED, true),
+            (orc_swarm::keys::ATTACHED.name, true),
             (node_keys::DESIRED_CA_STATE, false),
         ] {
             let mut annotated = plain.clone();

@@ -149,7 +149,7 @@ async fn sync_node(
             node_keys::ENCRYPTED,
             networks.encrypted.then(|| "true".to_owned()),
         ),
-        (node_keys::VIP, networks.vip.map(|vip| vip.to_string())),
+        (node_keys::VIP.name, networks.vip.map(|vip| vip.to_string())),
     ];
     for (key, value) in optional {
         // In a patch, null removes the annotation.

@@ -18,9 +18,8 @@ pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 fn is_at_most_one(pod: &Pod) -> bool {
-    pod.annotations()
-        .get(AT_MOST_ONE)
-        .is_some_and(|value| value == "true")
+    // In doubt, no second pod starts.
+    !matches!(AT_MOST_ONE.get(pod), Ok(None | Some(false)))
 }
 
 /// The UIDs of the candidates whose replacements could all be scheduled together.

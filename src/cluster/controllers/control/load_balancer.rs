@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     LoadBalancerIngress, Namespace, Node, Service, ServicePort, ServiceSpec,
 };
 use orc_base::Time;
+use orc_kube::annotation::or_warn;
 use orc_kube::node_keys::{ADDRESS, CLOUD_PROVIDER};
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::conditions::{ConditionUpdate, Conditions, is_node_ready};
@@ -45,7 +46,7 @@ fn managed_spec(service: &Service) -> Option<&ServiceSpec> {
 }
 
 fn node_ip(node: &Node) -> Option<&str> {
-    Some(node.annotations().get(ADDRESS)?.rsplit_once(':')?.0)
+    Some(node.annotations().get(ADDRESS.name)?.rsplit_once(':')?.0)
 }
 
 fn is_pending(service: &Service) -> bool {
@@ -78,18 +79,13 @@ fn system_owner(cache: &Cache, number: i32) -> Option<&'static str> {
     let mut addresses = cache
         .nodes
         .all()
-        .filter_map(|node| node.annotations().get(ADDRESS)?.rsplit_once(':'));
+        .filter_map(|node| node.annotations().get(ADDRESS.name)?.rsplit_once(':'));
     if addresses.any(|(_, port)| is_same(port)) {
         return Some("the cluster");
     }
-    let proxy_ports = cache
-        .namespaces
-        .get("", SYSTEM_NAMESPACE)?
-        .annotations()
-        .get(PROXY_PORTS)?;
-    proxy_ports
-        .split(',')
-        .any(is_same)
+    let system = cache.namespaces.get("", SYSTEM_NAMESPACE)?;
+    or_warn(PROXY_PORTS.get(&**system))?
+        .contains(&number.try_into().ok()?)
         .then_some("the built-in proxy: see `orc route ls`")
 }
 

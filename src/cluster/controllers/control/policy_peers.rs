@@ -53,7 +53,7 @@ impl Controller for PolicyPeersController {
         {
             let resolved = resolve(cache, policy);
             let text = (!resolved.is_empty()).then(|| json!(resolved).to_string());
-            if text.as_ref() != policy.annotations().get(POLICY_PEERS) {
+            if text.as_ref() != policy.annotations().get(POLICY_PEERS.name) {
                 let patch = json!({ "metadata": { "annotations": { POLICY_PEERS: text } } });
                 decision.push(
                     Action::patch(object_ref.clone(), &**policy, patch),

@@ -13,6 +13,7 @@ use orc_base::Time;
 use orc_host::container::Mount;
 use orc_host::swarm::ServiceSpec;
 use orc_kube::Object;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::conditions::is_node_ready;
 use orc_reconcile::object::ResourceExt;
@@ -122,7 +123,7 @@ fn owner<'c>(cache: &'c Cache, set: &ReplicaSet) -> Option<&'c Deployment> {
 
 fn service(cache: &Cache, set: &ReplicaSet) -> Option<ServiceSpec> {
     let workload = Object::from_typed(owner(cache, set)?).ok()?;
-    Some(Applied::from_annotation(&workload, APPLIED)?.spec)
+    Some(or_warn(Applied::from_annotation(&workload, APPLIED))?.spec)
 }
 
 /// The pods of one ReplicaSet.
@@ -145,7 +146,7 @@ impl Replicas<'_> {
             let is_replaced = replacement.map_or(self.missing() == 0, |other| {
                 self.is_available(other, decision)
             });
-            let since: Time = pod.annotations()[RELOCATING].parse().unwrap_or(Time::EPOCH);
+            let since = or_warn(RELOCATING.get(*pod)).unwrap_or(Time::EPOCH);
             if is_replaced || !pods::is_ready(pod) {
                 decision.push(evict(pod), "replaced on another node");
             } else if self.has_passed(since.plus(REPLACEMENT_TIMEOUT), decision) {

@@ -36,8 +36,8 @@ pub(super) fn successor(old: &Pod, template: &PodTemplateSpec) -> Pod {
     let mut annotations = desired.annotations.unwrap_or_default();
     annotations.extend(
         old.annotations()
-            .get(SLOT)
-            .map(|slot| (SLOT.to_owned(), slot.clone())),
+            .get(SLOT.name)
+            .map(|slot| (String::from(SLOT), slot.clone())),
     );
     (metadata.labels, metadata.annotations) = (desired.labels, Some(annotations));
 

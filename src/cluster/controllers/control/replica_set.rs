@@ -258,7 +258,7 @@ fn create(
         let prefix = format!("{}-", object_ref.name);
         let mut object = pods::from_template(template, &target, &prefix, &owner);
         if let Some(slot) = free_slots.next() {
-            object["metadata"]["annotations"][SLOT] = json!(slot.to_string());
+            object["metadata"]["annotations"][SLOT.name] = json!(slot.to_string());
             if let Some(reason) = failover::moved_from(cache, inactive, slot) {
                 object["metadata"]["annotations"][MOVED_FROM] = json!(reason);
             }

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Endpoints, Node, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::Time;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision};
@@ -261,8 +262,8 @@ fn desired_slices(
                 let seed = format!("{}/{family}/{key}", service.uid());
                 let name = names::child_name(&object_ref.name, &seed, number);
                 let mut object = slice(object_ref, service, &name, family, &ports, chunk);
-                if service.annotations().contains_key(NETWORKS) {
-                    object["metadata"]["annotations"][TASK_NAMES] =
+                if service.annotations().contains_key(NETWORKS.name) {
+                    object["metadata"]["annotations"][TASK_NAMES.name] =
                         task_names(backends, chunk).into();
                 }
                 slices.insert(name, object);
@@ -286,10 +287,7 @@ fn task_names(backends: &[Backend<'_>], endpoints: &[Value]) -> String {
         else {
             continue;
         };
-        let extras = Extras::from_annotations(pod.annotations())
-            .ok()
-            .flatten()
-            .unwrap_or_default();
+        let extras = or_warn(Extras::from_annotations(pod.annotations())).unwrap_or_default();
         let template_vars = extras.template_variables(&variables::for_task(
             pod,
             pods::node(pod).unwrap_or_default(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, ServiceAccount};
 use orc_base::Time;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision, DeletionPropagation, Preconditions};
@@ -49,8 +50,7 @@ impl Controller for StackController {
         if namespace.is_terminating() {
             return decision;
         }
-        let since = namespace.annotations().get(EMPTY_SINCE);
-        let since = since.and_then(|text| text.parse::<Time>().ok());
+        let since = or_warn(EMPTY_SINCE.get(&**namespace));
         let mark = |text: Option<String>| {
             let patch = json!({ "metadata": { "annotations": { EMPTY_SINCE: text } } });
             Action::patch(object_ref.clone(), &**namespace, patch)

@@ -10,6 +10,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use orc_base::Time;
 use orc_host::swarm::volumes::VolumeState;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::conditions::is_node_ready;
 use orc_reconcile::object::ResourceExt;
@@ -190,7 +191,8 @@ impl NodeVolumes<'_> {
         next.missing
             .retain(|volume| VolumeRecord::find(self.cache, volume, node.name()).is_some());
         if next != *inventory {
-            let patch = json!({ "metadata": { "annotations": { ANNOTATION: next.to_text() } } });
+            let patch =
+                json!({ "metadata": { "annotations": { ANNOTATION: ANNOTATION.encode(&next) } } });
             let action = Action::patch(Ref::new::<Node>("", node.name()), node, patch);
             decision.push(action, "missing volume is no longer needed");
         }
@@ -212,8 +214,10 @@ impl NodeVolumes<'_> {
             !self.pods_using(volume).is_empty()
                 || record.is_some_and(|record| !record.annotation(RETAINED).is_empty())
         };
-        let previous = node.annotations().get(CONFLICTS);
-        let previous = previous.and_then(|text| serde_json::from_str::<Conflicts>(text).ok());
+        // Replacing an unreadable list would let pods start on the volumes in it. Their node reports the error.
+        let Ok(previous) = CONFLICTS.get(node) else {
+            return;
+        };
         let mut conflicts = Conflicts::new();
         for record in VolumeRecord::all(self.cache)
             .filter(|record| record.node == node.name() && record.is_restored())
@@ -241,7 +245,7 @@ impl NodeVolumes<'_> {
             return;
         }
         let conflicts = (!conflicts.is_empty()).then(|| json!(conflicts).to_string());
-        if self.is_restoring() || node.annotations().get(CONFLICTS) != conflicts.as_ref() {
+        if self.is_restoring() || node.annotations().get(CONFLICTS.name) != conflicts.as_ref() {
             let patch =
                 json!({ "metadata": { "annotations": { RETAINED: null, CONFLICTS: conflicts } } });
             let action = Action::patch(Ref::new::<Node>("", node.name()), node, patch);
@@ -296,7 +300,8 @@ impl NodeVolumes<'_> {
     }
 
     fn advance_move(&self, record: VolumeRecord<'_>, decision: &mut Decision) -> PendingWrite {
-        let lease = record.move_lease()?;
+        // An unreadable lease stays, and keeps protecting the volume.
+        let lease = or_warn(record.move_lease())?;
         if self.now >= lease.expires {
             return Some((
                 record.with_move(record.state(), None),
@@ -382,7 +387,7 @@ impl NodeVolumes<'_> {
         let deadline = record.object.created().plus(RESERVATION_TIMEOUT);
         let is_moving = VolumeRecord::copies_of(self.cache, record.volume)
             .iter()
-            .any(|copy| copy.move_lease().is_some());
+            .any(|copy| copy.is_moving());
         let is_awaited = || {
             self.cache.pods.all().any(|pod| {
                 pods::node(pod).is_none()

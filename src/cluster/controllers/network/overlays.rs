@@ -7,19 +7,19 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use orc_base::subnet::Subnet;
 use orc_host::network::Protocol;
-use orc_host::network::cluster::{AttachedContainer, STACK, Segment, ServicePort};
+use orc_host::network::cluster::{STACK, Segment, ServicePort};
 use orc_host::network::endpoints::SegmentChange;
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::VIRTUAL_IP;
-use orc_kube::node_keys::ATTACHED;
+
 use orc_reconcile::object::ResourceExt;
 use orc_swarm::keys::{
-    ALIASES, INTERNAL_NETWORKS, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP, SERVICE, TASK_NAMES,
+    ALIASES, ATTACHED, INTERNAL_NETWORKS, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP, SERVICE,
+    TASK_NAMES,
 };
 use orc_swarm::names::is_original;
 
-use crate::network::slices::{
-    addresses, annotation_list, endpoint_tiers, is_compose, is_ready, is_terminating,
-};
+use crate::network::slices::{addresses, endpoint_tiers, is_compose, is_ready, is_terminating};
 
 /// The overlay networks by name.
 #[derive(Default)]
@@ -55,8 +55,8 @@ impl Overlays {
         }) {
             return;
         }
-        let internal: Vec<&str> = annotation_list(service, INTERNAL_NETWORKS).collect();
-        for network in annotation_list(service, NETWORKS) {
+        let internal: Vec<&str> = INTERNAL_NETWORKS.items(service).collect();
+        for network in NETWORKS.items(service) {
             let overlay = self.0.entry(network.to_owned()).or_default();
             overlay.internal |= internal.contains(&network);
             overlay.add_members(select_addresses(slices, |_| true));
@@ -106,10 +106,7 @@ impl Overlays {
     /// Adds the standalone containers of another node. A node is only trusted for addresses in its own
     /// subnet.
     pub(super) fn add_containers(&mut self, node: &Node, subnet: Subnet) {
-        let text = node.annotations().get(ATTACHED);
-        let containers: Option<Vec<AttachedContainer>> =
-            text.and_then(|text| serde_json::from_str(text).ok());
-        for container in containers.into_iter().flatten() {
+        for container in or_warn(ATTACHED.get(node)).unwrap_or_default() {
             if subnet.contains(container.address) {
                 let overlay = self.0.entry(container.network).or_default();
                 overlay.internal |= container.internal;
@@ -195,16 +192,17 @@ fn service_names<'s>(service: &'s Service, network: &str) -> Vec<&'s str> {
         .map(String::as_str)
         .into_iter()
         .collect();
-    if service.annotations().contains_key(NETWORK_ALIASES) {
-        let pairs =
-            annotation_list(service, NETWORK_ALIASES).filter_map(|pair| pair.rsplit_once('='));
+    if service.annotations().contains_key(NETWORK_ALIASES.name) {
+        let pairs = NETWORK_ALIASES
+            .items(service)
+            .filter_map(|pair| pair.rsplit_once('='));
         names.extend(
             pairs
                 .filter(|(alias_network, _)| *alias_network == network)
                 .map(|(_, alias)| alias),
         );
     } else {
-        names.extend(annotation_list(service, ALIASES));
+        names.extend(ALIASES.items(service));
     }
     // The service's name within its stack.
     names.push(service.name());
@@ -212,9 +210,7 @@ fn service_names<'s>(service: &'s Service, network: &str) -> Vec<&'s str> {
 }
 
 fn task_names(slice: &EndpointSlice) -> BTreeMap<Ipv4Addr, Vec<String>> {
-    let text = slice.annotations().get(TASK_NAMES);
-    text.and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default()
+    or_warn(TASK_NAMES.get(slice)).unwrap_or_default()
 }
 
 fn select_addresses(

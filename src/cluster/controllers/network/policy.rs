@@ -11,6 +11,7 @@ use k8s_openapi::api::networking::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_base::subnet::split_cidr;
 use orc_host::network::policy::{AllowRule, IpBlock, Peers, PodPolicy, Policies, PortRange};
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::POLICY_PEERS;
 use orc_kube::selector::{self, Labels};
 use orc_reconcile::cache::Cache;
@@ -90,12 +91,9 @@ pub struct Rules<'a> {
 
 impl<'a> Rules<'a> {
     pub fn from_policy(policy: &'a NetworkPolicy) -> Option<Self> {
-        let text = policy.annotations().get(POLICY_PEERS);
         Some(Self {
             spec: policy.spec.as_ref()?,
-            resolved: text
-                .and_then(|text| serde_json::from_str(text).ok())
-                .unwrap_or_default(),
+            resolved: or_warn(POLICY_PEERS.get(policy)).unwrap_or_default(),
         })
     }
 

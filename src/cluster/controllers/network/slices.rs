@@ -8,15 +8,6 @@ use orc_host::network::cluster::Ipv6Prefix;
 use orc_host::swarm::COMPOSE;
 use orc_reconcile::object::ResourceExt;
 
-/// The items of a comma-separated annotation.
-pub(super) fn annotation_list<'s>(
-    service: &'s Service,
-    key: &str,
-) -> impl Iterator<Item = &'s str> {
-    let text = service.annotations().get(key);
-    text.into_iter().flat_map(|text| text.split(','))
-}
-
 pub(super) fn is_ready(endpoint: &Endpoint) -> bool {
     let conditions = endpoint.conditions.as_ref();
     conditions.and_then(|conditions| conditions.ready) != Some(false)

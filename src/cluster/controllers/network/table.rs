@@ -11,6 +11,7 @@ use orc_host::network::cluster::{
     CLIENT_ADDRESS, ClusterNetwork, DEFAULT_AFFINITY_SECONDS, DualStack, EndpointName, Ipv6Prefix,
     Member, NameTarget, NodePortClients, PortName, ServiceName, ServicePort,
 };
+use orc_kube::annotation::or_warn;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
@@ -18,7 +19,7 @@ use orc_swarm::keys::{ALIASES, LOOPBACK_PORTS, SERVICE};
 
 use crate::network::overlays::{Overlays, stable_address, virtual_port};
 use crate::network::policy::policies;
-use crate::network::slices::{IpFamily, annotation_list, endpoint_tiers, is_ready};
+use crate::network::slices::{IpFamily, endpoint_tiers, is_ready};
 
 /// The DNS label for the tasks of a Swarm service, as in `tasks.web`.
 const TASKS: &str = "tasks";
@@ -145,7 +146,7 @@ pub(super) fn service_records(
 }
 
 pub(super) fn member(node: &Node) -> Option<Member> {
-    let address: SocketAddr = node.annotations().get(ADDRESS)?.parse().ok()?;
+    let address = or_warn(ADDRESS.get(node))?;
     let SocketAddr::V4(address) = address else {
         return None;
     };
@@ -201,7 +202,8 @@ fn ports(
         let external = ServicePort {
             addresses: external_ips.clone(),
             node_port: port_number(port.node_port),
-            loopback: annotation_list(service, LOOPBACK_PORTS)
+            loopback: LOOPBACK_PORTS
+                .items(service)
                 .any(|name| port.name.as_deref() == Some(name)),
             endpoints: endpoints(
                 service,
@@ -396,9 +398,7 @@ fn alias_names(service: &Service, name: &ServiceName) -> Vec<ServiceName> {
         return Vec::new();
     }
     let swarm_name = service.labels().get(SERVICE).map(String::as_str);
-    let others = swarm_name
-        .into_iter()
-        .chain(annotation_list(service, ALIASES));
+    let others = swarm_name.into_iter().chain(ALIASES.items(service));
     let others: BTreeSet<&str> = others.filter(|other| *other != name.name).collect();
     let with_name = |other: &str| ServiceName {
         name: other.to_owned(),

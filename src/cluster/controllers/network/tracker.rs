@@ -113,7 +113,7 @@ impl Tracker {
             && self.layout.as_ref().is_some_and(is_new)
             && change
                 .states()
-                .all(|metadata| !metadata.annotations().contains_key(NETWORKS))
+                .all(|metadata| !metadata.annotations().contains_key(NETWORKS.name))
     }
 
     /// Makes the next update include the deferred Services.

@@ -4,6 +4,7 @@
 use k8s_openapi::api::autoscaling::{v1, v2};
 use serde_json::{Value, json};
 
+use crate::annotation::{Key, or_warn};
 use crate::field::{Causes, Path};
 use crate::json::{has, items, text as text_of};
 use crate::kind::ObjectKind;
@@ -13,7 +14,7 @@ use crate::kinds::plain::with_status;
 use crate::object::Object;
 
 /// The annotation that preserves `v2`-only fields across a round trip through `v1`.
-const V2_FIELDS_ANNOTATION: &str = "orc.dev/autoscaling-v2";
+const V2_FIELDS_ANNOTATION: Key<Value> = Key::json("orc.dev/autoscaling-v2");
 const CPU_TARGET: &[&str] = &["spec", "targetCPUUtilizationPercentage"];
 const DEFAULT_CPU_PERCENT: i64 = 80;
 
@@ -91,10 +92,7 @@ fn to_v1(mut hpa: Object) -> Object {
     let behavior = hpa.remove(&["spec", "behavior"]);
     if !metrics.is_empty() || behavior.is_some() {
         let rest = json!({ "metrics": metrics, "behavior": behavior });
-        hpa.set(
-            &["metadata", "annotations", V2_FIELDS_ANNOTATION],
-            rest.to_string(),
-        );
+        V2_FIELDS_ANNOTATION.set(&mut hpa, &rest);
     }
     let current = hpa
         .list(&["status", "currentMetrics"])
@@ -110,11 +108,8 @@ fn to_v1(mut hpa: Object) -> Object {
 
 fn to_v2(mut hpa: Object) -> Object {
     hpa.set(&["apiVersion"], "autoscaling/v2");
-    let rest = hpa
-        .annotation(V2_FIELDS_ANNOTATION)
-        .and_then(|text| serde_json::from_str(text).ok());
-    let rest: Value = rest.unwrap_or_default();
-    hpa.remove(&["metadata", "annotations", V2_FIELDS_ANNOTATION]);
+    let rest = or_warn(V2_FIELDS_ANNOTATION.get(&hpa)).unwrap_or_default();
+    hpa.remove(&["metadata", "annotations", V2_FIELDS_ANNOTATION.name]);
     hpa.remove(&["status", "currentCPUUtilizationPercentage"]);
     let cpu = hpa.remove(CPU_TARGET).and_then(|percent| percent.as_i64());
     let others = items(&rest, "metrics").iter().cloned();

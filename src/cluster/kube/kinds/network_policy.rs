@@ -1,10 +1,13 @@
 //! NetworkPolicy: which connections the selected pods may accept and open.
 
+use std::collections::BTreeMap;
+
 use std::net::IpAddr;
 
 use k8s_openapi::api::networking::v1 as api;
 use serde_json::{Value, json};
 
+use crate::annotation::Key;
 use crate::field::{Causes, Path};
 use crate::json::{has, is_non_empty, items, items_mut, set_default, strings, text as text_of};
 use crate::kind::ObjectKind;
@@ -16,7 +19,7 @@ use crate::selector::LabelSelector;
 
 /// The annotation with the resolved addresses of a policy's peers. The leader writes it, because nodes may
 /// not read other nodes' pods.
-pub const POLICY_PEERS: &str = "orc.dev/policy-peers";
+pub const POLICY_PEERS: Key<BTreeMap<String, Vec<String>>> = Key::json("orc.dev/policy-peers");
 
 const DIRECTIONS: [(&str, &str); 2] = [("ingress", "from"), ("egress", "to")];
 
@@ -35,8 +38,8 @@ pub static NETWORK_POLICY: ObjectKind = ObjectKind {
     set_defaults,
     // Replacing a policy must not interrupt the traffic that it still allows.
     prepare_update: |new, old| {
-        if let Some(peers) = old.annotation(POLICY_PEERS) {
-            new.set_default(&["metadata", "annotations", POLICY_PEERS], peers);
+        if let Some(peers) = old.annotation(POLICY_PEERS.name) {
+            new.set_default(&["metadata", "annotations", POLICY_PEERS.name], peers);
         }
     },
     validate,

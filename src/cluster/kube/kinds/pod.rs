@@ -97,7 +97,7 @@ pub static POD: ObjectKind = ObjectKind {
         let is_running = !is_finished && !pod.text(&["spec", "nodeName"]).is_empty();
         // A Swarm task's pod must outlive its containers, because the next user of its volumes waits for the
         // pod to be removed.
-        let is_task = pod.annotation("orc.dev/extras").is_some();
+        let is_task = pod.annotation(crate::swarm_keys::EXTRAS).is_some();
         is_running.then(
             || match pod.number(&["spec", "terminationGracePeriodSeconds"]) {
                 Some(0) if is_task => 1,

@@ -51,7 +51,10 @@ pub async fn load_or_create_ca(objects: &dyn Objects) -> Result<CertificateAutho
         Err(status) if status.reason() == Reason::NotFound => {
             let mut secret = Object::new("v1", SECRET.kind, NAMESPACE, CA_SECRET_NAME);
             // Keeps it out of the Swarm API.
-            secret.set(&["metadata", "labels", "orc.dev/part-of"], "identity");
+            secret.set(
+                &["metadata", "labels", crate::swarm_keys::PART_OF],
+                "identity",
+            );
             secret.set(
                 &["data", CA_SECRET_KEY],
                 BASE64_STANDARD.encode(CertificateAuthority::generate()?),

@@ -8,7 +8,7 @@ use orc_host::swarm::volumes::local_volume;
 use orc_host::volume::VolumeContent;
 use orc_kube::Target;
 use orc_kube::kinds::NODE;
-use orc_reconcile::volume::inventory::{self, Inventory};
+use orc_reconcile::volume::inventory;
 use orc_reconcile::volume::mounts::may_have_volumes;
 use orc_volumes::adopt::check_host_project;
 
@@ -208,9 +208,7 @@ async fn check_volumes(ctx: &OperationContext, spec: &ContainerSpec) -> Result<(
             .objects
             .get(&Target::new(&NODE, "", &deps.node), "")
             .await?;
-        let reported = node
-            .annotation(inventory::ANNOTATION)
-            .and_then(Inventory::parse);
+        let reported = inventory::ANNOTATION.get(&node)?;
         if reported.is_some_and(|inventory| inventory.expects(volume)) {
             return Err(Error::conflict(format!(
                 "volume {volume} is missing on node {}: restore it, or start without its data with `--allow-empty-volumes`",

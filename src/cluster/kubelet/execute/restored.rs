@@ -10,7 +10,7 @@ use orc_host::swarm::volumes::local_volume;
 use orc_kube::Target;
 use orc_kube::kinds::NODE;
 use orc_reconcile::volume::record::RETAINED;
-use orc_reconcile::volume::restore::{CONFLICTS, Conflicts, describe_conflict};
+use orc_reconcile::volume::restore::{CONFLICTS, describe_conflict};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::execute::context::OperationContext;
@@ -33,8 +33,7 @@ pub(super) async fn check_stale_volumes(
     while !volumes.is_empty()
         && let Ok(Ok(node)) = timeout(TIMEOUT, deps.objects.get(&target, "")).await
     {
-        let conflicts: Conflicts =
-            serde_json::from_str(node.annotation(CONFLICTS).unwrap_or("{}"))?;
+        let conflicts = CONFLICTS.get(&node)?.unwrap_or_default();
         if let Some((volume, other)) = volumes
             .iter()
             .find_map(|name| conflicts.get_key_value(*name))

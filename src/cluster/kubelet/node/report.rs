@@ -8,9 +8,11 @@ use k8s_openapi::api::core::v1::Node;
 use orc_base::{Context as _, Error, Kind as Failure, Result};
 use orc_kube::kinds::NODE;
 use orc_kube::{FieldSelector, Patch, Subresource, Target, WriteOptions};
+use orc_reconcile::informer;
 use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec, into_cached_value, version_of};
 use orc_reconcile::reference::Kind;
 use orc_reconcile::volume::inventory::{self, Inventory};
+use orc_reconcile::volume::record::VolumeRecord;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 
@@ -107,12 +109,18 @@ async fn sync_node(
     let deps = &shared.deps;
     let target = Target::new(&NODE, "", &deps.node);
     // Written before the status, so that a ready node has always reported its volumes.
-    let previous = node["metadata"]["annotations"][inventory::ANNOTATION].as_str();
-    let previous = previous.and_then(Inventory::parse).unwrap_or_default();
+    let previous = node["metadata"]["annotations"][inventory::ANNOTATION.name].as_str();
+    let previous = match inventory::ANNOTATION.parse(previous) {
+        Ok(previous) => previous.unwrap_or_default(),
+        Err(error) => {
+            tracing::warn!(%error, "rebuilding the node's list of volumes");
+            recorded_volumes(shared).await?
+        }
+    };
     let known = deps.host.list_known_volumes().await?;
-    let volumes = previous.next(&known, is_first).to_text();
+    let volumes = inventory::ANNOTATION.encode(&previous.next(&known, is_first));
     let labels = missing_labels(shared, observed, node);
-    if labels.is_some() || node["metadata"]["annotations"][inventory::ANNOTATION] != volumes {
+    if labels.is_some() || node["metadata"]["annotations"][inventory::ANNOTATION.name] != volumes {
         let patch = Patch::Merge(json!({ "metadata": {
             "labels": labels.unwrap_or_else(|| json!({})),
             "annotations": { inventory::ANNOTATION: volumes },
@@ -167,4 +175,20 @@ fn missing_labels(shared: &Shared, observed: &HostSnapshot, node: &Value) -> Opt
         .map(|(key, value)| (key.to_owned(), json!(value)))
         .collect();
     (!missing.is_empty()).then_some(missing.into())
+}
+
+/// Stands in for an unreadable report. A recorded volume that the node lacks then counts as missing, not as removed.
+async fn recorded_volumes(shared: &Shared) -> Result<Inventory> {
+    let cache = informer::read(
+        &*shared.deps.objects,
+        &[&orc_kube::kinds::PERSISTENT_VOLUME],
+    )
+    .await?;
+    let own = VolumeRecord::all(&cache)
+        .filter(|copy| copy.node == shared.deps.node && copy.is_reported());
+    let mut inventory = Inventory::default();
+    inventory
+        .missing
+        .extend(own.map(|copy| copy.volume.to_owned()));
+    Ok(inventory)
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::DEPLOYMENT;
 use orc_kube::{Object, Objects, Patch, Result, Target, Write, WriteOptions};
 use orc_marathon::lower::APP;
 use serde_json::{Value, json};
 
-use crate::marathon::state::{STEP, Step, annotation, is_rolled_out};
+use crate::marathon::state::{STEP, Step, is_rolled_out};
 use crate::pods;
 
 /// Lets changes accumulate.
@@ -38,7 +39,7 @@ fn plan(workloads: &[Object]) -> Vec<Write> {
     let steps = Vec::from_iter(
         workloads
             .iter()
-            .filter_map(|workload| Some((workload, annotation::<Step>(workload, STEP)?))),
+            .filter_map(|workload| Some((workload, or_warn(STEP.get(workload))?))),
     );
     let advance = |(workload, step): &(&Object, Step)| {
         if is_rolled_out(workload) {

@@ -153,9 +153,12 @@ impl Planner<'_> {
         if !after.is_empty() {
             workload.set(&["spec", "paused"], true);
         }
-        workload.set(&["metadata", "annotations", STEP], json!(step).to_string());
         workload.set(
-            &["metadata", "annotations", HISTORY],
+            &["metadata", "annotations", STEP.name],
+            json!(step).to_string(),
+        );
+        workload.set(
+            &["metadata", "annotations", HISTORY.name],
             json!(history).to_string(),
         );
         Ok(objects)

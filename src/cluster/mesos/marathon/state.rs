@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Time;
+use orc_kube::annotation::{Key, or_warn};
 use orc_kube::json::text;
 use orc_kube::kinds::{DEPLOYMENT, POD, SERVICE};
 use orc_kube::{Object, Objects, Result};
 use orc_marathon::app::App;
 use orc_marathon::id::PathId;
 use orc_marathon::lower::{APP, VERSION};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::pods;
 
 /// The annotation with the [`History`].
-pub(super) const HISTORY: &str = "orc.dev/marathon-history";
+pub(super) const HISTORY: Key<History> = Key::json("orc.dev/marathon-history");
 /// The annotation with the [`Step`].
-pub(super) const STEP: &str = "orc.dev/marathon-deployment";
+pub(super) const STEP: Key<Step> = Key::json("orc.dev/marathon-deployment");
 /// That of `orc apply`, so that it and the API can update each other's apps.
 pub(super) const FIELD_MANAGER: &str = "orc";
 
@@ -68,10 +68,6 @@ pub(super) struct StoredApp {
     pub(super) pods: Vec<Object>,
 }
 
-pub(super) fn annotation<T: DeserializeOwned>(object: &Object, key: &str) -> Option<T> {
-    serde_json::from_str(object.annotation(key)?).ok()
-}
-
 /// Marathon's timestamps have milliseconds.
 pub(super) fn timestamp(time: Time) -> String {
     let micros = orc_kube::format_micro_time(time);
@@ -89,7 +85,7 @@ pub(super) fn is_rolled_out(workload: &Object) -> bool {
 
 impl StoredApp {
     pub(super) fn new(workload: Object) -> Option<Self> {
-        let mut app = annotation::<App>(&workload, APP)
+        let mut app = or_warn(Key::<App>::json(APP).get(&workload))
             .filter(|app| app.id.object_name() == workload.name())?;
         // Other clients often change these two.
         app.instances = workload.number(&["spec", "replicas"])?.try_into().ok()?;
@@ -98,7 +94,7 @@ impl StoredApp {
             "image",
         )
         .into();
-        let history = annotation(&workload, HISTORY).unwrap_or_else(|| {
+        let history = or_warn(HISTORY.get(&workload)).unwrap_or_else(|| {
             let mut managers = workload.list(&["metadata", "managedFields"]).iter();
             let applied = managers
                 .find(|entry| entry["manager"] == FIELD_MANAGER)
@@ -111,7 +107,7 @@ impl StoredApp {
         });
         Some(Self {
             app,
-            step: annotation(&workload, STEP),
+            step: or_warn(STEP.get(&workload)),
             history,
             workload,
             services: Vec::new(),

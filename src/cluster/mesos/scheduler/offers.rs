@@ -176,7 +176,7 @@ fn to_json(offer: &Offer, node: &Object, has_role_field: bool) -> Value {
         .map(|(name, value)| json!({ "name": name, "type": "TEXT", "text": { "value": value } }));
     // Frameworks connect to this name, and node names need not resolve.
     let address = node
-        .annotation(node_keys::ADDRESS)
+        .annotation(node_keys::ADDRESS.name)
         .and_then(|address| address.rsplit_once(':'));
     json!({
         "agent_id": { "value": offer.agent },

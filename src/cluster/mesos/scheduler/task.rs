@@ -10,6 +10,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orc_base::Time;
+use orc_kube::annotation::{Key, or_warn};
 use orc_kube::json::text;
 use orc_kube::kinds::POD;
 use orc_kube::{Object, Patch, Target, Write};
@@ -20,7 +21,7 @@ use crate::pods;
 use crate::scheduler::wire::FrameworkInfo;
 
 /// The annotation with the [`TaskRecord`], and the finalizer.
-pub(super) const TASK: &str = "orc.dev/mesos-task";
+pub(super) const TASK: Key<TaskRecord> = Key::json("orc.dev/mesos-task");
 
 /// How long the pod of a finished task is kept for its log.
 const RETENTION: Duration = Duration::from_secs(600);
@@ -98,7 +99,7 @@ pub(super) struct Task {
 impl Task {
     pub(super) fn from_pod(pod: &Object) -> Option<Self> {
         Some(Self {
-            record: serde_json::from_str(pod.annotation(TASK)?).ok()?,
+            record: or_warn(TASK.get(pod))?,
             framework: pod.controller().map(|owner| owner.uid).unwrap_or_default(),
             pod: pod.clone(),
         })
@@ -131,7 +132,7 @@ impl Task {
         }
         let Some(framework) = framework.filter(|_| !self.is_complete()) else {
             let mut finalizers = pod.finalizers();
-            finalizers.remove(finalizers.iter().position(|name| *name == TASK)?);
+            finalizers.remove(finalizers.iter().position(|name| *name == TASK.name)?);
             return Some(self.patch(
                 &json!({ "resourceVersion": pod.resource_version(), "finalizers": finalizers }),
             ));
@@ -275,7 +276,10 @@ fn reads_a_stored_framework_and_its_task() {
     let [owner, pod] = stored.map(|value| Object::from_value(value).unwrap());
     let task = Task::from_pod(&pod).unwrap();
     assert!(task.belongs_to(&owner));
-    assert_eq!(pod.annotation(TASK), Some(&*json!(task.record).to_string()));
+    assert_eq!(
+        pod.annotation(TASK.name),
+        Some(&*json!(task.record).to_string())
+    );
     let framework = crate::scheduler::framework::Framework::from_object(owner).unwrap();
     assert_eq!(framework.info.roles(), ["a"]);
 }

@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
+use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::swarm::STACK;
 use orc_host::swarm::volumes::is_local;
 use orc_host::volume::Volume;
+use orc_kube::annotation::{Key, or_warn};
 use serde::{Deserialize, Serialize};
 
 use crate::object::ResourceExt;
 use orc_host::network::cluster::POD_UID;
 
-pub const ANNOTATION: &str = "orc.dev/volumes";
+pub const ANNOTATION: Key<Inventory> = Key::json("orc.dev/volumes");
 /// Kubernetes allows 256 KiB for all annotations of an object.
 const MAX_BYTES: usize = 200 << 10;
-pub const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 /// A node's volume report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,24 +73,10 @@ impl Inventory {
         inventory
     }
 
-    /// `None` if the node has not reported.
-    pub fn from_node(node: &Node) -> Option<Self> {
-        Self::parse(node.annotations().get(ANNOTATION)?)
-    }
-
-    /// Like `from_node`, but also `None` if the node has not reported since a restore.
+    /// `None` if nothing is known about the node's volumes: it has not reported since it joined or was restored,
+    /// or its report is unreadable.
     pub fn current(node: &Node) -> Option<Self> {
-        Self::from_node(node).filter(|inventory| !inventory.restored)
-    }
-
-    /// Parses the annotation value.
-    pub fn parse(text: &str) -> Option<Self> {
-        serde_json::from_str(text).ok()
-    }
-
-    /// Serializes to the annotation value.
-    pub fn to_text(&self) -> String {
-        serde_json::json!(self).to_string()
+        or_warn(ANNOTATION.get(node)).filter(|inventory| !inventory.restored)
     }
 
     /// Whether the cluster expects this volume on the node to contain data.
@@ -110,14 +97,16 @@ pub fn is_outdated(node: &Node) -> bool {
         .status
         .as_ref()
         .is_some_and(|status| status.node_info.is_some());
-    Inventory::from_node(node).map_or(has_status, |inventory| inventory.polled)
+    ANNOTATION
+        .get(node)
+        .is_ok_and(|report| report.map_or(has_status, |inventory| inventory.polled))
 }
 
 /// Whether a node has not reported since a restore, and so may have any volume.
 pub fn is_unconfirmed(node: &Node) -> bool {
     // A substring search avoids parsing every node's inventory for each new volume.
     node.annotations()
-        .get(ANNOTATION)
+        .get(ANNOTATION.name)
         .is_some_and(|text| text.contains("\"restored\":true"))
 }
 

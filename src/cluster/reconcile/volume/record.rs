@@ -13,8 +13,9 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use orc_base::Time;
+use orc_base::{Result, Time};
 use orc_host::swarm::volumes::VolumeState;
+use orc_kube::annotation::Key;
 use orc_kube::volume_keys::{INITIALIZED, LOCAL_PROVISIONER, NODE_LABEL};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -26,6 +27,7 @@ use crate::operation::Action;
 use crate::reference::Ref;
 use crate::volume::inventory::Inventory;
 use orc_swarm::keys::DRAINED;
+pub use orc_swarm::keys::PROJECT;
 
 /// The name of the CSI driver and of the storage class. The volume handle is the volume's name.
 const DRIVER: &str = orc_kube::volume_keys::SERVICE_VOLUMES;
@@ -33,7 +35,6 @@ const DRIVER: &str = orc_kube::volume_keys::SERVICE_VOLUMES;
 pub const CLAIM_NAMESPACE: &str = "default";
 
 const STATE: &str = "orc.dev/state";
-pub const PROJECT: &str = "orc.dev/project";
 /// Distinguishes a removed node from a new one that joins under the same name.
 pub const NODE_UID: &str = "orc.dev/node-uid";
 /// Set once the node has reported the volume.
@@ -43,7 +44,7 @@ pub const RESTORED: &str = "orc.dev/restored";
 /// On a record: it existed at the time of a restore and no task has used it since, so a service missing from
 /// the backup may need it. On a Node: its records have not been marked yet.
 pub const RETAINED: &str = "orc.dev/kept";
-const MOVE: &str = "orc.dev/move";
+const MOVE: Key<MoveLease> = Key::json("orc.dev/move");
 
 /// A move in progress. It is a lease: the controller removes it when it expires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -204,8 +205,17 @@ impl<'w> VolumeRecord<'w> {
         !self.annotation(REPORTED).is_empty()
     }
 
-    pub fn move_lease(self) -> Option<MoveLease> {
-        serde_json::from_str(self.annotation(MOVE)).ok()
+    pub fn move_lease(self) -> Result<Option<MoveLease>> {
+        MOVE.get(self.object)
+    }
+
+    /// Also true if the lease is unreadable.
+    pub fn is_moving(self) -> bool {
+        MOVE.is_set(self.object)
+    }
+
+    pub fn is_leased_by(self, id: &str) -> bool {
+        matches!(self.move_lease(), Ok(Some(lease)) if lease.id == id)
     }
 
     pub fn node_status(self, cache: &Cache) -> NodeStatus {
@@ -259,8 +269,8 @@ impl<'w> VolumeRecord<'w> {
 
     /// Sets the state, and starts, renews or ends a move.
     pub fn with_move(self, state: VolumeState, lease: Option<&MoveLease>) -> Action {
-        let text = lease.map(|lease| json!(lease).to_string());
-        self.patch(state, &[(MOVE, &text.unwrap_or_default())])
+        let text = lease.map(|lease| MOVE.encode(lease));
+        self.patch(state, &[(MOVE.name, &text.unwrap_or_default())])
     }
 
     /// Binds the copy on `node` instead of this one, which gets `source_state`. The actions must run in one
@@ -295,7 +305,7 @@ impl<'w> VolumeRecord<'w> {
                     INITIALIZED: "true",
                     REPORTED: null,
                     RESTORED: null,
-                    MOVE: lease.map(|lease| json!(lease).to_string()),
+                    MOVE: lease.map(|lease| MOVE.encode(lease)),
                 },
             },
             "spec": { "nodeAffinity": affinity_by_name(node.name()) },

@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Node;
 use orc_host::swarm::volumes::VolumeState;
+use orc_kube::annotation::Key;
 
 use crate::cache::Cache;
 use crate::object::ResourceExt;
-use crate::volume::inventory::{Inventory, is_unconfirmed};
+use crate::volume::inventory::{ANNOTATION, Inventory, is_unconfirmed};
 use crate::volume::record::{RESTORED, RETAINED, VolumeRecord};
 
 /// The annotation of a Node that holds its [`Conflicts`].
-pub const CONFLICTS: &str = "orc.dev/volume-conflicts";
+pub const CONFLICTS: Key<Conflicts> = Key::json("orc.dev/volume-conflicts");
 /// The volumes on which no pod may start, each with the result of [`newer_copy`].
 pub type Conflicts = BTreeMap<String, String>;
 
@@ -32,7 +33,11 @@ pub fn successor<'w>(cache: &'w Cache, lost: VolumeRecord<'_>) -> Option<&'w Nod
             nodes.push(&**node);
         }
     }
-    let is_certain = nodes.len() == 1 && !cache.nodes.all().any(|node| is_unconfirmed(node));
+    let is_certain = nodes.len() == 1
+        && !cache
+            .nodes
+            .all()
+            .any(|node| is_unconfirmed(node) || ANNOTATION.get(&**node).is_err());
     nodes.pop().filter(|_| is_certain)
 }
 
@@ -80,14 +85,13 @@ mod tests {
     use super::*;
     use crate::informer;
     use crate::reference::Kind;
-    use crate::volume::inventory::ANNOTATION;
 
     #[test]
     fn successor_needs_single_new_copy_and_all_reports() {
         let stored =
             include_str!("../../../../tests/fixtures/optional-members/restored-volume.json");
         let stored: serde_json::Value = stored.parse().unwrap();
-        let conflicts = stored["node"]["metadata"]["annotations"][CONFLICTS].as_str();
+        let conflicts = stored["node"]["metadata"]["annotations"][CONFLICTS.name].as_str();
         assert_eq!(
             serde_json::from_str::<Conflicts>(conflicts.unwrap()).unwrap()["db"],
             "n2"

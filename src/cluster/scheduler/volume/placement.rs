@@ -49,7 +49,11 @@ pub fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(),
     }
     for used in mounts::pod_volumes(cache, pod) {
         let copies = VolumeRecord::copies_of(cache, &used.volume);
-        let mut moves = copies.iter().filter_map(|copy| copy.move_lease());
+        let moves: orc_base::Result<Vec<_>> = copies.iter().map(|copy| copy.move_lease()).collect();
+        let mut moves = moves
+            .map_err(|error| error.to_string())?
+            .into_iter()
+            .flatten();
         let stopped = moves.find(|lease| lease.phase != MovePhase::Copying);
         if let Some(lease) = stopped.filter(|_| used.sharing != Sharing::PerNode) {
             return Err(format!(
@@ -148,7 +152,7 @@ fn claim_predecessor<'w>(cache: &'w Cache, pod: &'w Pod) -> Option<&'w str> {
 }
 
 fn replaces(cache: &Cache, pod: &Pod, other: &Pod) -> bool {
-    let is_same_slot = other.annotations().get(SLOT) == pod.annotations().get(SLOT);
+    let is_same_slot = other.annotations().get(SLOT.name) == pod.annotations().get(SLOT.name);
     // After a scale-down, a service's only task may have any slot.
     mounts::service_name(other) == mounts::service_name(pod)
         && (is_same_slot || desired_replicas(cache, other) == Some(0))

@@ -114,7 +114,7 @@ fn is_task(pod: &Pod, name: &str) -> bool {
     let Some(service) = pod.labels().get(SERVICE) else {
         return false;
     };
-    let slot = pod.annotations().get(SLOT);
+    let slot = pod.annotations().get(SLOT.name);
     let is_slot = |slot: &String| name.strip_prefix(service.as_str()) == Some(&format!(".{slot}"));
     let is_id = name.len() >= 4 && id::from_uid(pod.uid()).starts_with(name);
     service == name || is_id || slot.is_some_and(is_slot)

@@ -52,7 +52,7 @@ impl ComposeTask {
     /// The name that the replica has on one host: `shop-db-1`.
     pub fn replica_name(&self, pod: &Pod) -> String {
         let annotations = pod.metadata.annotations.as_ref();
-        let slot = annotations.and_then(|all| all.get(SLOT));
+        let slot = annotations.and_then(|all| all.get(SLOT.name));
         format!(
             "{}-{}-{}",
             self.project,

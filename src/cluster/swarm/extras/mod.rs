@@ -14,11 +14,12 @@ pub mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Error, Result};
 use orc_host::container::isolation::UserNamespace;
 use orc_host::container::sandbox::SandboxSpec;
 use orc_host::container::{ContainerSpec, Mount, RestartTiming};
 use orc_host::swarm::Hooks;
+use orc_kube::annotation::Key;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -91,6 +92,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl Extras {
+    pub const KEY: Key<Self> = Key::json(EXTRAS);
+
     /// Builds the extras from the fields that lowering left in `rest`. Fails with `Unsupported` for a field
     /// that tasks cannot have.
     pub fn from_remainder(container: &str, mut rest: ContainerSpec) -> Result<Self> {
@@ -128,9 +131,7 @@ impl Extras {
     pub fn from_annotations<S: AsRef<str>>(
         annotations: &BTreeMap<String, S>,
     ) -> Result<Option<Self>> {
-        let text = annotations.get(EXTRAS).map(AsRef::as_ref);
-        let read = |text: &str| serde_json::from_str(text).context(|| format!("parse {EXTRAS}"));
-        text.map(read).transpose()
+        Self::KEY.parse(annotations.get(EXTRAS).map(AsRef::as_ref))
     }
 
     pub fn to_annotation(&self) -> Result<String> {

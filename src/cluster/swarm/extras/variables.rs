@@ -34,7 +34,7 @@ pub fn for_service(id: &str, name: &str, labels: &BTreeMap<String, String>) -> V
 /// The `.Node.*` and `.Task.*` variables of a pod on `node`.
 pub fn for_task(pod: &Pod, node: &str) -> Variables {
     let meta = &pod.metadata;
-    let slot = meta.annotations.as_ref().and_then(|all| all.get(SLOT));
+    let slot = meta.annotations.as_ref().and_then(|all| all.get(SLOT.name));
     let node_id = id::from_uid(node);
     let task = id::from_uid(meta.uid.as_deref().unwrap_or_default());
     let service = meta.labels.as_ref().and_then(|all| all.get(SERVICE));

@@ -18,6 +18,7 @@ use orc_host::swarm::{
     Hooks, STACK, ServiceMode, ServicePort, ServiceSpec, Sidecar, TaskSpec, UpdatePolicy,
 };
 use orc_kube::Object;
+use orc_kube::annotation::or_warn;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -61,10 +62,7 @@ pub fn task(pod: &PodTemplateSpec, namespace: &str) -> TaskSpec {
     else {
         return TaskSpec::default();
     };
-    // Invalid extras are ignored.
-    let extras: Extras = annotation(pod, EXTRAS)
-        .and_then(|text| serde_json::from_str(text).ok())
-        .unwrap_or_default();
+    let extras = or_warn(Extras::KEY.parse(annotation(pod, EXTRAS))).unwrap_or_default();
     let labels = pod.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
     let service = labels
         .and_then(|all| all.get(SERVICE).cloned())
@@ -99,9 +97,7 @@ pub fn task(pod: &PodTemplateSpec, namespace: &str) -> TaskSpec {
         platforms,
         spread: placement::spread(spec),
         max_per_node: placement::max_per_node(spec),
-        force_update: annotation(pod, FORCE_UPDATE)
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(0),
+        force_update: or_warn(FORCE_UPDATE.parse(annotation(pod, FORCE_UPDATE.name))).unwrap_or(0),
         sidecars: sidecars.collect(),
         ..container_task(spec, main, &extras, namespace)
     }
@@ -236,8 +232,7 @@ fn is_loopback(address: &str) -> bool {
 
 /// The node ports of a Service.
 pub fn published_ports(service: &Object) -> Vec<ServicePort> {
-    let loopback = service.annotation(LOOPBACK_PORTS).unwrap_or_default();
-    let loopback: Vec<&str> = loopback.split(',').collect();
+    let loopback = Vec::from_iter(LOOPBACK_PORTS.items(service));
     let ports = service.list(&["spec", "ports"]).iter();
     ports
         .filter_map(|port| {

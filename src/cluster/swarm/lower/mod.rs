@@ -153,8 +153,7 @@ fn workload(spec: &ServiceSpec, identity: &Identity, template: &PodTemplateSpec)
     let mut object = new_object(spec, identity, kind, &name);
     object.set(&["metadata", "annotations", ID], identity.id.as_str());
     if identity.iteration > 0 {
-        let iteration = identity.iteration.to_string();
-        object.set(&["metadata", "annotations", ITERATION], iteration);
+        ITERATION.set(&mut object, &identity.iteration);
     }
     object.set(&["spec"], workload_spec);
     object
@@ -224,18 +223,14 @@ fn services(
         (INTERNAL_NETWORKS, internal.cloned().collect()),
     ] {
         if !names.is_empty() {
-            let names: Vec<String> = names.into_iter().collect();
-            headless.set(&["metadata", "annotations", key], names.join(","));
+            key.set(&mut headless, &Vec::from_iter(names));
         }
     }
     let mut objects = vec![headless];
     if let Some((service_spec, loopback)) = ports::node_port_spec(spec, &identity.selector) {
         let mut published = service(&ports::published_service_name(base_name), service_spec);
         if !loopback.is_empty() {
-            published.set(
-                &["metadata", "annotations", LOOPBACK_PORTS],
-                loopback.join(","),
-            );
+            LOOPBACK_PORTS.set(&mut published, &loopback);
         }
         objects.push(published);
     }

@@ -340,7 +340,7 @@ fn task_labels(identity: &Identity) -> impl Iterator<Item = (String, String)> {
 
 fn is_at_most_one(spec: &ServiceSpec) -> Result<bool> {
     let mut policies = spec.update.iter().chain(&spec.rollback);
-    match spec.labels.get(AT_MOST_ONE).map(String::as_str) {
+    match spec.labels.get(AT_MOST_ONE.name).map(String::as_str) {
         None | Some("false") => Ok(false),
         Some("true") if policies.any(|policy| policy.start_first) => Err(Error::invalid(format!(
             "label {AT_MOST_ONE} conflicts with order start-first: use stop-first"

@@ -3,6 +3,7 @@
 use orc_base::{Context, Error, Result};
 use orc_host::backup::Manifest;
 use orc_kube::kinds::{self, CRD, NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
+use orc_kube::swarm_keys::EXTRAS;
 use orc_kube::{ListOptions, Object, Scope, Target, custom};
 
 use crate::daemon::Daemon;
@@ -20,7 +21,7 @@ fn is_service(object: &Object) -> bool {
     object.label(orc_host::swarm::STACK).is_some()
         || pods.iter().any(|pod| {
             object
-                .at(&[pod, &["metadata", "annotations", "orc.dev/extras"][..]].concat())
+                .at(&[pod, &["metadata", "annotations", EXTRAS][..]].concat())
                 .is_some()
         })
 }

@@ -14,6 +14,7 @@ use orc_kube::node_keys::OVERLAY_SELECTOR;
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::{LabelSelector, ListOptions, Object, Result, Scope};
 use orc_store::Consistency;
+use orc_swarm::keys::{ALLOWED_NETWORKS, PROJECT};
 use orc_swarm::{id, identity, network, ownership};
 use tokio::sync::OnceCell;
 
@@ -23,8 +24,6 @@ use crate::keys::{self, Impact};
 use crate::local::admission::references::{self, PortKind, Reference};
 use crate::local::admission::request::{Plugin, Request};
 
-/// Namespace annotation: the networks of other namespaces that its users may join.
-const ALLOWED_NETWORKS: &str = "orc.dev/allowed-networks";
 /// Namespace annotation: the ports outside the node port range that its users may open.
 const ALLOWED_PORTS: &str = "orc.dev/allowed-ports";
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
@@ -231,7 +230,7 @@ impl OwnershipChecker<'_> {
         let volumes = self.volumes.get_or_try_init(read).await?;
         let other = volumes
             .iter()
-            .filter_map(|volume| volume.annotation("orc.dev/project"))
+            .filter_map(|volume| volume.annotation(PROJECT))
             .filter(|project| {
                 project.len() > self.namespace.len()
                     && !ownership::is_stack_of(self.namespace, project)

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use async_trait::async_trait;
+use orc_kube::annotation::or_warn;
 use orc_kube::kinds::{NAMESPACE, NODE, SERVICE};
 use orc_kube::node_keys::ADDRESS;
 use orc_kube::{Object, Result, Target};
@@ -51,7 +52,7 @@ impl Plugin for NodePorts {
                 let suffix = format!(":{number}");
                 nodes
                     .iter()
-                    .filter_map(|node| node.annotation(ADDRESS))
+                    .filter_map(|node| node.annotation(ADDRESS.name))
                     .any(|address| address.ends_with(&suffix))
             };
             if is_reserved {
@@ -80,11 +81,9 @@ impl Plugin for NodePorts {
                 return request.forbid(service, &message);
             }
             // Not an error, because the same deployment may remove the last route.
-            let mut proxy_ports = system
-                .annotation(PROXY_PORTS)
-                .unwrap_or_default()
-                .split(',');
-            if protocol == "TCP" && proxy_ports.any(|port| port.parse() == Ok(number)) {
+            let proxy_ports =
+                or_warn(PROXY_PORTS.parse(system.annotation(PROXY_PORTS.name))).unwrap_or_default();
+            if protocol == "TCP" && proxy_ports.contains(&number) {
                 request.warn(format!("port {number} of the nodes is used by the built-in proxy until its routes are removed: see `orc route ls`"));
             }
         }

@@ -166,36 +166,35 @@ impl Collector {
     }
 
     fn visit_networks(&mut self, service: &Object) {
-        let listed = |key: &str| {
-            service
-                .annotation(key)
-                .unwrap_or_default()
-                .split(',')
-                .filter(|item| !item.is_empty())
-        };
-        for network in listed(NETWORKS) {
-            self.add(NETWORKS, Reference::Network(network.into()));
+        for network in NETWORKS.items(service) {
+            self.add(NETWORKS.name, Reference::Network(network.into()));
         }
-        for network in listed(INTERNAL_NETWORKS) {
-            self.add(INTERNAL_NETWORKS, Reference::Internal(network.into()));
+        for network in INTERNAL_NETWORKS.items(service) {
+            self.add(INTERNAL_NETWORKS.name, Reference::Internal(network.into()));
         }
-        for (network, alias) in listed(NETWORK_ALIASES).filter_map(|pair| pair.rsplit_once('=')) {
+        for (network, alias) in NETWORK_ALIASES
+            .items(service)
+            .filter_map(|pair| pair.rsplit_once('='))
+        {
             self.add(
-                NETWORK_ALIASES,
+                NETWORK_ALIASES.name,
                 Reference::Alias(network.into(), alias.into()),
             );
         }
         if let (None, Some(aliases)) = (
-            service.annotation(NETWORK_ALIASES),
-            service.annotation(ALIASES),
+            service.annotation(NETWORK_ALIASES.name),
+            service.annotation(ALIASES.name),
         ) {
             // A digest, to avoid the cross product of two long lists.
             let digest = format!(
                 "{:?}",
                 ring::digest::digest(&ring::digest::SHA256, aliases.as_bytes())
             );
-            for network in listed(NETWORKS) {
-                self.add(ALIASES, Reference::Alias(network.into(), digest.clone()));
+            for network in NETWORKS.items(service) {
+                self.add(
+                    ALIASES.name,
+                    Reference::Alias(network.into(), digest.clone()),
+                );
             }
         }
     }

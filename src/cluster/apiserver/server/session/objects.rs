@@ -14,6 +14,7 @@ use orc_kube::{
     DeleteOptions, Deleted, List, ListOptions, Object, Objects, Patch, Reason, Result, Scope,
     Status, Target, TransactionError, Watch, WatchOptions, Write, WriteOptions, Written,
 };
+use orc_swarm::keys::{ALLOWED_NETWORKS, NAME, PART_OF};
 
 use crate::auth::decision::{Attributes, SESSION};
 use crate::server::audit::Line;
@@ -169,7 +170,7 @@ impl Session {
         let namespace = objects
             .get(&Target::new(&NAMESPACE, "", &self.namespace), "")
             .await?;
-        let Some(allowed) = namespace.annotation("orc.dev/allowed-networks") else {
+        let Some(allowed) = namespace.annotation(ALLOWED_NETWORKS) else {
             return Ok(Vec::new());
         };
         let mut config_maps = objects
@@ -178,10 +179,10 @@ impl Session {
             .items;
         config_maps.retain(|map| {
             map.namespace() != self.namespace
-                && map.label("orc.dev/part-of") == Some("network")
+                && map.label(PART_OF) == Some("network")
                 && allowed
                     .split(',')
-                    .any(|name| map.annotation("orc.dev/name") == Some(name.trim()))
+                    .any(|name| map.annotation(NAME) == Some(name.trim()))
         });
         Ok(config_maps)
     }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use orc_host::ingress::settings::{CANARY, Canary};
-use orc_host::swarm::{UpdateState, UpdateStatus};
+use orc_host::swarm::UpdateState;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision, EventSpec};
@@ -38,9 +39,7 @@ pub(crate) fn failure(set: &ReplicaSet) -> Option<&str> {
 /// Takes a step and returns `true` while the rollout is held.
 pub(super) fn hold(cache: &Cache, rollout: &Rollout<'_>, decision: &mut Decision) -> bool {
     let annotations = rollout.deployment.annotations();
-    let update = annotations
-        .get(UPDATE)
-        .and_then(|text| serde_json::from_str::<UpdateStatus>(text).ok());
+    let update = or_warn(UPDATE.get(rollout.deployment));
     let update = update.map(|update| update.state);
     let (stable, rejected): (Vec<_>, Vec<_>) = rollout
         .old

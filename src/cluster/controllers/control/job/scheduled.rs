@@ -10,6 +10,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::schedule::Schedule;
 use orc_host::container::SCHEDULE_LABEL;
+use orc_kube::annotation::Key;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::conditions::diff_patch;
 use orc_reconcile::object::ResourceExt;
@@ -24,7 +25,7 @@ use crate::control::job::manage;
 use crate::control::job::state::JobState;
 
 /// The annotation with the time at which the last run was started or skipped.
-const LAST_RUN: &str = "orc.dev/last-schedule-time";
+const LAST_RUN: Key<orc_base::Time> = Key::text("orc.dev/last-schedule-time");
 /// How many pods are kept per index, for their status and logs.
 const HISTORY_LIMIT: usize = 5;
 /// The time before a failed run is retried, and between checks for the pods of a replaced Job.
@@ -62,10 +63,18 @@ pub(super) fn decide(
         return decision.schedule_requeue(now.plus(RETRY_DELAY));
     }
     owned.sort_by_key(|pod| (pod.created().is_far_ahead_of(now), Reverse(pod.created())));
-    let last = job
-        .annotations()
-        .get(LAST_RUN)
-        .and_then(|text| text.parse().ok());
+    let last = match LAST_RUN.get(job) {
+        Ok(last) => last,
+        Err(error) => {
+            // Counting from the Job's creation would repeat the last run.
+            let patch = json!({ "metadata": { "annotations": { LAST_RUN: now.to_string() } } });
+            tracing::warn!("{error}");
+            return decision.push(
+                Action::patch(object_ref.clone(), job, patch),
+                "last run is unknown",
+            );
+        }
+    };
     let completions = state.spec.completions.unwrap_or(0);
     let next = schedule
         .next(schedule.origin(last.unwrap_or(job.created()), now))

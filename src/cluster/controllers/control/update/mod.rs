@@ -19,6 +19,7 @@ use orc_base::{Result, Time};
 use orc_host::ingress::settings::CANARY;
 use orc_host::swarm::{FailureAction, UpdatePolicy, UpdateState, UpdateStatus};
 use orc_kube::Object;
+use orc_kube::annotation::or_warn;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision, EventSpec, Operation};
@@ -70,7 +71,7 @@ impl Controller for ServiceUpdateController {
         };
         let updated = |target: &Ref| {
             let metadata = cache.metadata(target);
-            metadata.is_some_and(|metadata| metadata.annotations().contains_key(UPDATE))
+            metadata.is_some_and(|metadata| metadata.annotations().contains_key(UPDATE.name))
         };
         found.into_iter().filter(updated).collect()
     }
@@ -82,7 +83,7 @@ impl Controller for ServiceUpdateController {
         };
         let (Some(status), Some(applied)) = (
             update_status(&workload),
-            Applied::from_annotation(&workload, APPLIED),
+            or_warn(Applied::from_annotation(&workload, APPLIED)),
         ) else {
             return decision;
         };
@@ -205,7 +206,11 @@ impl ActiveUpdate<'_> {
     fn write_status(&self, status: &UpdateStatus, pause: bool, decision: &mut Decision) {
         let current = Value::Object(self.workload.as_map().clone());
         let mut desired = current.clone();
-        set_annotation(&mut desired, UPDATE, serde_json::to_string(status).ok());
+        set_annotation(
+            &mut desired,
+            UPDATE.name,
+            serde_json::to_string(status).ok(),
+        );
         if pause {
             match self.workload.kind() {
                 "Deployment" => desired["spec"]["paused"] = json!(true),
@@ -226,7 +231,7 @@ impl ActiveUpdate<'_> {
         } else {
             "update"
         };
-        let previous = Applied::from_annotation(self.workload, PREVIOUS);
+        let previous = or_warn(Applied::from_annotation(self.workload, PREVIOUS));
         match (self.policy.on_failure, previous) {
             (FailureAction::Continue, _) => {}
             (FailureAction::Rollback, Some(previous)) if !self.is_rollback => {
