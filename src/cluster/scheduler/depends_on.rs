@@ -14,6 +14,7 @@ use orc_reconcile::volume::mounts::may_have_volumes;
 use orc_swarm::depends_on::{Condition, Dependency};
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::{SERVICE, START_AFTER, UNHEALTHY};
+use orc_swarm::names::service_label;
 
 /// Describes the pod's unmet dependencies. `None` if it may be scheduled.
 pub fn unmet_dependencies(cache: &Cache, pod: &Pod) -> Option<String> {
@@ -38,6 +39,7 @@ pub fn unmet_dependencies(cache: &Cache, pod: &Pod) -> Option<String> {
 /// `orc up` enforces the start order itself. A later replacement pod waits only for a dependency that is starting,
 /// because on a single host a failed or stopped dependency does not block a container either.
 fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool {
+    let label = service_label(&dependency.service);
     let is_stuck = |pod: &Pod| {
         let conditions = pod
             .status
@@ -53,11 +55,10 @@ fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool 
         reasons.any(|reason| [UNHEALTHY, "Unschedulable", "NodeNotReady"].contains(&reason))
             || containers.any(|status| status.restart_count > 0)
     };
-    let mut pods = cache.pods.in_namespace(namespace).filter(|pod| {
-        pod.labels()
-            .get(SERVICE)
-            .is_some_and(|name| *name == dependency.service)
-    });
+    let mut pods = cache
+        .pods
+        .in_namespace(namespace)
+        .filter(|pod| pod.labels().get(SERVICE).is_some_and(|name| *name == label));
     dependency.condition != Condition::Completed
         && pods.any(|pod| !pod.is_terminating() && !is_terminated(pod) && !is_stuck(pod))
 }
@@ -65,10 +66,9 @@ fn is_starting(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool 
 /// One task is enough, so that dependents can still be replaced when some tasks of the dependency have
 /// failed.
 fn is_satisfied(cache: &Cache, namespace: &str, dependency: &Dependency) -> bool {
+    let label = service_label(&dependency.service);
     let matches_service = |labels: &orc_kube::selector::Labels| {
-        labels
-            .get(SERVICE)
-            .is_some_and(|name| *name == dependency.service)
+        labels.get(SERVICE).is_some_and(|name| *name == label)
     };
     let mut pods = cache
         .pods

@@ -48,7 +48,7 @@ pub(super) async fn dry_run(objects: &dyn Objects, spec: &ServiceSpec, now: Time
     });
     let mut identity = match group {
         Some(group) => Identity::from_workload(&group.workload),
-        None => Identity::new(spec, orc_swarm::id::random())?,
+        None => crate::naming::new_identity(spec, &groups)?.0,
     };
     identity.iteration += u64::from(spec.mode.is_job());
     let (mut spec, mut references) = (spec.clone(), placeholder_references(spec));

@@ -12,6 +12,7 @@ mod locate;
 mod logs;
 pub mod merge;
 mod namespace;
+mod naming;
 mod networks;
 pub mod plan;
 mod platforms;

@@ -29,7 +29,7 @@ pub(crate) async fn create_network(objects: &dyn Objects, spec: &NetworkSpec) ->
             spec.name
         )));
     }
-    create_object(objects, object).await
+    create_object(objects, object, &spec.labels).await
 }
 
 /// All networks, sorted by name.

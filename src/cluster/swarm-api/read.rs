@@ -62,7 +62,7 @@ pub(crate) async fn service_groups_for(
 /// A workload has a name through its label, or else through its namespace.
 async fn only_namespace_of(objects: &dyn Objects, name: &str) -> Result<Option<String>> {
     let labelled = ListOptions {
-        labels: LabelSelector::parse(&format!("{}={name}", keys::SERVICE))?,
+        labels: LabelSelector::parse(&format!("{}={}", keys::SERVICE, names::service_label(name)))?,
         ..ListOptions::default()
     };
     let mut namespaces = BTreeSet::new();

@@ -1,22 +1,48 @@
 //! The steps of creation and removal that secrets, configs and networks share.
 
+use std::collections::BTreeMap;
+
 use orc_base::{Error, Result};
-use orc_host::swarm::ServiceSpec;
-use orc_kube::{Object, Objects, Scope, WriteOptions};
+use orc_host::swarm::{STACK, ServiceSpec};
+use orc_kube::{Object, Objects, Reason, Scope, Target, WriteOptions};
 use orc_reconcile::commit::FIELD_MANAGER;
-use orc_swarm::names::prefix_namespaces;
+use orc_swarm::names::{check_distinct, hashed, prefix_namespaces, short_name, source_name};
+use orc_swarm::{network, source};
 
 use crate::namespace;
 use crate::view::ServiceGroup;
 
-pub(super) async fn create_object(objects: &dyn Objects, object: Object) -> Result<String> {
+/// If another name of the same stack maps to the same object, this one gets a hashed name.
+pub(super) async fn create_object(
+    objects: &dyn Objects,
+    mut object: Object,
+    labels: &BTreeMap<String, String>,
+) -> Result<String> {
     namespace::ensure_exists(objects, object.namespace()).await?;
     let object_kind = orc_kube::kinds::by_kind(object.api_version(), object.kind());
     let object_kind = object_kind.ok_or_else(|| Error::internal("unknown resource kind"))?;
     let scope = Scope::namespaced(object_kind, object.namespace());
-    let result = objects
-        .create(&scope, object, &WriteOptions::by(FIELD_MANAGER))
-        .await;
+    let options = WriteOptions::by(FIELD_MANAGER);
+    let mut result = objects.create(&scope, object.clone(), &options).await;
+    if let Some(stack) = labels.get(STACK)
+        && result
+            .as_ref()
+            .is_err_and(|status| status.reason() == Reason::AlreadyExists)
+    {
+        let holder = objects
+            .get(&Target::for_object(object_kind, &object), "")
+            .await?;
+        let holder_labels = network::from_config_map(&holder)
+            .map_or_else(|| source::labels_of(&holder), |found| found.spec.labels);
+        let (name, other) = (source_name(&object), source_name(&holder));
+        check_distinct((&name, labels), (&other, &holder_labels))?;
+        if name != other && holder_labels.get(STACK) == Some(stack) {
+            let suffix = object.name().trim_start_matches(|c| c != '.');
+            let unique = hashed(short_name(&name, stack)) + suffix;
+            object.set(&["metadata", "name"], unique);
+            result = objects.create(&scope, object, &options).await;
+        }
+    }
     Ok(orc_swarm::id::from_uid(
         result.map_err(Error::from)?.object.uid(),
     ))

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::{Error, Result, Time, random_name};
+use orc_base::{Error, Kind, Result, Time, random_name};
 use orc_host::container::Content;
 use orc_host::image::Credentials;
 use orc_host::swarm::{
@@ -13,7 +13,6 @@ use orc_kube::kinds::SECRET;
 use orc_kube::{Object, Objects, Reason, Target};
 use orc_reconcile::commit::commit;
 use orc_reconcile::operation::Action;
-use orc_swarm::id;
 use orc_swarm::identity::Identity;
 use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
 use orc_swarm::lower::{self, Lowered, strategy};
@@ -27,9 +26,26 @@ use crate::plan::{create, delete};
 use crate::read::ignore_reasons;
 use crate::transition::{Transition, set_annotation, with_update_policy};
 use crate::view::ServiceGroup;
-use crate::{admission, namespace, platforms, read, registry};
+use crate::{admission, namespace, naming, platforms, read, registry};
+
+/// A deployment creates services in parallel, so another one may take an object's name first.
+const CREATE_ATTEMPTS: usize = 3;
 
 pub(crate) async fn create_service(
+    objects: &dyn Objects,
+    spec: &ServiceSpec,
+    now: Time,
+) -> Result<CreatedService> {
+    for _ in 1..CREATE_ATTEMPTS {
+        match try_create(objects, spec, now).await {
+            Err(error) if error.kind() == Kind::Conflict && spec.is_compose() => {}
+            result => return result,
+        }
+    }
+    try_create(objects, spec, now).await
+}
+
+async fn try_create(
     objects: &dyn Objects,
     spec: &ServiceSpec,
     now: Time,
@@ -48,7 +64,7 @@ pub(crate) async fn create_service(
             spec.name
         )));
     }
-    let mut identity = Identity::new(spec, id::random())?;
+    let (mut identity, mut actions) = naming::new_identity(spec, &groups)?;
     let prepared = PreparedService::new(objects, spec, &mut identity).await?;
     let applied = Applied::new(0, now, spec, &prepared.lowered.objects);
     let mut manifests = applied.objects.clone();
@@ -59,7 +75,7 @@ pub(crate) async fn create_service(
     if let Some(service) = manifests.get_mut(1) {
         set_annotation(service, RESOLVES_TO_VIP, Some("true".into()));
     }
-    let mut actions = prepared.actions;
+    actions.extend(prepared.actions);
     for object in &manifests {
         actions.push(create(object)?);
     }

@@ -30,7 +30,7 @@ pub(crate) async fn create_source(
     {
         return Err(name_conflict(kind_name(kind), &spec.name));
     }
-    create_object(objects, object).await
+    create_object(objects, object, &spec.labels).await
 }
 
 /// All secrets or configs, sorted by name.

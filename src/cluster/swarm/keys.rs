@@ -14,7 +14,7 @@ pub use orc_kube::swarm_keys::{APPLIED, EXTRAS, PART_OF, PREVIOUS};
 
 use crate::depends_on::Dependency;
 
-/// The Docker service name, as a label on the workload, its Services and its pods.
+/// The Docker service name, as a label on the workload, its Services and its pods. See `names::service_label`.
 pub const SERVICE: &str = "com.docker.swarm.service.name";
 /// The prefix of the labels that Docker puts on task containers.
 pub(crate) const TASK_LABEL_PREFIX: &str = "com.docker.swarm.";
@@ -24,7 +24,7 @@ pub const ID: &str = "orc.dev/id";
 pub(crate) const ITERATION: Key<u64> = Key::text("orc.dev/iteration");
 /// On a pod: the `ForceUpdate` counter, which replaces all pods without any other change.
 pub(crate) const FORCE_UPDATE: Key<u64> = Key::text("orc.dev/forced");
-/// The exact Docker name of a secret, config or network.
+/// The exact Docker name of a secret, config or network, or of a service whose label or object name is not enough.
 pub const NAME: &str = "orc.dev/name";
 /// On a Service: additional DNS names of its pods, such as `db.internal,store`.
 pub const ALIASES: Key<Vec<String>> = Key::list("orc.dev/aliases");

@@ -1,11 +1,12 @@
 //! Maps between Docker names and Kubernetes namespaces and names.
 //!
 //! `web` becomes `default/web`, and `shop_web` in the stack `shop` becomes `shop/web`. Kubernetes allows
-//! fewer names than Docker, so the exact name is stored on the object. If two names map to the same one, the
-//! API rejects the second.
+//! fewer names than Docker, so the exact name is stored on the object. If two names of a project map to the same one,
+//! the second gets a [`hashed`] name. Those of two projects are rejected.
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use orc_base::name::{dns_label, rfc1035_label as label};
 use orc_base::{Error, Result};
 use orc_host::container::origin::COMPOSE_PROJECT;
@@ -19,6 +20,8 @@ const COMPOSE_SERVICE: &str = "com.docker.compose.service";
 pub const DEFAULT_NAMESPACE: &str = "default";
 /// The number of characters of a long name that survive when a suffix is added.
 const MAX_STEM_LEN: usize = 40;
+/// Leaves room for a hash in the 63 characters of a label value.
+const MAX_LABEL_STEM_LEN: usize = 52;
 /// The longest volume name, which is a file name. Other names have lower limits.
 pub(crate) const MAX_NAME_LEN: usize = 255;
 
@@ -38,16 +41,17 @@ impl NamespacedName {
         let Some(stack) = labels.get(STACK).filter(|stack| !stack.is_empty()) else {
             return Self::with_namespace(DEFAULT_NAMESPACE, name);
         };
-        let unprefixed = name
-            .strip_prefix(stack.as_str())
-            .and_then(|rest| rest.strip_prefix('_'));
+        let short = short_name(name, stack);
         let namespace = label(stack);
         if namespace.starts_with("kube-") {
             return Err(Error::invalid(format!(
                 "invalid stack name {stack}: namespace {namespace} is reserved for the cluster"
             )));
         }
-        Self::with_namespace(&namespace, unprefixed.unwrap_or(name))
+        if label(short).is_empty() {
+            return Self::with_namespace(&namespace, &hashed(short));
+        }
+        Self::with_namespace(&namespace, short)
     }
 
     fn with_namespace(namespace: &str, name: &str) -> Result<Self> {
@@ -62,6 +66,72 @@ impl NamespacedName {
             false => Ok(key),
         }
     }
+}
+
+/// A name without the prefix of its stack.
+pub fn short_name<'a>(name: &'a str, stack: &str) -> &'a str {
+    let rest = name
+        .strip_prefix(stack)
+        .and_then(|rest| rest.strip_prefix('_'));
+    rest.unwrap_or(name)
+}
+
+/// The object name for a short name whose nearest label is taken. No suffix cuts off the hash.
+pub fn hashed(short: &str) -> String {
+    label(&with_hash(&label(short), MAX_STEM_LEN - 1, short))
+}
+
+/// The value of the label [`SERVICE`]: the name itself, if Kubernetes allows that.
+pub fn service_label(name: &str) -> String {
+    if orc_kube::names::label_value(name).is_empty() {
+        name.to_owned()
+    } else {
+        with_hash(name, MAX_LABEL_STEM_LEN, name)
+    }
+}
+
+fn with_hash(stem: &str, max_len: usize, name: &str) -> String {
+    format!(
+        "{stem:.max_len$}-{:010}",
+        crate::id::hash(name) % 10_000_000_000
+    )
+}
+
+/// The inverse of [`service_label`], given the object's annotation [`NAME`].
+fn exact_name<'a>(label: Option<&'a str>, annotation: Option<&'a str>) -> Option<&'a str> {
+    annotation
+        .filter(|name| label == Some(service_label(name).as_str()))
+        .or(label)
+}
+
+fn labelled_name(object: &Object) -> Option<&str> {
+    exact_name(object.label(SERVICE), object.annotation(NAME))
+}
+
+/// The Docker service that a pod or a Service is labelled with.
+pub fn service_of(metadata: &ObjectMeta) -> Option<&str> {
+    let [label, annotation] = [(&metadata.labels, SERVICE), (&metadata.annotations, NAME)]
+        .map(|(map, key)| Some(map.as_ref()?.get(key)?.as_str()));
+    exact_name(label, annotation)
+}
+
+/// Fails if two stacks would store their services, networks, secrets or configs of these names as one object.
+pub fn check_distinct(
+    (name, labels): (&str, &BTreeMap<String, String>),
+    (other, other_labels): (&str, &BTreeMap<String, String>),
+) -> Result<()> {
+    let key = |name, labels| NamespacedName::from_docker_name(name, labels).ok();
+    if let Some((stack, other_stack)) = labels.get(STACK).zip(other_labels.get(STACK))
+        && stack != other_stack
+        && name != other
+        && key(name, labels) == key(other, other_labels)
+    {
+        return Err(Error::conflict(format!(
+            "projects {stack} and {other_stack} share the cluster's namespace {}, where {name} collides with {other}: choose another project name with `-p`",
+            label(stack)
+        )));
+    }
+    Ok(())
 }
 
 /// The namespaces of the stacks that could be a prefix of `name`, shortest first.
@@ -87,7 +157,7 @@ fn name_if_original<'a>(object: &Object, name: Option<&'a str>) -> Option<&'a st
 
 /// Whether the workload's service name label belongs to another namespace.
 pub(crate) fn is_copy(workload: &Object) -> bool {
-    name_if_original(workload, workload.label(SERVICE)) != workload.label(SERVICE)
+    name_if_original(workload, labelled_name(workload)) != labelled_name(workload)
 }
 
 /// A stack or project label counts only in that stack's namespace.
@@ -99,7 +169,7 @@ fn stack_label<'a>(object: &'a Object, key: &str) -> Option<&'a str> {
 
 /// The Docker service name of a workload, whether or not orc created it.
 pub fn service_name(object: &Object) -> String {
-    if let Some(name) = name_if_original(object, object.label(SERVICE)) {
+    if let Some(name) = name_if_original(object, labelled_name(object)) {
         return name.to_owned();
     }
     match (
@@ -141,12 +211,20 @@ pub fn docker_name(namespace: &str, name: &str) -> String {
     }
 }
 
-/// Applies Docker's rule for service names, which must be valid DNS labels. Compose also allows dots.
+/// Applies Docker's rule for service names, which must be valid DNS labels. Compose also allows dots, longer
+/// names and any last character.
 pub fn check_name(spec: &orc_host::swarm::ServiceSpec) -> Result<()> {
     let name = &spec.name;
     let is_allowed = |c: char| {
         c.is_ascii_alphanumeric() || matches!(c, '-' | '_') || c == '.' && spec.is_compose()
     };
+    if spec.is_compose()
+        && name.len() <= MAX_NAME_LEN
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(is_allowed)
+    {
+        return Ok(());
+    }
     let ends = [name.chars().next(), name.chars().last()];
     let is_valid = name.len() <= 63
         && name.chars().all(is_allowed)

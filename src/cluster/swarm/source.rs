@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use orc_base::name::Name;
 use orc_base::{Error, Result, Time};
 use orc_host::container::Content;
 use orc_host::swarm::{STACK, Source, SourceKind, SourceSpec, TEMPLATE_DRIVER};
@@ -61,7 +62,11 @@ pub fn to_object(kind: SourceKind, spec: &SourceSpec) -> Result<Object> {
             "{kind_label} data must be larger than 0 and less than {max_bytes} bytes"
         )));
     }
-    check_name(kind_label, &spec.name)?;
+    // A Compose file allows more names than Docker's API.
+    let is_compose_name = spec.labels.contains_key(STACK) && spec.name.parse::<Name>().is_ok();
+    if !is_compose_name {
+        check_name(kind_label, &spec.name)?;
+    }
     let key = NamespacedName::from_docker_name(&spec.name, &spec.labels)?;
     let resource = object_kind(kind);
     let mut object = Object::new(
@@ -131,7 +136,7 @@ pub fn set_labels(object: &mut Object, labels: &BTreeMap<String, String>) -> Res
 }
 
 /// The object's Docker labels, including those stored in the annotation.
-pub(crate) fn labels_of(object: &Object) -> BTreeMap<String, String> {
+pub fn labels_of(object: &Object) -> BTreeMap<String, String> {
     let valid = object.labels().into_iter();
     let valid = valid.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let invalid = or_warn(LABELS.get(object)).unwrap_or_default();

@@ -11,6 +11,7 @@ use orc_ingress::{Owner, Replicas, Services};
 use orc_kube::Object;
 use orc_kube::json::{items, strings, text};
 use orc_kube::kinds::VIRTUAL_IP;
+use orc_swarm::names;
 use serde_json::{Value, json};
 
 use crate::secret_data::CA_KEY;
@@ -19,6 +20,13 @@ use crate::view::{Canaries, TlsPolicy, View};
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 impl View {
+    /// The name of the Service for a name that a Compose file may use.
+    fn service_name(&self, namespace: &str, name: &str) -> String {
+        Some(names::hashed(name))
+            .filter(|hashed| self.get("Service", namespace, hashed).is_some())
+            .unwrap_or_else(|| names::label(name))
+    }
+
     /// Looks up a Service and one of its ports. A Service without ports, such as that of a Swarm service,
     /// accepts any port number.
     pub(super) fn service_port(
@@ -27,7 +35,7 @@ impl View {
         name: &str,
         port: &str,
     ) -> Result<(&Object, Value)> {
-        let name = orc_swarm::names::label(name);
+        let name = self.service_name(namespace, name);
         let missing =
             |reason: &str| Error::not_found(format!("service {namespace}/{name} {reason}"));
         let service = self
@@ -214,7 +222,7 @@ impl View {
 
 impl Services for View {
     fn find(&self, namespace: &str, name: &str, port: &str) -> (String, Result<Replicas>) {
-        let prefix = upstream_prefix(namespace, &orc_swarm::names::label(name));
+        let prefix = upstream_prefix(namespace, &self.service_name(namespace, name));
         match self.service_port(namespace, name, port) {
             Ok((service, port)) => {
                 let mut replicas = self.replicas(service, &port);

@@ -5,6 +5,7 @@ mod golden;
 mod harness;
 mod heartbeats;
 mod lifecycle;
+mod names;
 mod released;
 mod round_trip;
 

@@ -11,7 +11,7 @@ use orc_compose::state::deployed::Deployed;
 use orc_compose::state::labels;
 use orc_host::container::{ContainerFilter, NetworkMode};
 use orc_host::swarm::{Node, ServiceSpec};
-use orc_swarm::lower::check::check;
+use orc_swarm::lower::check::{check, check_projects};
 use orc_swarm::lower::export::compose_name;
 
 use crate::deploy::execute::ProjectContext;
@@ -39,7 +39,10 @@ pub(crate) async fn check_surroundings(
                     .service(&spec.name)
                     .is_none_or(|old| old.spec.ports != spec.ports)
         };
-        if !stack.changed_networks.is_empty() || stack.services.iter().any(has_new_port) {
+        if deployed.services.is_empty()
+            || !stack.changed_networks.is_empty()
+            || stack.services.iter().any(has_new_port)
+        {
             found.services = cluster.list_services().await?;
         }
         if has_external_volume {
@@ -58,6 +61,12 @@ pub(crate) async fn check_surroundings(
                 .extend(copies.into_iter().map(|copy| copy.name));
         }
     }
+    check_projects(
+        &stack.services,
+        &stack.networks,
+        &found.services,
+        &found.networks,
+    )?;
     found.services.retain(|service| {
         let (name, key) = (&service.spec.name, deployed.key(&service.spec.name));
         let is_removed = deployed.service(name).is_some()

@@ -14,10 +14,10 @@ use orc_kube::kinds::VIRTUAL_IP;
 
 use orc_reconcile::object::ResourceExt;
 use orc_swarm::keys::{
-    ALIASES, ATTACHED, INTERNAL_NETWORKS, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP, SERVICE,
+    ALIASES, ATTACHED, INTERNAL_NETWORKS, NAME, NETWORK_ALIASES, NETWORKS, RESOLVES_TO_VIP,
     TASK_NAMES,
 };
-use orc_swarm::names::is_original;
+use orc_swarm::names::{is_original, service_of, short_name};
 
 use crate::network::slices::{addresses, endpoint_tiers, is_compose, is_ready, is_terminating};
 
@@ -50,7 +50,7 @@ impl Overlays {
     pub(super) fn add(&mut self, service: &Service, slices: &[&EndpointSlice]) {
         let label = |key: &str| service.labels().get(key).map(String::as_str);
         // A copy of the Service in another namespace must not take the original's DNS names.
-        if label(SERVICE).is_some_and(|name| {
+        if service_of(&service.metadata).is_some_and(|name| {
             !is_original(service.namespace(), service.name(), name, label(STACK))
         }) {
             return;
@@ -186,12 +186,8 @@ impl Overlays {
 
 /// The service's name and its aliases on one network.
 fn service_names<'s>(service: &'s Service, network: &str) -> Vec<&'s str> {
-    let mut names: Vec<&str> = service
-        .labels()
-        .get(SERVICE)
-        .map(String::as_str)
-        .into_iter()
-        .collect();
+    let exact = service_of(&service.metadata);
+    let mut names = Vec::from_iter(exact);
     if service.annotations().contains_key(NETWORK_ALIASES.name) {
         let pairs = NETWORK_ALIASES
             .items(service)
@@ -205,7 +201,16 @@ fn service_names<'s>(service: &'s Service, network: &str) -> Vec<&'s str> {
         names.extend(ALIASES.items(service));
     }
     // The service's name within its stack.
-    names.push(service.name());
+    let stack = service.labels().get(STACK).filter(|_| is_compose(service));
+    names.extend(
+        exact
+            .zip(stack)
+            .map(|(name, stack)| short_name(name, stack)),
+    );
+    // With the annotation, the object's name may be that of another service.
+    if !service.annotations().contains_key(NAME) {
+        names.push(service.name());
+    }
     names
 }
 

@@ -14,7 +14,7 @@ use crate::volume::inventory::project;
 use crate::volume::record::VolumeRecord;
 use orc_swarm::extras::variables::{self, Variables as Answers};
 use orc_swarm::extras::{Extras, expand, is_template};
-use orc_swarm::keys::{EXTRAS, SERVICE};
+use orc_swarm::keys::EXTRAS;
 
 pub const SLOT_VARIABLE: &str = ".Task.Slot";
 /// The maximum number of a service's slots whose volumes are checked before deployment.
@@ -60,7 +60,7 @@ impl Sharing {
 
 /// The name of a pod's service, for use in messages.
 pub fn service_name(pod: &Pod) -> &str {
-    pod.labels().get(SERVICE).map_or(pod.name(), String::as_str)
+    orc_swarm::names::service_of(&pod.metadata).unwrap_or(pod.name())
 }
 
 /// A cheap check that avoids parsing the extras annotation of most pods.

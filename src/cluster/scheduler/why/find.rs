@@ -12,7 +12,7 @@ use orc_reconcile::informer::kind_of;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::reference::Ref;
 use orc_swarm::id;
-use orc_swarm::keys::{SERVICE, SLOT};
+use orc_swarm::keys::SLOT;
 
 /// The maximum depth of the owner chain that is searched, as in pod, ReplicaSet, Deployment.
 const MAX_OWNER_DEPTH: usize = 4;
@@ -111,11 +111,11 @@ fn has_owner(cache: &Cache, pod: &Pod, query: &NameQuery<'_>) -> bool {
 
 /// Whether `name` is a Docker name for the pod: the service name, `web.2`, or a task ID prefix.
 fn is_task(pod: &Pod, name: &str) -> bool {
-    let Some(service) = pod.labels().get(SERVICE) else {
+    let Some(service) = orc_swarm::names::service_of(&pod.metadata) else {
         return false;
     };
     let slot = pod.annotations().get(SLOT.name);
-    let is_slot = |slot: &String| name.strip_prefix(service.as_str()) == Some(&format!(".{slot}"));
+    let is_slot = |slot: &String| name.strip_prefix(service) == Some(&format!(".{slot}"));
     let is_id = name.len() >= 4 && id::from_uid(pod.uid()).starts_with(name);
     service == name || is_id || slot.is_some_and(is_slot)
 }

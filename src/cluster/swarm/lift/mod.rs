@@ -63,10 +63,12 @@ pub fn task(pod: &PodTemplateSpec, namespace: &str) -> TaskSpec {
         return TaskSpec::default();
     };
     let extras = or_warn(Extras::KEY.parse(annotation(pod, EXTRAS))).unwrap_or_default();
-    let labels = pod.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
-    let service = labels
-        .and_then(|all| all.get(SERVICE).cloned())
-        .unwrap_or_default();
+    let service = pod
+        .metadata
+        .as_ref()
+        .and_then(crate::names::service_of)
+        .unwrap_or_default()
+        .to_owned();
     let sidecars = extras.sidecars.iter().filter_map(|sidecar| {
         let container = spec
             .containers

@@ -1,14 +1,15 @@
 //! Predicts whether a manager would reject a service, so that a client can stop before it changes anything.
 
 use orc_base::{Error, Result};
-use orc_host::swarm::{ServiceSpec, SourceKind};
+use orc_host::network;
+use orc_host::swarm::{Service, ServiceSpec, SourceKind};
 use orc_kube::field::Causes;
 use orc_kube::{Object, kinds};
 
 use crate::identity::Identity;
 use crate::lower::warnings::Warnings;
 use crate::lower::{check_autoscale, template};
-use crate::names::{NamespacedName, check_name};
+use crate::names::{NamespacedName, check_distinct, check_name};
 use crate::references::{Network, References, SourceObject};
 
 /// Checks the name and the workload of a service that is deployed after `others`. Its networks, secrets and configs
@@ -20,7 +21,7 @@ pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
         NamespacedName::from_docker_name(&other.name, &other.labels)
             .is_ok_and(|name| name == identity.key)
     };
-    if let Some(other) = others.iter().find(collides) {
+    if let Some(other) = others.iter().find(collides).filter(|_| !spec.is_compose()) {
         return Err(Error::conflict(format!(
             "a cluster cannot tell its name from {}: rename one of them",
             other.name
@@ -44,6 +45,26 @@ pub fn check(spec: &ServiceSpec, others: &[ServiceSpec]) -> Result<()> {
             .iter()
             .map(|cause| Error::invalid(cause.to_string())),
     )
+}
+
+/// Checks new services and networks against those of another project in the same namespace: `my_app` and `my-app`.
+pub fn check_projects(
+    services: &[ServiceSpec],
+    networks: &[network::NetworkSpec],
+    existing_services: &[Service],
+    existing_networks: &[network::Network],
+) -> Result<()> {
+    for spec in services {
+        for Service { spec: other, .. } in existing_services {
+            check_distinct((&spec.name, &spec.labels), (&other.name, &other.labels))?;
+        }
+    }
+    for spec in networks {
+        for network::Network { spec: other, .. } in existing_networks {
+            check_distinct((&spec.name, &spec.labels), (&other.name, &other.labels))?;
+        }
+    }
+    Ok(())
 }
 
 /// Placeholder references for the networks, secrets and configs of a service.

@@ -32,11 +32,13 @@ use orc_kube::kinds::VIRTUAL_IP;
 use orc_kube::names::{label_value, qualified};
 use serde_json::{Map, Value, json};
 
-use crate::identity::Identity;
+use crate::identity::{Identity, short_name};
 use crate::keys::{
-    ALIASES, ID, INTERNAL_NETWORKS, ITERATION, LOOPBACK_PORTS, NETWORK_ALIASES, NETWORKS, SERVICE,
+    ALIASES, ID, INTERNAL_NETWORKS, ITERATION, LOOPBACK_PORTS, NAME, NETWORK_ALIASES, NETWORKS,
+    SERVICE,
 };
 use crate::lower::warnings::Warnings;
+use crate::names::service_label;
 use crate::references::References;
 
 /// Counts in the Kubernetes API are `i32`.
@@ -111,7 +113,10 @@ fn new_object(
     let mut labels: Map<String, Value> = valid
         .map(|(key, value)| (key.clone(), value.as_str().into()))
         .collect();
-    labels.insert(SERVICE.into(), identity.name.as_str().into());
+    labels.insert(SERVICE.into(), service_label(&identity.name).into());
+    if identity.is_hashed(spec) {
+        object.set(&["metadata", "annotations", NAME], identity.name.as_str());
+    }
     object.set(&["metadata", "labels"], labels);
     object
 }
@@ -206,7 +211,15 @@ fn services(
     let mut headless = service(base_name, ports::headless_spec(&identity.selector));
     let networks = template::networks(spec, references)?;
     let internal = networks.keys().filter(|name| networks[*name]);
-    let aliases = aliases(spec, references, warnings)?;
+    let mut aliases = aliases(spec, references, warnings)?;
+    if identity.is_hashed(spec) {
+        let short = short_name(spec).to_ascii_lowercase();
+        aliases.extend(
+            networks
+                .keys()
+                .map(|network| (network.clone(), short.clone())),
+        );
+    }
     let network_aliases = aliases
         .iter()
         .map(|(network, alias)| format!("{network}={alias}"));

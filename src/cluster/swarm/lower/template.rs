@@ -17,7 +17,7 @@ use crate::extras::compose::ComposeTask;
 use crate::extras::variables::for_service;
 use crate::identity::Identity;
 use crate::keys::{
-    AT_MOST_ONE, EXTRAS, FORCE_UPDATE, ITERATION, MAY_EXIT, START_AFTER, TASK_LABEL_PREFIX,
+    AT_MOST_ONE, EXTRAS, FORCE_UPDATE, ITERATION, MAY_EXIT, NAME, START_AFTER, TASK_LABEL_PREFIX,
 };
 use crate::lower::container::{self, Remainder, non_default};
 use crate::lower::mounts::Mounts;
@@ -361,6 +361,9 @@ fn annotations(
     let mut all = BTreeMap::new();
     if !extras.is_empty() {
         all.insert(EXTRAS.into(), extras.to_annotation()?);
+    }
+    if spec.is_compose() && identity.is_hashed(spec) {
+        all.insert(NAME.into(), identity.name.clone());
     }
     // A new counter value changes the template, which replaces all tasks.
     let force = spec.task.force_update;
