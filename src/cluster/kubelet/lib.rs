@@ -17,6 +17,7 @@ mod api_watch;
 mod attempt;
 mod claims;
 mod config;
+mod dependencies;
 mod desired;
 mod engine_watch;
 mod eviction;

@@ -105,6 +105,8 @@ pub(crate) struct TransientState {
     pub(crate) failed_starts: BTreeSet<String>,
     /// The grace period and the deadline of the pod's deletion.
     pub(crate) termination: Option<(Duration, Time)>,
+    /// After a boot, no container starts while this is set.
+    pub(crate) awaits_dependencies: bool,
     /// Whether the API has the last status of a deleted pod.
     pub(crate) is_status_final: bool,
     /// Whether the final delete request succeeded. Finalizers may still hold the object.

@@ -1,4 +1,4 @@
-//! What the pod workers publish about their pods, for the kubelet API.
+//! What the pod workers publish about their pods, for the kubelet API and for each other.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,18 @@ pub type ProbeCounts = BTreeMap<(String, &'static str, bool), u64>;
 pub struct PodSnapshot {
     pub(super) desired: Arc<DesiredPod>,
     pub(super) projected: Option<Arc<Projected>>,
+    pub(super) progress: Progress,
     pub probes: Arc<ProbeCounts>,
+}
+
+/// How far a pod's first container has come.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Progress {
+    /// It will not run again.
+    Stopped,
+    Starting,
+    Running,
+    Healthy,
 }
 
 /// Where a mounted claim's files are.

@@ -23,6 +23,7 @@ use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 
 use crate::attempt::Attempt;
+use crate::dependencies;
 use crate::desired::DesiredPod;
 use crate::execute::context::OperationContext;
 use crate::execute::inspect::inspect_attempt;
@@ -51,6 +52,7 @@ const STATUS_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 enum Completion {
     Operation(Box<(Operation, Option<Outcome>)>),
     StatusUpdate(Result<Object>),
+    Dependencies,
 }
 
 pub(crate) struct Worker {
@@ -130,6 +132,7 @@ impl Worker {
                 pods.insert(
                     self.uid.clone(),
                     PodSnapshot {
+                        progress: dependencies::progress(&self.state, &desired),
                         desired,
                         projected,
                         probes: self.probe_counts.clone(),
@@ -186,6 +189,12 @@ impl Worker {
             // Observe the containers again: setting up their probes needs the pod spec.
             for attempt in self.state.attempts.clone().into_values() {
                 self.state.observe(attempt, now);
+            }
+            if dependencies::must_wait(&self.state, desired) {
+                self.state.transient.awaits_dependencies = true;
+                let wait = dependencies::wait(self.shared.clone(), desired.clone());
+                self.tasks
+                    .push(wait.map(|()| Completion::Dependencies).boxed());
             }
         }
     }
@@ -301,6 +310,7 @@ impl Worker {
                 self.state.on_operation_finished(&operation, outcome, now);
             }
             Completion::StatusUpdate(result) => self.on_status_written(result, now),
+            Completion::Dependencies => self.state.transient.awaits_dependencies = false,
         }
     }
 

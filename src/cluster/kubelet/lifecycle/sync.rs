@@ -37,7 +37,7 @@ pub(crate) fn sync_pod(state: &PodState, desired: &DesiredPod, now: Time, decisi
         }
         remove_old_attempts(state, container, decision);
     }
-    if !volumes_ready {
+    if !volumes_ready || state.transient.awaits_dependencies {
         return;
     }
     if run_init_containers(state, desired, sandbox, now, decision) {
