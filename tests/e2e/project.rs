@@ -216,6 +216,7 @@ transcripts! {
     swarm_semantics: cluster;
     data: host, cluster;
     placement: cluster;
+    published_files: cluster;
     first_cluster: host;
     handover: cluster;
     handover_interrupted: cluster;
