@@ -8,6 +8,7 @@ pub mod hook;
 mod late_labels;
 pub(crate) mod rollout;
 pub(crate) mod stop;
+pub mod swarm;
 pub(crate) mod undo;
 pub(crate) mod update_monitor;
 pub(crate) mod wait;

@@ -2,19 +2,22 @@
 //!
 //! `plan(project, observed, goal)` is pure. It returns every step (pull, create, start, wait, stop, remove)
 //! as one dependency graph of operations, each with its cause. Printing the plan is the dry run;
-//! `converge.rs` executes it and makes no decisions.
+//! `converge.rs` executes it and makes no decisions. `decide.rs` has the decisions that a cluster shares.
 
 mod anonymous_volumes;
 mod builds;
 pub(crate) mod claims;
 pub mod cluster_action;
 pub(crate) mod compare;
+pub(crate) mod decide;
 mod describe;
 mod down;
 pub(crate) mod graph;
 pub(crate) mod hooks;
+mod host;
 mod images;
 mod lifecycle;
+pub(crate) mod observation;
 pub(crate) mod orphans;
 mod planner;
 mod pre_start;
@@ -46,7 +49,7 @@ use orc_host::volume::VolumeSpec;
 use crate::image_build::{ImageBuild, Overrides};
 use crate::model::Project;
 use crate::model::provider::Model;
-use crate::model::service::Condition;
+use crate::model::service::{Condition, Service};
 use crate::provider::invocation::Invocation;
 use crate::provider::metadata::Verb;
 use crate::state::config_hash::SharedConfig;
@@ -131,9 +134,30 @@ pub struct Up {
     pub remove: BTreeSet<String>,
     /// Start services although they would not find the data that they had.
     pub allow_empty_volumes: bool,
+    /// As in `docker stack deploy`: services change without waiting for each other, orphans are not reported, networks and
+    /// volumes stay as they are, and failed tasks are left to their restart policy.
+    pub swarm_semantics: bool,
 }
 
 impl Up {
+    /// The options of `stack deploy`.
+    pub fn for_stack(project: &Project, prune: bool, wait: bool) -> Self {
+        Self {
+            remove_orphans: prune,
+            remove: project.disabled.keys().filter(|_| prune).cloned().collect(),
+            wait,
+            swarm_semantics: true,
+            ..Self::default()
+        }
+    }
+
+    fn replicas_of(&self, service: &Service) -> u64 {
+        self.scale
+            .get(&service.name)
+            .copied()
+            .unwrap_or_else(|| service.replicas())
+    }
+
     /// The policy for a service in the scope.
     pub fn recreate_of(&self, service: &str) -> Recreate {
         if self.services.is_empty() || self.services.iter().any(|name| name == service) {
@@ -178,6 +202,7 @@ impl Default for Up {
             unchanged: BTreeSet::new(),
             remove: BTreeSet::new(),
             allow_empty_volumes: false,
+            swarm_semantics: false,
         }
     }
 }

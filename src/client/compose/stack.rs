@@ -1,8 +1,7 @@
 //! Deploys a project to a cluster.
 //!
-//! `lower.rs` converts a `Project` to a `Stack`. For `orc up`, `release.rs` turns the stack into a `Plan`
-//! that `converge.rs` executes. For `stack deploy`, `plan.rs` computes the changes and `deploy.rs` applies
-//! them.
+//! `lower.rs` converts a `Project` to a `Stack`. `observe.rs` describes the cluster to the planner, and
+//! `release.rs` turns its decisions into a `Plan` that `converge.rs` executes.
 //!
 //! Each Compose service becomes the cluster service `PROJECT_SERVICE`, built from the same `ContainerSpec` as
 //! on a single host. The cluster decides where it runs.
@@ -14,6 +13,7 @@ pub mod job;
 pub mod lifecycle;
 pub mod lower;
 pub mod model;
+mod observe;
 pub mod pins;
 pub mod plan;
 mod ports;
@@ -21,9 +21,8 @@ pub mod position;
 pub mod release;
 mod resolution;
 pub mod resources;
-mod service;
+pub mod service;
 pub mod sidecars;
 pub mod sources;
 pub mod steps;
 pub mod volumes;
-pub mod wait;

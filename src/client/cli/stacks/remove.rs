@@ -22,11 +22,10 @@ pub(crate) struct Remove {
 
 impl Remove {
     pub(super) async fn run(self, session: &Session) -> Outcome {
-        let services = session.membership().await?.services().await?;
         let display = Progress::new(Mode::Auto, Ansi::Auto, "rm");
         let mut failed = false;
         for stack in &self.stacks {
-            if let Err(error) = remove_stack(stack, &*services, !self.detach, &display).await {
+            if let Err(error) = remove_stack(stack, session, !self.detach, &display).await {
                 error::print(&error);
                 failed = true;
             }

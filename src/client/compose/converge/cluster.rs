@@ -9,14 +9,14 @@ use orc_host::Host;
 use orc_host::container::State;
 use orc_host::container::stop::StopOptions;
 use orc_host::stream::STOP_TIMEOUT;
-use orc_host::swarm::volumes::ClusterVolumes;
-use orc_host::swarm::{ServiceSpec, Services, TaskState};
+use orc_host::swarm::{Membership, ServiceSpec, Services, TaskState};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::Instant;
 
 use crate::converge::Phase;
 use crate::converge::diagnosis::Diagnosis;
-use crate::converge::rollout::{self, RolloutStatus};
+use crate::converge::rollout;
+use crate::converge::swarm::RolloutStatus;
 use crate::plan::WaitCondition;
 use crate::plan::cluster_action::{ClusterAction, ServiceWait};
 use crate::state::deployed::Deployed;
@@ -38,7 +38,7 @@ const UPDATE_ATTEMPTS: usize = 5;
 /// The cluster on which a project's plan is executed.
 pub struct Cluster {
     services: Arc<dyn Services>,
-    volumes: Arc<dyn ClusterVolumes>,
+    membership: Arc<dyn Membership>,
     project: String,
     /// The last snapshot and when it was requested. Concurrent waits share it.
     snapshot: Mutex<Option<(Instant, Arc<Deployed>)>>,
@@ -49,20 +49,15 @@ pub struct Cluster {
 type ProgressFn<'a> = &'a (dyn Fn(Phase) + Sync);
 
 impl Cluster {
-    /// Performs no I/O.
-    pub fn new(
-        services: Arc<dyn Services>,
-        volumes: Arc<dyn ClusterVolumes>,
-        project: &str,
-    ) -> Self {
-        Self {
-            services,
-            volumes,
+    pub async fn open(membership: Arc<dyn Membership>, project: &str) -> Result<Self> {
+        Ok(Self {
+            services: membership.services().await?,
+            membership,
             project: project.to_owned(),
             snapshot: Mutex::default(),
             watcher: OnceCell::new(),
             last_write: Mutex::default(),
-        }
+        })
     }
 
     pub(super) async fn execute(
@@ -102,11 +97,21 @@ impl Cluster {
             ClusterAction::Remove(name) => {
                 return super::ignore_not_found(services.remove_service(name).await);
             }
+            ClusterAction::Keep(_) => return Ok(()),
+            ClusterAction::RemoveSource(kind, name) => {
+                return super::ignore_not_found(services.remove_source(*kind, name).await);
+            }
             ClusterAction::RemoveNetwork(name) => {
                 return super::ignore_not_found(services.remove_network(name).await);
             }
             ClusterAction::RemoveVolume(name) => {
-                match self.volumes.remove_cluster_volume(name, false).await {
+                match self
+                    .membership
+                    .volumes()
+                    .await?
+                    .remove_cluster_volume(name, false)
+                    .await
+                {
                     Err(error) if error.kind() == Kind::NotFound => return Ok(()),
                     removed => removed?,
                 }
@@ -290,6 +295,7 @@ impl Cluster {
                 RolloutStatus::Reached => {
                     let since = reached.get_or_insert_with(Instant::now);
                     if !wait.updated
+                        || wait.swarm_semantics
                         || wait.until != Some(WaitCondition::Ready)
                         || since.elapsed() >= MIN_READY_TIME
                     {

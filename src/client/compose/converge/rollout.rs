@@ -3,17 +3,10 @@
 use orc_host::container::RestartPolicy;
 use orc_host::swarm::{Service, ServiceMode, Task, TaskState, UpdateState};
 
+use crate::converge::swarm::{self, RolloutStatus};
 use crate::plan::WaitCondition;
 use crate::plan::cluster_action::ServiceWait;
 use crate::state::deployed::{Deployed, has_canary, is_idle, start_error, update_state};
-
-/// The progress of a service's rollout.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum RolloutStatus {
-    Reached,
-    Waiting(String),
-    Failed(String),
-}
 
 /// Whether the task's node does not respond.
 pub(crate) fn is_unreachable(task: &Task) -> bool {
@@ -26,6 +19,9 @@ pub(crate) fn evaluate<'d>(
     service: &'d Service,
     wait: &ServiceWait,
 ) -> (RolloutStatus, Option<&'d Task>) {
+    if wait.swarm_semantics {
+        return (swarm::outcome(service, &deployed.tasks, wait.updated), None);
+    }
     if service.spec.is_scheduled() || is_idle(service) {
         return (RolloutStatus::Reached, None);
     }

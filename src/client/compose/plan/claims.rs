@@ -34,16 +34,6 @@ pub(crate) enum Fate {
     Removed,
 }
 
-impl Fate {
-    pub(crate) fn unless_stopped(self, is_up: bool) -> Self {
-        if self == Self::Orphaned && !is_up {
-            Self::Tolerated
-        } else {
-            self
-        }
-    }
-}
-
 fn data(mount: &Mount) -> Option<Claim> {
     match mount {
         Mount::Bind {

@@ -17,6 +17,10 @@ pub enum ClusterAction {
     RemoveNetwork(String),
     /// Creates a secret or config.
     CreateSource(SourceKind, SourceSpec),
+    /// Removes a secret or config.
+    RemoveSource(SourceKind, String),
+    /// Only reports that a service is up to date.
+    Keep(String),
     /// Creates a service.
     Create(ServiceSpec),
     /// Starts an update of a service. A job runs again.
@@ -54,6 +58,8 @@ pub struct ServiceWait {
     /// Whether the Compose file sets a restart policy, so that a crash is not yet a failure.
     pub restarts: bool,
     pub timeout: Option<Duration>,
+    /// Waits as Swarm's client does, whatever `until` and `restarts` say.
+    pub swarm_semantics: bool,
 }
 
 impl ClusterAction {
@@ -68,9 +74,12 @@ impl ClusterAction {
             | Self::Update(spec)
             | Self::Start(spec)
             | Self::Stop { spec, .. } => ("Service", &spec.name),
-            Self::RollBack(name) | Self::Remove(name) | Self::Wait(ServiceWait { name, .. }) => {
-                ("Service", name)
-            }
+            Self::RemoveSource(SourceKind::Secret, name) => ("Secret", name),
+            Self::RemoveSource(SourceKind::Config, name) => ("Config", name),
+            Self::Keep(name)
+            | Self::RollBack(name)
+            | Self::Remove(name)
+            | Self::Wait(ServiceWait { name, .. }) => ("Service", name),
         }
     }
 
@@ -89,9 +98,12 @@ impl ClusterAction {
             Self::RollBack(_) => ("rollback", ("Rolling back", "Rollback started")),
             Self::Start(_) => ("start", ("Starting", "Scheduled")),
             Self::Stop { .. } => ("stop", ("Stopping", "Stopped")),
-            Self::Remove(_) | Self::RemoveNetwork(_) | Self::RemoveVolume(_) => {
-                ("remove", ("Removing", "Removed"))
-            }
+            Self::Keep(_) => ("keep", ("Unchanged", "Unchanged")),
+            Self::Remove(_)
+            | Self::RemoveSource(..)
+            | Self::RemoveNetwork(_)
+            | Self::RemoveVolume(_) => ("remove", ("Removing", "Removed")),
+            Self::Wait(wait) if wait.swarm_semantics => ("wait", ("Starting", "Running")),
             Self::Wait(wait) => (
                 "wait",
                 (

@@ -8,8 +8,8 @@ use orc_host::ingress::replacement::final_name;
 use crate::lower;
 use crate::model::Project;
 use crate::model::schedule::ScheduleSettings;
-use crate::model::service::Service;
-use crate::plan::WaitCondition;
+use crate::model::service::{Condition, Service};
+use crate::plan::{Up, WaitCondition};
 use crate::provider::variables;
 use crate::state::config_hash;
 use crate::state::labels;
@@ -218,4 +218,27 @@ pub(crate) fn meets_condition(container: &Container, until: WaitCondition) -> bo
                 || (has_completed(container) && stays_exited_on_success(container.spec.restart))
         }
     }
+}
+
+/// Whether a job, or a one-shot that others wait for, has completed successfully and need not run again.
+pub(super) fn is_done(
+    project: &Project,
+    service: &Service,
+    container: &Container,
+    options: &Up,
+) -> bool {
+    let waited_for = project.services.values().any(|other| {
+        other
+            .depends_on
+            .get(&service.name)
+            .is_some_and(|dependency| {
+                dependency.condition == Condition::ServiceCompletedSuccessfully
+            })
+    });
+    let requested = options.rerun_completed || options.services.contains(&service.name);
+    (waited_for || service.is_job())
+        && !requested
+        && service.schedule.is_none()
+        && has_completed(container)
+        && lower::restart(service).is_ok_and(stays_exited_on_success)
 }

@@ -8,8 +8,8 @@ use orc_base::Result;
 use orc_host::container::{Container, Mount};
 
 use crate::model::Project;
+use crate::plan::host::{orphans, warn_about_orphans};
 use crate::plan::lifecycle::{selected, service_containers};
-use crate::plan::orphans::{orphans, warn_about_orphans};
 use crate::plan::removal::{RemovalOptions, add_in_reverse_order, remove_container};
 use crate::plan::resources::{uses_network, uses_volume};
 use crate::plan::{Action, Down, Plan, RemoveImages, graph, providers, routes};

@@ -13,7 +13,7 @@ use crate::plan::compare::{
     has_completed, is_up, meets_condition, needs_start, replicas, stays_exited_on_success,
 };
 use crate::plan::hooks;
-use crate::plan::orphans::{orphans, warn_about_orphans};
+use crate::plan::host::{orphans, warn_about_orphans};
 use crate::plan::pre_start::{PendingStart, PreStartSteps};
 use crate::plan::removal::{self, RemovalOptions, add_in_reverse_order, remove_container};
 use crate::plan::{

@@ -1,7 +1,7 @@
 //! The state of an `up` plan under construction, and the helpers that add steps to it.
 //!
-//! `up.rs` decides what happens to each container and `update.rs` orders the replacements. This module turns
-//! those decisions into steps with causes and dependencies.
+//! `up.rs` applies the decisions to each container and `update.rs` orders the replacements. This module turns
+//! that into steps with causes and dependencies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,20 +9,18 @@ use orc_base::Result;
 use orc_host::container::{Container, State};
 
 use crate::image_build::Overrides;
-use crate::load::validate::unique_container_names;
 use crate::lower::{self, ReplicaContext};
 use crate::model::Project;
-use crate::model::service::{Condition, Service};
+use crate::model::service::Service;
 use crate::plan::anonymous_volumes::{attach_inherited, carry_over, unused_carried_volumes};
 use crate::plan::builds::Builds;
-use crate::plan::compare::{self, divergence, has_completed, meets_condition};
+use crate::plan::compare::{self, meets_condition};
+use crate::plan::decide::{Decisions, Verdict, decide};
 use crate::plan::pre_start::{PendingStart, PreStartSteps};
-use crate::plan::preflight::{self, PreflightErrors};
 use crate::plan::removal::RemovalOptions;
 use crate::plan::resources::{self, ResourceSteps};
 use crate::plan::{
-    Action, Plan, Recreate, Up, WaitCondition, graph, hooks, images, orphans, providers, replicas,
-    rolling,
+    Action, Plan, Recreate, Up, WaitCondition, hooks, host, images, orphans, replicas,
 };
 use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, number};
@@ -44,7 +42,9 @@ pub(super) struct Planner<'a> {
     pub(super) observed: &'a Observed,
     pub(super) options: &'a Up,
     pub(super) plan: Plan,
-    pub(super) order: Vec<String>,
+    pub(super) decisions: Decisions,
+    /// The service of `run`.
+    one_off: Option<&'a Service>,
     pub(super) replicas: BTreeMap<String, u64>,
     pub(super) resources: ResourceSteps,
     /// The pull and build steps.
@@ -63,8 +63,7 @@ pub(super) struct Planner<'a> {
     /// The remove step of each container by name. A step that reuses the name must wait for it.
     pub(super) removals: BTreeMap<String, usize>,
     pub(super) pre_start: PreStartSteps,
-    /// The services that must stop before each service starts.
-    pub(super) predecessors: BTreeMap<String, BTreeSet<String>>,
+
     /// The step that prepares each model, by key.
     pub(super) models: BTreeMap<String, usize>,
 }
@@ -74,47 +73,28 @@ impl<'a> Planner<'a> {
         project: &'a Project,
         observed: &'a Observed,
         options: &'a Up,
-        mut scope: BTreeSet<String>,
+        scope: BTreeSet<String>,
+        one_off: Option<&'a Service>,
     ) -> Result<Self> {
-        scope.extend(resources::affected_by_networks(project, observed, &scope));
-        let renew = &options.renew_volumes;
-        scope.extend(resources::affected_by_volumes(
-            project, observed, &scope, renew,
-        ));
-        let mut plan = Plan::default();
-        let mut errors = PreflightErrors::default();
-        preflight::check_findings(project, &scope, options.start, &mut plan, &mut errors);
-        for name in options.scale.keys() {
-            let Some(service) = project.service(name) else {
-                return Err(project.no_such_service(name));
-            };
-            providers::check_scale(service)?;
-        }
-        let replicas: BTreeMap<String, u64> = scope
+        let (found, mut plan) = (
+            host::observe(project, observed, options, scope, one_off),
+            Plan::default(),
+        );
+        let decisions = decide(project, &found, options, &mut plan)?;
+        let services = decisions
+            .order
             .iter()
-            .filter_map(|name| project.service(name))
-            .map(|service| {
-                let count = options.scale.get(&service.name).copied();
-                (
-                    service.name.clone(),
-                    count.unwrap_or_else(|| service.replicas()),
-                )
-            })
+            .filter_map(|name| project.service(name));
+        let replicas = services
+            .map(|service| (service.name.clone(), options.replicas_of(service)))
             .collect();
-        for service in scope.iter().filter_map(|name| project.service(name)) {
-            rolling::check(service)?;
-        }
-        preflight::check_limits(project, &replicas, &mut errors);
-        preflight::check_port_conflicts(project, &replicas, &mut errors)?;
-        errors.into_result()?;
-        unique_container_names(&project.tree, &scope)?;
-        let order = graph::dependency_order(project, &scope)?;
         let mut planner = Self {
             project,
             observed,
             options,
             plan,
-            order,
+            decisions,
+            one_off,
             replicas,
             resources: ResourceSteps::default(),
             builds: Builds::new(project, observed, &NO_OVERRIDES),
@@ -126,11 +106,9 @@ impl<'a> Planner<'a> {
             waits: BTreeMap::new(),
             removals: BTreeMap::new(),
             pre_start: PreStartSteps::default(),
-            predecessors: BTreeMap::new(),
             models: BTreeMap::new(),
         };
         planner.find_first_containers();
-        planner.predecessors = planner.find_predecessors()?;
         Ok(planner)
     }
 
@@ -141,14 +119,15 @@ impl<'a> Planner<'a> {
         images::ensure_image(&mut self.plan, &mut self.builds, service, self.options)
     }
 
-    /// Plans the networks and volumes of the selected services that have replicas, and of `extra`.
-    pub(super) fn ensure_resources(&mut self, extra: Option<&'a Service>) -> Result<()> {
+    /// Plans the networks and volumes of the selected services that have replicas, and of the one-off container.
+    pub(super) fn ensure_resources(&mut self) -> Result<()> {
         let services: Vec<&Service> = self
+            .decisions
             .order
             .iter()
             .filter(|name| self.replicas.get(*name).is_some_and(|count| *count > 0))
             .filter_map(|name| self.project.service(name))
-            .chain(extra)
+            .chain(self.one_off)
             .collect();
         let pulls: Vec<usize> = self.builds.steps.values().copied().collect();
         self.resources = resources::ensure_all(
@@ -157,7 +136,7 @@ impl<'a> Planner<'a> {
             self.observed,
             &services,
             &pulls,
-            self.options,
+            &self.decisions.recreated,
         )?;
         if self.options.recreate != Recreate::Never {
             self.resources.free_addresses(
@@ -168,8 +147,8 @@ impl<'a> Planner<'a> {
                 &pulls,
             );
         }
-        let mut selected: BTreeSet<String> = self.order.iter().cloned().collect();
-        selected.extend(extra.map(|service| service.name.clone()));
+        let mut selected: BTreeSet<String> = self.decisions.order.iter().cloned().collect();
+        selected.extend(self.one_off.map(|service| service.name.clone()));
         let selected = self.project.with_dependencies(&selected);
         let selected = (!self.options.all_resources).then_some(&selected);
         let (plan, resources) = (&mut self.plan, &self.resources);
@@ -211,23 +190,19 @@ impl<'a> Planner<'a> {
         service: &Service,
         container: &Container,
     ) -> Option<&'static str> {
-        if self.resources.removed.contains_key(&container.name) {
-            return Some(resources::VOLUME_CHANGED);
-        }
-        match self.options.recreate_of(&service.name) {
-            Recreate::Never => None,
-            Recreate::Force => Some("forced"),
-            Recreate::Diverged if self.resources.displaced.contains(&container.name) => {
+        match *self.decisions.verdicts.get(&container.name)? {
+            Verdict::Pinned => None,
+            Verdict::Forced(cause) => Some(cause),
+            _ if self.resources.displaced.contains(&container.name) => {
                 Some(resources::ADDRESS_TAKEN)
             }
-            Recreate::Diverged => divergence(self.project, service, self.observed, container)
-                .filter(|_| !self.options.unchanged.contains(&service.name))
-                .or_else(|| {
-                    let lost = compare::shared_container_changed(service, self.observed, container);
-                    (lost || self.shares_with_recreated(service)).then_some(
-                        "shares a namespace or volumes with a recreated or restarted service",
-                    )
-                }),
+            Verdict::Outdated(cause) => Some(cause),
+            Verdict::UpToDate | Verdict::Recorded => {
+                let lost = compare::shared_container_changed(service, self.observed, container);
+                (lost || self.shares_with_recreated(service)).then_some(
+                    "shares a namespace or volumes with a recreated or restarted service",
+                )
+            }
         }
     }
 
@@ -236,25 +211,6 @@ impl<'a> Planner<'a> {
         service
             .shared_services()
             .any(|other| self.recreated.contains(other))
-    }
-
-    /// Whether a job, or a one-shot that others wait for, has completed successfully and need not run again.
-    pub(super) fn is_done(&self, service: &Service, container: &Container) -> bool {
-        let waited_for = self.project.services.values().any(|other| {
-            other
-                .depends_on
-                .get(&service.name)
-                .is_some_and(|dependency| {
-                    dependency.condition == Condition::ServiceCompletedSuccessfully
-                })
-        });
-        let requested =
-            self.options.rerun_completed || self.options.services.contains(&service.name);
-        (waited_for || service.is_job())
-            && !requested
-            && service.schedule.is_none()
-            && has_completed(container)
-            && lower::restart(service).is_ok_and(compare::stays_exited_on_success)
     }
 
     /// Replaces a container once the steps in `before` are done. Returns the name and the last step.

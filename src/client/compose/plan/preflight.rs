@@ -6,9 +6,11 @@ use std::net::IpAddr;
 use orc_base::{Error, Result};
 use orc_notation::port::host_ports;
 
+use crate::load::validate::unique_container_names;
 use crate::model::service::Service;
 use crate::model::{Finding, Project, Severity, Subject};
-use crate::plan::Plan;
+use crate::plan::observation::Observation;
+use crate::plan::{Plan, Up, rolling};
 use crate::yaml::node::{FieldPath, Node};
 
 /// Maximum replicas per service.
@@ -46,6 +48,56 @@ impl PreflightErrors {
             texts.push(format!("and {more} more errors; fix these first"));
         }
         Err(Error::new(kind, texts.join("\n")))
+    }
+}
+
+/// Checks the services that are deployed.
+pub(super) fn check(
+    project: &Project,
+    found: &Observation<'_>,
+    options: &Up,
+    plan: &mut Plan,
+) -> Result<()> {
+    for name in options.scale.keys() {
+        check_scale(
+            project
+                .service(name)
+                .ok_or_else(|| project.no_such_service(name))?,
+        )?;
+    }
+    let mut replicas = BTreeMap::new();
+    for service in found
+        .desired
+        .keys()
+        .filter_map(|name| project.service(name))
+    {
+        rolling::check(service)?;
+        replicas.insert(service.name.clone(), options.replicas_of(service));
+    }
+    let (scope, mut errors) = (
+        replicas.keys().cloned().collect(),
+        PreflightErrors::default(),
+    );
+    if found.is_one_host {
+        // For a cluster, the conversion has reported the findings.
+        check_findings(project, &scope, options.start, plan, &mut errors);
+        check_limits(project, &replicas, &mut errors);
+        if let Err(error) = unique_container_names(&project.tree, &scope) {
+            errors.add(error);
+        }
+    }
+    check_port_conflicts(project, &replicas, found.is_one_host, &mut errors)?;
+    errors.into_result()
+}
+
+/// Rejects scaling a provider service.
+fn check_scale(service: &Service) -> Result<()> {
+    match &service.provider {
+        Some(provider) => Err(Error::invalid(format!(
+            "cannot scale service {}: it is managed by provider {}",
+            service.name, provider.program
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -107,11 +159,7 @@ pub(crate) fn mounts_volume(service: &Service, key: &str) -> bool {
 }
 
 /// Checks the replica, container and port counts against their limits.
-pub(crate) fn check_limits(
-    project: &Project,
-    replicas: &BTreeMap<String, u64>,
-    errors: &mut PreflightErrors,
-) {
+fn check_limits(project: &Project, replicas: &BTreeMap<String, u64>, errors: &mut PreflightErrors) {
     let mut containers = 0_u64;
     let mut ports = 0_usize;
     for (name, count) in replicas {
@@ -186,9 +234,10 @@ type Binding<'a> = (Option<IpAddr>, &'a str);
 /// # Errors
 ///
 /// If a port range is malformed.
-pub(crate) fn check_port_conflicts(
+fn check_port_conflicts(
     project: &Project,
     replicas: &BTreeMap<String, u64>,
+    is_one_host: bool,
     errors: &mut PreflightErrors,
 ) -> Result<()> {
     let mut taken: BTreeMap<(u16, String), Vec<Binding<'_>>> = BTreeMap::new();
@@ -198,6 +247,12 @@ pub(crate) fn check_port_conflicts(
             continue;
         };
         for (index, port) in service.ports.iter().enumerate() {
+            // On a cluster, these may be on different nodes. The replicas of a service share the others.
+            let is_on_node = port.mode.as_deref() == Some("host")
+                || matches!(service.network_mode.as_deref(), Some("host" | "none"));
+            if is_on_node && !is_one_host {
+                continue;
+            }
             let published = port.published.as_deref().unwrap_or_default();
             let Some((first, last)) = host_ports(published)? else {
                 continue;
@@ -206,7 +261,7 @@ pub(crate) fn check_port_conflicts(
                 let text = with_location(project, name, Some("ports"), Some(index), text);
                 errors.add(Error::conflict(text));
             };
-            if u64::from(last - first) + 1 < *count {
+            if is_one_host && u64::from(last - first) + 1 < *count {
                 reject(&format!(
                     "{count} replicas cannot all publish host port {published}: use a range with a port for each replica, or omit the host port"
                 ));
@@ -218,10 +273,9 @@ pub(crate) fn check_port_conflicts(
             let ip = port.host_ip.as_deref().and_then(|ip| ip.parse().ok());
             let protocol = port.protocol.clone().unwrap_or_else(|| "tcp".into());
             let others = taken.entry((first, protocol.clone())).or_default();
-            if let Some((_, other)) = others
-                .iter()
-                .find(|(other, _)| addresses_overlap(*other, ip))
-            {
+            if let Some((_, other)) = others.iter().find(|(other, owner)| {
+                addresses_overlap(*other, ip) && (is_one_host || owner != name)
+            }) {
                 reject(&format!(
                     "services {other} and {name} both publish host port {first}/{protocol}: change one of them"
                 ));

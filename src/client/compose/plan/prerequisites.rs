@@ -26,15 +26,15 @@ pub(crate) fn one_off_prerequisites(
         false => project.with_dependencies(&target),
     };
     scope.remove(&service.name);
-    let mut planner = Planner::new(project, observed, options, scope)?;
+    let mut planner = Planner::new(project, observed, options, scope, Some(service))?;
     let mut errors = PreflightErrors::default();
     preflight::check_findings(project, &target, true, &mut planner.plan, &mut errors);
     errors.into_result()?;
     planner.plan_images()?;
     planner.ensure_images(service)?;
-    planner.ensure_resources(Some(service))?;
+    planner.ensure_resources()?;
     planner.plan_services()?;
-    planner.handle_orphans();
+    planner.remove_orphans();
     if !options.no_deps {
         planner.dependency_steps(service);
     }

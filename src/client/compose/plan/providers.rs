@@ -50,12 +50,12 @@ pub(super) fn plan_round(project: &Project, observed: &Observed, options: &Up) -
         wait: false,
         ..options.clone()
     };
-    let mut planner = Planner::new(project, observed, &options, needed)?;
+    let mut planner = Planner::new(project, observed, &options, needed, None)?;
     for service in scope.iter().filter_map(|name| project.service(name)) {
         planner.prepare_models(service)?;
     }
     planner.plan_images()?;
-    planner.ensure_resources(None)?;
+    planner.ensure_resources()?;
     planner.plan_services()?;
     Ok(match planner.has_provider_or_model_steps() {
         true => planner.plan,
@@ -68,17 +68,6 @@ fn is_pending_provider(project: &Project, name: &str) -> bool {
     let service = project.service(name);
     service.is_some_and(|service| service.provider.is_some())
         && !project.provider_outputs.services.contains_key(name)
-}
-
-/// Rejects scaling a provider service.
-pub(super) fn check_scale(service: &Service) -> Result<()> {
-    match &service.provider {
-        Some(provider) => Err(Error::invalid(format!(
-            "cannot scale service {}: it is managed by provider {}",
-            service.name, provider.program
-        ))),
-        None => Ok(()),
-    }
 }
 
 /// Adds the step that calls a service's provider with `down` or `stop`, if it supports that verb. A provider

@@ -13,10 +13,11 @@ use crate::model::resources::{Network, Volume};
 use crate::model::service::Service;
 use crate::plan::anonymous_volumes::placeholder;
 use crate::plan::compare::temporary_name;
+use crate::plan::observation::{NETWORK_CHANGED, Resource, VOLUME_CHANGED};
 use crate::plan::removal::{RemovalOptions, remove_container, remove_stopped, stop};
-use crate::plan::{Action, Plan, Up, orphans};
+use crate::plan::{Action, Plan};
 use crate::state::labels;
-use crate::state::observe::{Observed, is_one_off, label};
+use crate::state::observe::{Observed, label};
 
 /// The steps after which each network and volume is ready, by key.
 #[derive(Debug, Default)]
@@ -27,8 +28,7 @@ pub(super) struct ResourceSteps {
     pub(super) stopped: BTreeMap<String, usize>,
     /// Containers removed because a volume they mount is recreated, by name.
     pub(super) removed: BTreeMap<String, RemovedContainer>,
-    /// The IDs of the orphans that the plan removes.
-    leaving: BTreeSet<String>,
+
     /// Containers whose dynamic address is now the static address of another service.
     pub(super) displaced: BTreeSet<String>,
     /// The steps that free each service's static addresses.
@@ -54,9 +54,7 @@ impl RemovedContainer {
     }
 }
 
-pub(crate) const NETWORK_CHANGED: &str = "network changed";
 pub(super) const ADDRESS_TAKEN: &str = "has the static address of another service";
-pub(crate) const VOLUME_CHANGED: &str = "volume changed";
 
 impl ResourceSteps {
     /// Returns the steps that a container of `service` must wait for.
@@ -181,53 +179,23 @@ pub(crate) fn uses_volume(project: &Project, services: &BTreeSet<String>, key: &
     services.any(|service| crate::plan::preflight::mounts_volume(service, key))
 }
 
-/// Returns the services with containers on a network that `scope` recreates. They must be included in the
-/// plan.
-pub(super) fn affected_by_networks(
+/// The networks and volumes that these services use and that differ from the file.
+pub(super) fn changed(
     project: &Project,
     observed: &Observed,
     scope: &BTreeSet<String>,
-) -> BTreeSet<String> {
-    let services = || scope.iter().filter_map(|name| project.service(name));
-    let changed: BTreeSet<&str> = project
-        .networks
-        .iter()
-        .filter(|(key, _)| services().any(|service| service.networks.contains_key(*key)))
-        .filter(|(_, network)| !network.external && network_has_changed(project, network, observed))
-        .map(|(_, network)| network.name.as_str())
-        .collect();
-    observed
-        .containers
-        .iter()
-        .filter(|container| {
-            let mut names = container
-                .endpoints
-                .iter()
-                .map(|endpoint| endpoint.network_name.as_str());
-            names.any(|name| changed.contains(name))
-        })
-        .filter_map(|container| label(container, labels::SERVICE))
-        .filter(|name| project.services.contains_key(*name))
-        .map(str::to_owned)
-        .collect()
-}
-
-/// Returns the services whose containers mount a volume that is recreated. They must be included in the plan.
-pub(super) fn affected_by_volumes(
-    project: &Project,
-    observed: &Observed,
-    scope: &BTreeSet<String>,
-    renew: &BTreeSet<String>,
-) -> BTreeSet<String> {
-    let mut renewed = changed_volumes(project, observed, scope);
-    renewed.retain(|name| renew.contains(name));
-    observed
-        .containers
-        .iter()
-        .filter(|container| renewed.iter().any(|name| mounts_volume(container, name)))
-        .filter_map(|container| label(container, labels::SERVICE))
-        .filter(|name| project.services.contains_key(*name))
-        .map(str::to_owned)
+) -> BTreeSet<Resource> {
+    let networks = project.networks.iter().filter(|(key, network)| {
+        !network.external
+            && network_has_changed(project, network, observed)
+            && uses_network(project, scope, key)
+    });
+    let volumes = changed_volumes(project, observed, scope)
+        .into_iter()
+        .map(Resource::Volume);
+    networks
+        .map(|(_, network)| Resource::Network(network.name.clone()))
+        .chain(volumes)
         .collect()
 }
 
@@ -280,13 +248,9 @@ pub(super) fn ensure_all(
     observed: &Observed,
     services: &[&Service],
     pulls: &[usize],
-    options: &Up,
+    recreated: &BTreeSet<Resource>,
 ) -> Result<ResourceSteps> {
-    let leaving = orphans::removed(project, observed, options).into_iter();
-    let mut resources = ResourceSteps {
-        leaving: leaving.map(|container| container.id.clone()).collect(),
-        ..ResourceSteps::default()
-    };
+    let mut resources = ResourceSteps::default();
     for (key, network) in &project.networks {
         let used = services
             .iter()
@@ -314,7 +278,7 @@ pub(super) fn ensure_all(
                         network.name, project.name
                     ));
                 }
-                if !network_has_changed(project, network, observed) {
+                if !recreated.contains(&Resource::Network(network.name.clone())) {
                     continue;
                 }
                 let removed = remove_network(
@@ -357,17 +321,12 @@ pub(super) fn ensure_all(
                     ));
                     continue;
                 }
-                if !volume_has_changed(project, volume, observed) {
-                    continue;
-                }
-                if options.renew_volumes.contains(&volume.name) {
+                if recreated.contains(&Resource::Volume(volume.name.clone())) {
                     let after =
-                        remove_volume(plan, project, observed, volume, &mut resources, pulls)?;
+                        remove_volume(plan, project, observed, volume, &mut resources, pulls);
                     let action = Action::CreateVolume(lower::volume(project, key, volume));
                     let step = plan.add(None, action, VOLUME_CHANGED, vec![after]);
                     resources.volumes.insert(key.clone(), step);
-                } else {
-                    plan.warn(volume_mismatch(&volume.name));
                 }
             }
         }
@@ -400,7 +359,7 @@ fn remove_network(
         .flatten()
         .find(|endpoint| !is_in_project(&endpoint.container))
     {
-        return Err(network_in_use(name, &endpoint.name));
+        return Err(Resource::Network(name.to_owned()).in_use(&endpoint.name));
     }
     let attached = observed.containers.iter().filter(|container| {
         container
@@ -409,11 +368,6 @@ fn remove_network(
             .any(|endpoint| endpoint.network_name == name)
     });
     for container in attached {
-        let service = label(container, labels::SERVICE);
-        let known = service.is_some_and(|service| project.services.contains_key(service));
-        if (!known || is_one_off(container)) && !resources.leaving.contains(&container.id) {
-            return Err(network_in_use(name, &container.name));
-        }
         if !resources.stopped.contains_key(&container.name)
             && let Some(step) = stop(plan, project, container, NETWORK_CHANGED, None, pulls)
         {
@@ -435,7 +389,7 @@ fn remove_volume(
     volume: &Volume,
     resources: &mut ResourceSteps,
     pulls: &[usize],
-) -> Result<usize> {
+) -> usize {
     let name = &volume.name;
     let mut after = pulls.to_vec();
     for container in observed
@@ -443,14 +397,6 @@ fn remove_volume(
         .iter()
         .filter(|other| mounts_volume(other, name))
     {
-        let service = label(container, labels::SERVICE);
-        let known = service.is_some_and(|service| project.services.contains_key(service));
-        if (!known || is_one_off(container)) && !resources.leaving.contains(&container.id) {
-            return Err(Error::conflict(format!(
-                "volume {name} changed but cannot be recreated: it is in use by container {}; remove the container first",
-                container.name
-            )));
-        }
         if !resources.removed.contains_key(&container.name) {
             remove_with_volume(plan, project, observed, container, resources, pulls);
         }
@@ -462,7 +408,7 @@ fn remove_volume(
         );
     }
     let action = Action::RemoveVolume { name: name.clone() };
-    Ok(plan.add(None, action, VOLUME_CHANGED, after))
+    plan.add(None, action, VOLUME_CHANGED, after)
 }
 
 /// Removes a container before its replacement exists, because the replacement would keep the volume in use.
@@ -506,17 +452,5 @@ fn remove_with_volume(
 pub(crate) fn missing_external(kind: &str, name: &str, flags: &str) -> Error {
     Error::not_found(format!(
         "{kind} {name} declared as external, but could not be found: create it with `orc {kind} create {flags}{name}`"
-    ))
-}
-
-pub(crate) fn volume_mismatch(name: &str) -> String {
-    format!(
-        "volume {name} does not match the Compose file: `orc up -y` recreates it and deletes its data"
-    )
-}
-
-fn network_in_use(network: &str, container: &str) -> Error {
-    Error::conflict(format!(
-        "network {network} changed but cannot be recreated: it is in use by container {container}; remove the container first"
     ))
 }

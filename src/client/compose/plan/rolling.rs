@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::image::Image;
-use orc_host::swarm::{FailureAction, allowed_failures};
+use orc_host::swarm::{FailureAction, UpdatePolicy, allowed_failures};
 use orc_notation::port::host_ports;
 
 use crate::model::Project;
@@ -56,32 +56,46 @@ pub(super) fn strategy(
             .order
             .get_or_insert("start-first".into());
     }
-    let (key, config) = match (is_rollback, &deploy.rollback_config, &deploy.update_config) {
-        (false, _, Some(config)) => ("update_config", config.clone()),
-        (true, Some(config), _) => ("rollback_config", config.clone()),
-        (true, None, Some(_)) => ("rollback_config", UpdateConfig::default()),
+    let config = match (is_rollback, &deploy.rollback_config, &deploy.update_config) {
+        (false, _, Some(config)) | (true, Some(config), _) => config.clone(),
+        (true, None, Some(_)) => UpdateConfig::default(),
         _ => return Ok(None),
     };
-    let resolved = UpdateStrategy {
-        parallelism: match config.parallelism {
-            Some(0) => total,
-            Some(count) => usize::try_from(count).unwrap_or(total),
-            None => 1,
+    let policy = policy(&config, is_rollback)
+        .map_err(|error| error.within(format!("service {}", service.name)))?;
+    Ok(Some(UpdateStrategy {
+        parallelism: match policy.parallelism {
+            0 => total,
+            count => usize::try_from(count).unwrap_or(total),
         },
-        delay: config.delay.filter(|delay| !delay.is_zero()),
+        delay: Some(policy.delay).filter(|delay| !delay.is_zero()),
         min_ready: match config.monitor.filter(|monitor| !monitor.is_zero()) {
             Some(monitor) => monitor,
             None if has_healthcheck(service, image) || has_canary => Duration::ZERO,
             None => DEFAULT_MONITOR,
         },
-        start_first: config.order.as_deref() == Some("start-first"),
+        start_first: policy.start_first,
         canary: has_canary && !is_rollback,
-        on_failure: failure_action(&config, is_rollback)
-            .map_err(|error| error.within(format!("service {}: deploy.{key}", service.name)))?,
-        allowed_failures: failure_budget(&config, total)
-            .map_err(|error| error.within(format!("service {}: deploy.{key}", service.name)))?,
+        on_failure: policy.on_failure,
+        allowed_failures: allowed_failures(policy.max_failure_ratio, total),
+    }))
+}
+
+/// Reads `update_config` or `rollback_config`, for both targets.
+pub(crate) fn policy(config: &UpdateConfig, is_rollback: bool) -> Result<UpdatePolicy> {
+    let key = if is_rollback {
+        "deploy.rollback_config"
+    } else {
+        "deploy.update_config"
     };
-    Ok(Some(resolved))
+    Ok(UpdatePolicy {
+        parallelism: config.parallelism.unwrap_or(1),
+        delay: config.delay.unwrap_or_default(),
+        on_failure: failure_action(config, is_rollback).map_err(|error| error.within(key))?,
+        monitor: config.monitor.unwrap_or(DEFAULT_MONITOR),
+        max_failure_ratio: failure_ratio(config).map_err(|error| error.within(key))?,
+        start_first: config.order.as_deref() == Some("start-first"),
+    })
 }
 
 /// Validates the update settings and `deploy.mode` before anything is planned.
@@ -107,15 +121,14 @@ fn failure_action(config: &UpdateConfig, is_rollback: bool) -> Result<FailureAct
     })
 }
 
-/// Returns how many of `total` replicas may fail without exceeding `max_failure_ratio`.
-fn failure_budget(config: &UpdateConfig, total: usize) -> Result<usize> {
+fn failure_ratio(config: &UpdateConfig) -> Result<f64> {
     let ratio = config.max_failure_ratio.unwrap_or(0.0);
     if !(0.0..=1.0).contains(&ratio) {
         return Err(Error::invalid(format!(
             "max_failure_ratio: must be between 0 and 1, not `{ratio}`"
         )));
     }
-    Ok(allowed_failures(ratio, total))
+    Ok(ratio)
 }
 
 /// Whether the service or its image defines an enabled healthcheck.

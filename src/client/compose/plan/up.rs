@@ -13,17 +13,17 @@ use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::compare::{self, is_up};
-use crate::plan::orphans::{ORPHAN, orphans, removed, warn_about_orphans};
+use crate::plan::observation::NETWORK_CHANGED;
+use crate::plan::orphans::ORPHAN;
 use crate::plan::planner::{Planner, replica_number};
 use crate::plan::replicas::{ReplicaAction, UNFINISHED_CANARY, plan_replicas};
-use crate::plan::resources::NETWORK_CHANGED;
 use crate::plan::{Action, Plan, Up, WaitCondition, hooks, removal, routes};
 use crate::state::observe::Observed;
 
 /// Plans `up` or `create`.
 pub(super) fn plan(project: &Project, observed: &Observed, options: &Up) -> Result<Plan> {
     let scope = options.scope(project)?;
-    let planner = Planner::new(project, observed, options, scope)?;
+    let planner = Planner::new(project, observed, options, scope, None)?;
     planner.plan_all()
 }
 
@@ -32,7 +32,7 @@ impl<'a> Planner<'a> {
         let mut changes = routes::changes(
             self.project,
             self.observed,
-            &self.order,
+            &self.decisions.order,
             self.options.remove_orphans,
         )?;
         changes.extend(routes::removals(self.observed, |name| {
@@ -40,9 +40,9 @@ impl<'a> Planner<'a> {
         }));
         self.plan_images()?;
         let routes_step = routes::add(&mut self.plan, self.project, changes, "routes changed");
-        self.ensure_resources(None)?;
+        self.ensure_resources()?;
         self.plan_services()?;
-        self.handle_orphans();
+        self.remove_orphans();
         if self.options.wait && self.options.start {
             self.wait_for_all();
         }
@@ -54,7 +54,7 @@ impl<'a> Planner<'a> {
 
     /// Plans the images of the services that need a new container, before anything is created.
     pub(super) fn plan_images(&mut self) -> Result<()> {
-        for name in self.order.clone() {
+        for name in self.decisions.order.clone() {
             let Some(service) = self.project.service(&name) else {
                 continue;
             };
@@ -73,7 +73,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn plan_services(&mut self) -> Result<()> {
-        for name in self.order.clone() {
+        for name in self.decisions.order.clone() {
             if let Some(service) = self.project.service(&name) {
                 self.plan_service(service)?;
             }
@@ -192,7 +192,7 @@ impl<'a> Planner<'a> {
             .map(|container| (container, self.recreate_cause(service, container)))
             .collect();
         let decided = plan_replicas(existing, desired, &|container| {
-            self.is_done(service, container)
+            compare::is_done(self.project, service, container, self.options)
         });
         for (container, cause) in decided.surplus {
             self.remove(container, cause);
@@ -203,14 +203,14 @@ impl<'a> Planner<'a> {
     /// Keeps an up-to-date container. It is restarted only if a dependency with `restart: true` is, or if it
     /// has lost a shared namespace.
     fn keep(&mut self, service: &'a Service, container: &Container) {
-        let restarted_dependency = service
-            .depends_on
-            .iter()
-            .find(|(other, dependency)| dependency.restart && self.recreated.contains(*other))
-            .map(|(other, _)| other.as_str())
+        let restarted_dependency = self
+            .decisions
+            .restart_trigger(&service.name, &self.recreated)
             .or_else(|| {
                 let owner = compare::lost_namespaces(service, self.observed, container);
-                owner.filter(|owner| self.options.start && self.containers.contains_key(*owner))
+                owner
+                    .filter(|owner| self.options.start && self.containers.contains_key(*owner))
+                    .map(str::to_owned)
             });
         // `up` must not succeed while the conditions of a running service's dependencies are unmet.
         let after = if self.options.start {
@@ -225,7 +225,7 @@ impl<'a> Planner<'a> {
         if !self.options.start {
             // The command that later starts the dependency also starts this container.
             let (plan, timeout) = (&mut self.plan, self.options.timeout);
-            let replaced = self.creates.get(other).cloned().unwrap_or_default();
+            let replaced = self.creates.get(&other).cloned().unwrap_or_default();
             removal::stop(plan, self.project, container, &cause, timeout, &replaced);
             return;
         }
@@ -259,7 +259,7 @@ impl<'a> Planner<'a> {
     }
 
     fn wait_for_all(&mut self) {
-        for name in self.order.clone() {
+        for name in self.decisions.order.clone() {
             let containers = self.containers.get(&name).cloned().unwrap_or_default();
             self.wait(
                 &name,
@@ -271,13 +271,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Removes or warns about containers of services that are not in the files.
-    pub(super) fn handle_orphans(&mut self) {
-        let mut kept = orphans(self.project, self.observed);
-        for container in removed(self.project, self.observed, self.options) {
-            kept.retain(|orphan| orphan.id != container.id);
-            self.remove(container, ORPHAN);
+    pub(super) fn remove_orphans(&mut self) {
+        for name in self.decisions.removed.clone() {
+            if let Some(container) = self
+                .observed
+                .containers
+                .iter()
+                .find(|container| container.name == name)
+            {
+                self.remove(container, ORPHAN);
+            }
         }
-        warn_about_orphans(&kept, self.project, &mut self.plan);
     }
 }

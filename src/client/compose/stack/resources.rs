@@ -10,6 +10,7 @@ use orc_host::swarm::{Service, ServicePort, ServiceSpec};
 use orc_host::volume::plugin_name;
 
 use crate::model::Project;
+use crate::plan::observation::Resource;
 use crate::plan::resources::{missing_external, uses_network, uses_volume};
 use crate::stack::deploy::stack_of;
 use crate::stack::model::Stack;
@@ -43,7 +44,7 @@ pub(super) fn changed_networks(
     changed.collect()
 }
 
-pub(super) fn mounts_volume(mount: &Mount, volume: &str) -> bool {
+fn mounts_volume(mount: &Mount, volume: &str) -> bool {
     matches!(mount, Mount::Volume { name, .. } if name == volume)
 }
 
@@ -160,7 +161,7 @@ impl Surroundings {
                 .find(is_attached)
                 .map(|service| &service.spec.name);
             let user = service.or(self.attached_container(&network.name));
-            errors.extend(user.map(|user| in_use("network", &network.name, user)));
+            errors.extend(user.map(|user| Resource::Network(network.name.clone()).in_use(user)));
         }
         for spec in &stack.services {
             let old = deployed
@@ -247,10 +248,4 @@ impl Surroundings {
             .map(|service| format!("service {}", service.spec.name))
             .or(container)
     }
-}
-
-pub(super) fn in_use(kind: &str, name: &str, user: &str) -> Error {
-    Error::conflict(format!(
-        "{kind} {name} changed but cannot be recreated: it is in use by {user}, which this command does not deploy"
-    ))
 }

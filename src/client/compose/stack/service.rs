@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_host::container::isolation::UserNamespace;
@@ -14,14 +13,14 @@ use orc_host::ingress::settings::{ROUTE, secret_names};
 use orc_host::network::EndpointSpec;
 use orc_host::swarm::claims::CLAIM_DRIVER;
 use orc_host::swarm::{
-    COMPOSE, FailureAction, Hooks, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile,
-    SourceKind, TaskSpec, UpdatePolicy, autoscale,
+    COMPOSE, Hooks, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile, SourceKind, TaskSpec,
+    autoscale,
 };
 
 use crate::lower::{self, secrets};
 use crate::model::Project;
 use crate::model::service::{DeployLimits, Hook, Service};
-use crate::model::update::UpdateConfig;
+use crate::plan::rolling;
 use crate::record::data;
 use crate::stack::contents::LocalFile;
 use crate::stack::model::{Semantics, Stack};
@@ -116,8 +115,14 @@ pub(super) fn lower_service(
         name: format!("{}_{}", project.name, service.name),
         labels,
         mode: mode(project, service),
-        update: deploy.update_config.as_ref().map(update_policy),
-        rollback: deploy.rollback_config.as_ref().map(update_policy),
+        update: deploy
+            .update_config
+            .map(|config| rolling::policy(&config, false))
+            .transpose()?,
+        rollback: deploy
+            .rollback_config
+            .map(|config| rolling::policy(&config, true))
+            .transpose()?,
         ports,
         resolution: resolution::endpoint_mode(project, service, stack.semantics),
         task,
@@ -134,21 +139,6 @@ fn mode(project: &Project, service: &Service) -> ServiceMode {
             completions: count,
         },
         _ => ServiceMode::Replicated(count),
-    }
-}
-
-fn update_policy(config: &UpdateConfig) -> UpdatePolicy {
-    UpdatePolicy {
-        parallelism: config.parallelism.unwrap_or(1),
-        delay: config.delay.unwrap_or_default(),
-        on_failure: match config.failure_action.as_deref() {
-            Some("continue") => FailureAction::Continue,
-            Some("rollback") => FailureAction::Rollback,
-            _ => FailureAction::Pause,
-        },
-        monitor: config.monitor.unwrap_or(Duration::from_secs(5)),
-        max_failure_ratio: config.max_failure_ratio.unwrap_or_default(),
-        start_first: config.order.as_deref() == Some("start-first"),
     }
 }
 
@@ -298,16 +288,22 @@ fn cannot_share(key: &str, target: &str) -> Error {
 /// Returns the policy from the file. Without one, a container is restarted only on failure, which on a single
 /// host would be left to the user.
 fn restart_policy(project: &Project, service: &Service) -> Result<RestartPolicy> {
-    let deploy = service.deploy.as_ref();
-    let is_explicit =
-        service.restart.is_some() || deploy.is_some_and(|deploy| deploy.restart_policy.is_some());
-    match is_explicit
-        || service.schedule.is_some()
-        || (project.runs_to_completion(service) && !service.is_job())
-    {
-        true => lower::restart(service),
-        false => Ok(RestartPolicy::OnFailure { max_retries: None }),
+    if restarts_by_default(project, service) {
+        Ok(RestartPolicy::OnFailure { max_retries: None })
+    } else {
+        lower::restart(service)
     }
+}
+
+/// Whether a cluster restarts the service after a failure, although the file does not ask for that.
+pub fn restarts_by_default(project: &Project, service: &Service) -> bool {
+    service.restart.is_none()
+        && service
+            .deploy
+            .as_ref()
+            .is_none_or(|deploy| deploy.restart_policy.is_none())
+        && service.schedule.is_none()
+        && (service.is_job() || !project.runs_to_completion(service))
 }
 
 /// Returns the labels from the file, plus those that identify the stack's containers on each node. The

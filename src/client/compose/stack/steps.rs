@@ -7,7 +7,8 @@ use orc_base::Result;
 use orc_host::container::RestartPolicy;
 use orc_host::swarm::{Service, ServiceMode, ServiceSpec, UpdateState};
 
-use crate::converge::rollout::{self, RolloutStatus};
+use crate::converge::rollout;
+use crate::converge::swarm::RolloutStatus;
 use crate::lower;
 use crate::model::Project;
 use crate::plan::cluster_action::{ClusterAction, ServiceWait};
@@ -56,6 +57,24 @@ pub fn started_spec(spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
+/// The services that are deployed before `key`, and whether it restarts with each: the dependencies of all its containers,
+/// and the service that has to give it up as a sidecar.
+pub(super) fn deployed_after<'a>(
+    project: &'a Project,
+    deployed: &'a Deployed,
+    key: &str,
+) -> Result<BTreeMap<&'a str, bool>> {
+    let former_main = deployed
+        .service(&deployed.qualified_name(key))
+        .and_then(Service::parent_service);
+    let mut all = BTreeMap::from_iter(former_main.map(|main| (deployed.key(main), false)));
+    if let Some(service) = project.service(key) {
+        let dependencies = sidecars::task_dependencies(project, service)?.into_iter();
+        all.extend(dependencies.map(|(name, dependency)| (name, dependency.restart)));
+    }
+    Ok(all)
+}
+
 /// A plan under construction. Services are identified by their keys in the Compose file.
 pub(super) struct ClusterPlanner<'a> {
     pub(super) project: &'a Project,
@@ -63,7 +82,9 @@ pub(super) struct ClusterPlanner<'a> {
     pub(super) plan: Plan,
     timeout: Option<Duration>,
     /// Only dependencies among these services are awaited.
-    scope: BTreeSet<String>,
+    pub(super) scope: BTreeSet<String>,
+    /// See [`crate::plan::Up::swarm_semantics`].
+    pub(super) swarm_semantics: bool,
     /// The step that changes each service, and whether it is a rollback.
     changes: BTreeMap<String, (usize, bool)>,
     waits: Vec<(ServiceWait, usize)>,
@@ -81,6 +102,7 @@ impl<'a> ClusterPlanner<'a> {
             plan: Plan::default(),
             timeout,
             scope: BTreeSet::new(),
+            swarm_semantics: false,
             changes: BTreeMap::new(),
             waits: Vec::new(),
         }
@@ -96,21 +118,14 @@ impl<'a> ClusterPlanner<'a> {
     /// Sets the scope, and returns it with each service after the dependencies of all its containers.
     pub(super) fn order(&mut self, scope: &BTreeSet<String>) -> Result<Vec<String>> {
         self.scope.clone_from(scope);
-        let mut edges: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for service in scope.iter().filter_map(|key| self.project.service(key)) {
-            let existing = self
-                .deployed
-                .service(&self.deployed.qualified_name(&service.name));
-            let former_main = existing
-                .and_then(Service::parent_service)
-                .map(|main| self.deployed.key(main));
-            let dependencies = sidecars::task_dependencies(self.project, service)?;
+        let mut edges = BTreeMap::new();
+        for key in scope {
             edges.insert(
-                &service.name,
-                dependencies.into_keys().chain(former_main).collect(),
+                key.as_str(),
+                deployed_after(self.project, self.deployed, key)?,
             );
         }
-        graph::topological_sort(scope, |key| edges.get(key).cloned().unwrap_or_default())
+        graph::topological_sort(scope, |key| edges[key].keys().copied().collect())
     }
 
     pub(super) fn add(
@@ -118,8 +133,17 @@ impl<'a> ClusterPlanner<'a> {
         key: Option<&str>,
         action: ClusterAction,
         cause: &str,
-        after: Vec<usize>,
+        mut after: Vec<usize>,
     ) -> usize {
+        if self.swarm_semantics {
+            // One change at a time, and all of them before the waits.
+            let last_change = self
+                .plan
+                .operations()
+                .iter()
+                .rfind(|step| step.action.verb() != "wait");
+            after.extend(last_change.map(|step| step.id));
+        }
         self.plan
             .add(key, Action::Cluster(Box::new(action)), cause, after)
     }
@@ -172,7 +196,7 @@ impl<'a> ClusterPlanner<'a> {
         cause: &str,
         mut after: Vec<usize>,
     ) -> usize {
-        if self.deployed.active_tasks(service).next().is_some() {
+        if !self.swarm_semantics && self.deployed.active_tasks(service).next().is_some() {
             after = vec![self.stop(service, timeout, false, cause, after)];
         }
         let name = &service.spec.name;
@@ -260,11 +284,13 @@ impl<'a> ClusterPlanner<'a> {
             },
             restarts: policy != Some(RestartPolicy::No),
             timeout: self.timeout,
+            swarm_semantics: self.swarm_semantics,
         };
         if let Some((_, step)) = self.waits.iter().find(|(other, _)| *other == wait) {
             return Some(*step);
         }
         if change.is_none()
+            && !self.swarm_semantics
             && rollout::evaluate(self.deployed, existing?, &wait).0 == RolloutStatus::Reached
         {
             return None;

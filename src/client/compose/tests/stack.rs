@@ -10,18 +10,25 @@ use std::sync::{Arc, Mutex};
 
 use orc_base::clock::SystemClock;
 use orc_host::container::Content;
+use orc_host::fake::FakeHost;
 use orc_host::fake::cluster::FakeCluster;
-use orc_host::swarm::{InitSpec, Membership, ServiceSpec, Services};
+use orc_host::swarm::{InitSpec, Membership, ServiceMode, ServiceSpec, Services};
 use serde_json::{Map, Value, json};
 
 use super::support::{load_with, options};
-use crate::converge::{Observer, OperationEvent, Phase};
+use crate::converge::cluster::Cluster;
+use crate::converge::{Observer, OperationEvent, Phase, execute};
+use crate::model::Project;
 use crate::output::render::document;
+use crate::plan::{Goal, Plan, Recreate, Up};
+use crate::provider::NoProgramRunner;
 use crate::stack::contents::{Contents, LocalFile};
-use crate::stack::deploy::{Options, deploy, remove};
+use crate::stack::deploy::{plan_prune, plan_removal, resolve};
 use crate::stack::lower::{LowerInputs, lower};
 use crate::stack::model::Stack;
-use crate::stack::wait::{Until, wait_for_services};
+use crate::stack::release;
+use crate::state::deployed::Deployed;
+use crate::state::observe::Observed;
 
 fn golden_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/stack.txt")
@@ -196,11 +203,49 @@ async fn cluster() -> FakeCluster {
     cluster
 }
 
-async fn deploy_events(cluster: &FakeCluster, text: &str, options: Options) -> Vec<String> {
-    let recorder = EventRecorder::default();
-    let stack = stack(&format!("name: demo\n{text}")).unwrap();
-    deploy(&stack, cluster, options, &recorder).await.unwrap();
+async fn events(cluster: &FakeCluster, plan: &Plan) -> Vec<String> {
+    let (recorder, host) = (
+        EventRecorder::default(),
+        FakeHost::new(Arc::new(SystemClock)),
+    );
+    let executor = Cluster::open(Arc::new(cluster.clone()), "demo")
+        .await
+        .unwrap();
+    execute(plan, &host, Some(&executor), &NoProgramRunner, &recorder)
+        .await
+        .result
+        .unwrap();
     recorder.0.into_inner().unwrap()
+}
+
+fn project(text: &str) -> Project {
+    load_with(&format!("name: demo\n{text}"), &[], &options())
+        .unwrap()
+        .project
+}
+
+async fn plan(
+    cluster: &FakeCluster,
+    text: &str,
+    mut stack: Stack,
+    up: &Up,
+) -> orc_base::Result<Plan> {
+    resolve(&mut stack, cluster, true).await?;
+    release::plan(
+        &project(text),
+        &stack,
+        &Deployed::read(cluster, "demo").await?,
+        up,
+    )
+}
+
+async fn deploy_events(cluster: &FakeCluster, text: &str, up: &Up) -> Vec<String> {
+    let stack = stack(&format!("name: demo\n{text}")).unwrap();
+    events(cluster, &plan(cluster, text, stack, up).await.unwrap()).await
+}
+
+fn stack_deploy(prune: bool, wait: bool) -> Up {
+    Up::for_stack(&Project::default(), prune, wait)
 }
 
 const SHOP: &str = "services:
@@ -212,7 +257,7 @@ secrets: {password: {environment: PASSWORD}}
 #[tokio::test]
 async fn only_changed_services_are_updated() {
     let cluster = cluster().await;
-    let options = Options::default();
+    let options = &stack_deploy(false, false);
     assert_eq!(
         deploy_events(&cluster, SHOP, options).await,
         [
@@ -229,50 +274,103 @@ async fn only_changed_services_are_updated() {
     let both = ["Service demo_db Updated", "Service demo_web Updated"];
     assert_eq!(deploy_events(&cluster, &other, options).await, both);
     assert_eq!(deploy_events(&cluster, &other, options).await, same);
-    let forced = Options {
-        force: true,
-        ..options
+    let forced = &Up {
+        recreate: Recreate::Force,
+        ..options.clone()
     };
     assert_eq!(deploy_events(&cluster, &other, forced).await, both);
     assert_eq!(deploy_events(&cluster, &other, options).await, same);
-    let names = ["demo_db", "demo_web"].map(str::to_owned);
-    wait_for_services(
-        &names,
-        &cluster,
-        Until::Converged,
-        None,
-        &EventRecorder::default(),
-    )
-    .await
-    .unwrap();
+    assert_eq!(
+        deploy_events(&cluster, &other, &stack_deploy(false, true)).await[2..],
+        ["Service demo_db Running", "Service demo_web Running"]
+    );
+}
+
+#[tokio::test]
+async fn restart_with_a_dependency_keeps_the_autoscaled_replica_count() {
+    let text = SHOP.replace("image: nginx", "image: nginx, x-orc-autoscale: {max: 10}");
+    let (cluster, up) = (cluster().await, &stack_deploy(false, false));
+    deploy_events(&cluster, &text, up).await;
+    let mut web = cluster.inspect_service("demo_web").await.unwrap();
+    (web.spec.mode, web.spec.task.force_update) = (ServiceMode::Replicated(7), 2);
+    cluster
+        .update_service("demo_web", web.version, &web.spec)
+        .await
+        .unwrap();
+    deploy_events(&cluster, &text.replace("redis", "redis:7"), up).await;
+    let spec = cluster.inspect_service("demo_web").await.unwrap().spec;
+    assert_eq!(
+        (spec.mode, spec.task.force_update),
+        (ServiceMode::Replicated(7), 3)
+    );
+}
+
+#[tokio::test]
+async fn both_targets_refuse_the_same_files() {
+    for (settings, message) in [
+        (
+            "ports: ['80:80']",
+            "services a and b both publish host port 80/tcp",
+        ),
+        ("deploy: {mode: everywhere}", "invalid value `everywhere`"),
+        (
+            "deploy: {update_config: {failure_action: undo}}",
+            "invalid value `undo`",
+        ),
+        (
+            "deploy: {rollback_config: {failure_action: rollback}}",
+            "invalid value `rollback`",
+        ),
+        (
+            "deploy: {update_config: {max_failure_ratio: 2}}",
+            "must be between 0 and 1",
+        ),
+    ] {
+        let text = format!(
+            "services:\n  a: {{image: a, ports: ['80:80']}}\n  b: {{image: b, {settings}}}\n"
+        );
+        let nothing = Observed::new(Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let on_host = crate::plan::plan(&project(&text), &nothing, &Goal::Up(Up::default()));
+        let on_cluster = async |up| {
+            plan(
+                &cluster().await,
+                &text,
+                stack(&format!("name: demo\n{text}"))?,
+                &up,
+            )
+            .await
+        };
+        for result in [
+            on_host,
+            on_cluster(Up::default()).await,
+            on_cluster(stack_deploy(false, false)).await,
+        ] {
+            let error = result.unwrap_err().to_string();
+            assert!(error.contains(message), "{error}");
+        }
+    }
 }
 
 #[tokio::test]
 async fn prune_removes_undeclared_objects() {
     let cluster = cluster().await;
-    deploy_events(&cluster, SHOP, Options::default()).await;
+    deploy_events(&cluster, SHOP, &stack_deploy(false, false)).await;
     let web_only = "services:\n  web: {image: nginx}\n";
-    let unpruned = deploy_events(&cluster, web_only, Options::default()).await;
+    let unpruned = deploy_events(&cluster, web_only, &stack_deploy(false, false)).await;
     assert_eq!(unpruned, ["Service demo_web Updated"]);
-    let prune = Options {
-        prune: true,
-        ..Options::default()
-    };
     assert_eq!(
-        deploy_events(&cluster, web_only, prune).await,
-        [
-            "Service demo_web Unchanged",
-            "Service demo_db Removed",
-            "Secret demo_password Removed",
-        ]
+        deploy_events(&cluster, web_only, &stack_deploy(true, false)).await,
+        ["Service demo_db Removed", "Service demo_web Unchanged"]
     );
-    let recorder = EventRecorder::default();
-    remove("demo", &cluster, &recorder).await.unwrap();
     assert_eq!(
-        recorder.0.into_inner().unwrap(),
+        events(&cluster, &plan_prune("demo", &cluster).await.unwrap()).await,
+        ["Secret demo_password Removed"]
+    );
+    assert_eq!(
+        events(&cluster, &plan_removal("demo", &cluster).await.unwrap()).await,
         ["Service demo_web Removed", "Network demo_default Removed"]
     );
-    let error = remove("demo", &cluster, &EventRecorder::default()).await;
+    let error = plan_removal("demo", &cluster).await;
     assert_eq!(
         error.unwrap_err().to_string(),
         "nothing found in stack: demo"
@@ -283,11 +381,22 @@ async fn prune_removes_undeclared_objects() {
 async fn changed_secret_gets_a_new_version() {
     let cluster = cluster().await;
     let mut first = stack(&format!("name: demo\n{SHOP}")).unwrap();
-    let recorder = EventRecorder::default();
+    let up = &stack_deploy(false, false);
     let source = async |stack: &Stack| {
-        let specs = deploy(stack, &cluster, Options::default(), &recorder).await;
-        let specs = specs.unwrap();
-        specs[0].task.secrets[0].source.clone()
+        events(
+            &cluster,
+            &plan(&cluster, SHOP, stack.clone(), up).await.unwrap(),
+        )
+        .await;
+        cluster
+            .inspect_service("demo_db")
+            .await
+            .unwrap()
+            .spec
+            .task
+            .secrets
+            .remove(0)
+            .source
     };
     assert_eq!(source(&first).await, "demo_password");
     let old = first.clone();
@@ -297,7 +406,7 @@ async fn changed_secret_gets_a_new_version() {
     // Reverting the content reuses the first version.
     assert_eq!(source(&old).await, "demo_password");
     first.sources[0].has_fixed_name = true;
-    let error = deploy(&first, &cluster, Options::default(), &recorder).await;
+    let error = plan(&cluster, SHOP, first, up).await;
     assert!(error.unwrap_err().to_string().contains("sets a fixed name"));
     assert_eq!(cluster.list_services().await.unwrap().len(), 2);
 }

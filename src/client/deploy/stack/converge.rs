@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::{Error, Result};
+use orc_compose::converge::swarm::{RolloutStatus, progress};
 use orc_compose::converge::{Observer, OperationEvent, Phase};
-use orc_compose::stack::wait::{self, Until};
 use orc_host::swarm::{Service, Services, Task, TaskState, UpdateState};
 use orc_terminal::color::Ansi;
 use orc_terminal::out;
@@ -100,16 +100,16 @@ async fn poll(services: &dyn Services, name: &str, display: &mut TaskDisplay) ->
         let monitor = monitor
             .filter(|monitor| !monitor.is_zero())
             .unwrap_or(DEFAULT_MONITOR_PERIOD);
-        match wait::progress(&service, &tasks, Until::Converged) {
-            wait::Progress::Reached if is_job => return Ok(service),
-            wait::Progress::Reached => {
+        match progress(&service, &tasks) {
+            RolloutStatus::Reached if is_job => return Ok(service),
+            RolloutStatus::Reached => {
                 let since = since.get_or_insert_with(Instant::now);
                 if since.elapsed() >= monitor {
                     return Ok(service);
                 }
             }
-            wait::Progress::Waiting(_) => since = None,
-            wait::Progress::Failed(reason) => {
+            RolloutStatus::Waiting(_) => since = None,
+            RolloutStatus::Failed(reason) => {
                 return Err(
                     Error::unavailable(reason).within(format!("service {}", service.spec.name))
                 );

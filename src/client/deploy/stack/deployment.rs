@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use orc_apply::connect;
 use orc_base::{Error, Result};
-use orc_compose::plan::{Build, Goal};
+use orc_compose::converge::NoopObserver;
+use orc_compose::plan::{Build, Goal, Up};
 use orc_compose::stack::contents::read_all;
-use orc_compose::stack::deploy::{Options, deploy};
 use orc_compose::stack::lower::{LowerInputs, lower};
 use orc_compose::stack::model::{Semantics, Stack};
-use orc_compose::stack::pins;
-use orc_compose::stack::wait::{Until, wait_for_services};
+use orc_compose::stack::{deploy, pins, release};
 use orc_host::swarm::volumes::PrepareRequest;
 use orc_host::swarm::{LocalState, Service, ServiceSpec};
 use orc_terminal::out;
@@ -19,6 +18,7 @@ use orc_terminal::progress::Progress;
 use crate::connection::Connection;
 use crate::deploy::execute::{ProjectContext, with_ticks};
 use crate::stack::images::{self, Resolve};
+use crate::stack::services::{deployed, execute};
 use crate::stack::{credentials, platforms, routes, volumes};
 
 /// Options for converting a project to a stack.
@@ -55,38 +55,40 @@ pub async fn deploy_stack(
             .apply(&Goal::Build(Build::default()), "build")
             .await?;
     }
-    let running = services.list_services().await?;
-    let mut stack = desired_stack(context, request, &running).await?;
+    let (project, connection) = (context.project, context.connection);
+    let (name, up) = (&project.name, Up::for_stack(project, prune, wait));
+    let before = deployed(context).await?;
+    let mut stack = desired_stack(context, request, &before.services).await?;
     out::warnings(&stack.warnings);
-    provision(context, request, &mut stack, &running).await?;
+    provision(context, request, &mut stack, &before.services).await?;
+    execute(
+        connection,
+        name,
+        &deploy::plan_old_versions(name, &*services).await?,
+        &NoopObserver,
+    )
+    .await?;
+    deploy::resolve(&mut stack, &*services, true).await?;
+    let plan = release::plan(project, &stack, &before, &up)?;
     let display = Progress::new(context.options.progress, context.options.ansi, "deploy");
-    let deployed: Result<Vec<ServiceSpec>> = with_ticks(&display, async {
-        let options = Options {
-            prune,
-            ..Options::default()
-        };
-        let deployed = deploy(&stack, &*services, options, &display).await?;
-        if wait {
-            let sidecars = deployed
-                .iter()
-                .flat_map(|spec| &spec.task.sidecars)
-                .map(|item| &item.name);
-            let names = Vec::from_iter(
-                deployed
-                    .iter()
-                    .map(|spec| &spec.name)
-                    .chain(sidecars)
-                    .cloned(),
-            );
-            wait_for_services(&names, &*services, Until::Converged, None, &display).await?;
+    let result: Result<()> = with_ticks(&display, async {
+        execute(connection, name, &plan, &display).await?;
+        if prune {
+            execute(
+                connection,
+                name,
+                &deploy::plan_prune(name, &*services).await?,
+                &display,
+            )
+            .await?;
         }
-        Ok(deployed)
+        Ok(())
     })
     .await;
     display.finish();
-    let deployed = deployed?;
-    routes::check_updates(&*services, &deployed, &running).await?;
-    routes::wait(&*context.host, &deployed).await?;
+    result?;
+    routes::check_updates(&*services, &stack.services, &before.services).await?;
+    routes::wait(&*context.host, &stack.services).await?;
     orc_commands::ufw::warn(&*context.host, None).await;
     Ok(())
 }

@@ -10,6 +10,7 @@ use orc_compose::plan::{self, Action, Goal, Plan, PullPolicy, Recreate, Up};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::model::{Semantics, Stack};
 use orc_compose::stack::plan::difference;
+use orc_compose::stack::service::restarts_by_default;
 use orc_compose::stack::sidecars::with_sidecars;
 use orc_compose::stack::steps::started_spec;
 use orc_compose::stack::{deploy, release};
@@ -22,6 +23,7 @@ use orc_kube::kinds::NODE;
 use orc_kube::{ListOptions, Objects, Scope};
 use orc_notation::reference;
 use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::data::{guard, inventory};
 use crate::deploy::execute::ProjectContext;
@@ -136,6 +138,7 @@ pub(crate) async fn plan(
 ) -> Result<Plan> {
     let (project, stack, deployed) = prepare(context, up, observed, None).await?;
     let plan = release::plan(&project, &stack, &deployed, up)?;
+    note_default_restarts(context, &stack, &deployed);
     if !context.options.dry_run && !context.connection.is_scoped() && !plan.is_empty() {
         super::prefetch::images(
             &*context.connection.membership().await?,
@@ -145,6 +148,30 @@ pub(crate) async fn plan(
         .await?;
     }
     Ok(plan)
+}
+
+/// Nothing in a file marks a command that must run only once, so this is said for each new service.
+fn note_default_restarts(context: &ProjectContext<'_>, stack: &Stack, deployed: &Deployed) {
+    let (project, options) = (context.project, context.options);
+    let new = stack
+        .services
+        .iter()
+        .filter(|spec| deployed.service(&spec.name).is_none());
+    let mut names = Vec::from_iter(new.map(|spec| deployed.key(&spec.name)));
+    names.retain(|name| {
+        project
+            .service(name)
+            .is_some_and(|service| restarts_by_default(project, service))
+    });
+    if !names.is_empty()
+        && !options.dry_run
+        && !matches!(options.progress, Mode::Quiet | Mode::Json)
+    {
+        out::note(&format!(
+            "The cluster restarts {} after a failure, unlike one host: set `restart: \"no\"` for a command that must run only once",
+            names.join(", ")
+        ));
+    }
 }
 
 /// Returns the selected part of the project, its stack, and the deployed state. `job` replaces its service.
@@ -364,12 +391,12 @@ fn was_converted_incorrectly(spec: &ServiceSpec, desired: &ServiceSpec) -> bool 
 /// Removes whatever the deployment made obsolete, and waits for its routes.
 pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
     let (name, services) = (&context.project.name, context.services().await?);
-    let cleaned = if up.remove_orphans {
-        deploy::remove_unused(name, &*services, &NoopObserver).await
+    let unused = if up.remove_orphans {
+        deploy::plan_prune(name, &*services).await
     } else {
-        deploy::remove_old_versions(name, &*services).await
+        deploy::plan_old_versions(name, &*services).await
     };
-    if let Err(error) = cleaned {
+    if let Err(error) = async { context.execute_with(&unused?, &NoopObserver).await }.await {
         out::warning(&format!(
             "cannot remove unused secrets and configs: {error}"
         ));

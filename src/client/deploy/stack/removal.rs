@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_compose::plan::{Action, Down, Goal, plan};
-use orc_compose::stack::deploy::{self, remove, stack_of};
+use orc_compose::stack::deploy::{self, stack_of};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, Service, Services};
 use orc_terminal::progress::Progress;
 use tokio::time::Instant;
 
+use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;
-use crate::stack::services::has_cluster;
+use crate::stack::services::{execute, has_cluster};
 use crate::stack::{images, volumes};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -23,15 +24,22 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 /// Removes a stack. With `wait`, also waits for its tasks to stop.
 pub async fn remove_stack(
     stack: &str,
-    services: &dyn Services,
+    connection: &dyn Connection,
     wait: bool,
     display: &Progress,
 ) -> Result<()> {
+    let services = &*connection.membership().await?.services().await?;
     let ids = service_ids(services, |service| {
         stack_of(&service.spec.labels) == Some(stack)
     })
     .await?;
-    remove(stack, services, display).await?;
+    execute(
+        connection,
+        stack,
+        &deploy::plan_removal(stack, services).await?,
+        display,
+    )
+    .await?;
     match wait {
         true => wait_for_tasks(&ids, services, display).await,
         false => Ok(()),
@@ -42,11 +50,8 @@ pub async fn remove_stack(
 pub(crate) async fn finish_down(context: &ProjectContext<'_>, options: &Down) -> Result<()> {
     let project = context.project;
     if options.services.is_empty() && has_cluster(context).await? {
-        let display = Progress::new(context.options.progress, context.options.ansi, "down");
-        let removed =
-            deploy::remove_unused(&project.name, &*context.services().await?, &display).await;
-        display.finish();
-        removed?;
+        let unused = deploy::plan_prune(&project.name, &*context.services().await?).await?;
+        context.execute(&unused, "down").await?;
         if options.volumes || options.images.is_some() {
             wait_for_removal(&project.name, &*context.host).await?;
         }

@@ -1,10 +1,15 @@
-//! Finds the services of a stack.
+//! Finds and changes the services of a stack.
 
 use orc_base::Result;
+use orc_compose::converge::cluster::Cluster;
+use orc_compose::converge::{self, Observer};
+use orc_compose::plan::Plan;
+use orc_compose::provider::NoProgramRunner;
 use orc_compose::stack::deploy::stack_of;
 use orc_compose::state::deployed::Deployed;
 use orc_host::swarm::{LocalState, Membership, Service};
 
+use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;
 
 /// Whether the daemon is in a cluster.
@@ -26,6 +31,25 @@ pub(crate) async fn deployed(context: &ProjectContext<'_>) -> Result<Deployed> {
             ..Deployed::default()
         })
     }
+}
+
+/// Executes a plan for a stack, which has neither the lock nor the record of a project.
+pub(super) async fn execute(
+    connection: &dyn Connection,
+    stack: &str,
+    plan: &Plan,
+    observer: &dyn Observer,
+) -> Result<()> {
+    let cluster = Cluster::open(connection.membership().await?, stack).await?;
+    converge::execute(
+        plan,
+        &*connection.host().await?,
+        Some(&cluster),
+        &NoProgramRunner,
+        observer,
+    )
+    .await
+    .result
 }
 
 /// The services of a stack. Empty if there is no such stack.

@@ -149,11 +149,12 @@ impl Target for ClusterTarget {
     }
 
     async fn cluster(&self, context: &ProjectContext<'_>) -> Result<Option<Cluster>> {
-        Ok(Some(Cluster::new(
-            context.services().await?,
-            context.connection.membership().await?.volumes().await?,
+        Cluster::open(
+            context.connection.membership().await?,
             &context.project.name,
-        )))
+        )
+        .await
+        .map(Some)
     }
 
     async fn finish(&self, context: &ProjectContext<'_>, goal: &Goal) -> Result<()> {

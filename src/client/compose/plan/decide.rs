@@ -1,0 +1,227 @@
+//! The decisions of `up`, `run` and `stack deploy`, for a host and for a cluster. Does no I/O.
+//!
+//! A target describes what it has in an [`Observation`], and turns the [`Decisions`] into its own steps: `up.rs` for
+//! containers, and `stack/release.rs` for the services of a cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use orc_base::Result;
+
+use crate::model::Project;
+use crate::plan::claims::{self, Claim, Claims, Fate};
+use crate::plan::observation::{Activity, Observation, Resource, Workload};
+use crate::plan::{Plan, Recreate, Up, graph, orphans, preflight};
+
+/// What becomes of a workload whose service is deployed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    UpToDate,
+    /// The record says that it is up to date, although the client may lack its inputs.
+    Recorded,
+    /// The user does not want it recreated.
+    Pinned,
+    /// It differs from the file, for this reason.
+    Outdated(&'static str),
+    /// It is replaced even if it does not differ.
+    Forced(&'static str),
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Decisions {
+    /// The services to deploy, each after its dependencies.
+    pub(crate) order: Vec<String>,
+    /// By the name of the workload.
+    pub(crate) verdicts: BTreeMap<String, Verdict>,
+    /// The names of the workloads whose services are gone.
+    pub(crate) removed: BTreeSet<String>,
+    /// Their users stop first. All of them are deployed or removed.
+    pub(crate) recreated: BTreeSet<Resource>,
+    /// The services that must stop before each service starts.
+    pub(crate) predecessors: BTreeMap<String, BTreeSet<String>>,
+    /// The dependencies with which each service restarts.
+    restarts_with: BTreeMap<String, Vec<String>>,
+}
+
+impl Decisions {
+    /// The dependency that makes an unchanged service restart, given the services that are `replaced` before it.
+    pub(crate) fn restart_trigger(
+        &self,
+        service: &str,
+        replaced: &BTreeSet<String>,
+    ) -> Option<String> {
+        let mut dependencies = self.restarts_with.get(service)?.iter();
+        dependencies
+            .find(|other| replaced.contains(*other))
+            .cloned()
+    }
+}
+
+/// Adds its warnings to `plan`. After an error, nothing may be executed.
+pub(crate) fn decide(
+    project: &Project,
+    found: &Observation<'_>,
+    options: &Up,
+    plan: &mut Plan,
+) -> Result<Decisions> {
+    preflight::check(project, found, options, plan)?;
+    let scope = found
+        .desired
+        .keys()
+        .map(|name| (*name).to_owned())
+        .collect();
+    let mut decisions = Decisions {
+        order: graph::topological_sort(&scope, |name| {
+            found.desired[name].after.keys().copied().collect()
+        })?,
+        ..Decisions::default()
+    };
+    for (name, desired) in &found.desired {
+        let restarting = desired.after.iter().filter(|(_, restarts)| **restarts);
+        decisions.restarts_with.insert(
+            (*name).to_owned(),
+            restarting.map(|(other, _)| (*other).to_owned()).collect(),
+        );
+    }
+    let rules = Rules {
+        project,
+        found,
+        options,
+    };
+    for resource in &found.changed {
+        if resource.is_recreated(options) {
+            rules.check_users(resource)?;
+            decisions.recreated.insert(resource.clone());
+        } else {
+            plan.warn(format!("{resource} does not match the Compose file: `orc up -y` recreates it and deletes its data"));
+        }
+    }
+    let mut kept_orphans = Vec::new();
+    for workload in &found.workloads {
+        if rules.is_removed(workload) {
+            decisions.removed.insert(workload.name.to_owned());
+        } else if let Some(verdict) = rules.verdict(workload) {
+            decisions.verdicts.insert(workload.name.to_owned(), verdict);
+        } else if orphans::is_orphan(project, workload) && !options.swarm_semantics {
+            kept_orphans.push(workload);
+        }
+    }
+    let wanted = found
+        .desired
+        .iter()
+        .map(|(name, desired)| (*name, desired.claims.clone()));
+    decisions.predecessors =
+        claims::predecessors(&rules.holders(), &wanted.collect(), &mut plan.warnings)?;
+    orphans::warn(kept_orphans, project, plan);
+    Ok(decisions)
+}
+
+struct Rules<'a> {
+    project: &'a Project,
+    found: &'a Observation<'a>,
+    options: &'a Up,
+}
+
+impl Rules<'_> {
+    fn is_removed(&self, workload: &Workload<'_>) -> bool {
+        self.options.remove_orphans && orphans::is_orphan(self.project, workload)
+            || workload.is_service() && self.options.remove.contains(workload.service)
+    }
+
+    /// `None` unless its service is deployed.
+    fn verdict(&self, workload: &Workload<'_>) -> Option<Verdict> {
+        let options = self.options;
+        if !workload.is_service() || !self.found.desired.contains_key(workload.service) {
+            return None;
+        }
+        let mut changed = workload.resources.intersection(&self.found.changed);
+        if let Some(volume) =
+            changed.find(|used| matches!(used, Resource::Volume(_)) && used.is_recreated(options))
+        {
+            return Some(Verdict::Forced(volume.cause()));
+        }
+        let services = || workload.sidecars.iter().copied().chain([workload.service]);
+        let named = services().find(|name| options.services.iter().any(|other| other == name));
+        Some(
+            match options.recreate_of(named.unwrap_or(workload.service)) {
+                Recreate::Never => Verdict::Pinned,
+                Recreate::Force => Verdict::Forced("forced"),
+                Recreate::Diverged if services().all(|name| options.unchanged.contains(name)) => {
+                    Verdict::Recorded
+                }
+                Recreate::Diverged => workload
+                    .difference
+                    .map_or(Verdict::UpToDate, Verdict::Outdated),
+            },
+        )
+    }
+
+    /// Recreating a resource must not leave one of its users stopped.
+    fn check_users(&self, resource: &Resource) -> Result<()> {
+        let mut users = self
+            .found
+            .workloads
+            .iter()
+            .filter(|workload| workload.resources.contains(resource));
+        match users.find(|user| !self.is_removed(user) && self.verdict(user).is_none()) {
+            Some(user) => Err(resource.in_use(user.name)),
+            None => Ok(()),
+        }
+    }
+
+    fn fate(&self, workload: &Workload<'_>) -> Fate {
+        let was_stopped =
+            self.options.rollback && self.project.disabled.contains_key(workload.service);
+        let is_up = |other: &Workload<'_>| {
+            other.is_service()
+                && other.service == workload.service
+                && other.activity == Activity::Up
+        };
+        if self.is_removed(workload) {
+            Fate::Removed
+        } else if was_stopped
+            || matches!(
+                self.verdict(workload),
+                Some(Verdict::Outdated(_) | Verdict::Forced(_))
+            )
+        {
+            Fate::Ends
+        } else if !orphans::is_orphan(self.project, workload) {
+            Fate::Stays
+        } else if orphans::are_ignored(self.project) || !self.found.workloads.iter().any(is_up) {
+            Fate::Tolerated
+        } else {
+            Fate::Orphaned
+        }
+    }
+
+    /// The ports and data that each existing service occupies.
+    fn holders(&self) -> BTreeMap<&str, (Fate, Claims)> {
+        let services = || {
+            self.found
+                .workloads
+                .iter()
+                .filter(|workload| workload.is_service())
+        };
+        let orphans = services().filter(|workload| orphans::is_orphan(self.project, workload));
+        let newest_orphan = orphans.map(|orphan| orphan.created).max();
+        let mut all = BTreeMap::new();
+        for workload in services() {
+            // A stopped service has a claim to its data only if it ran beside the orphans.
+            let is_superseded = self.found.desired.contains_key(workload.service)
+                && matches!(workload.activity, Activity::Stopped(since) if newest_orphan.is_some() && since <= newest_orphan);
+            // Swarm lets any services share data.
+            let has_data = !is_superseded && !self.options.swarm_semantics;
+            let (_, held) = all
+                .entry(workload.service)
+                .or_insert_with(|| (self.fate(workload), Claims::new()));
+            held.extend(
+                workload
+                    .claims
+                    .iter()
+                    .filter(|claim| has_data || matches!(claim, Claim::Port(..)))
+                    .cloned(),
+            );
+        }
+        all
+    }
+}

@@ -1,0 +1,177 @@
+//! Describes the containers, networks and volumes of a host as an [`Observation`].
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use orc_host::container::{Container, MountKind};
+
+use crate::load::files::relative;
+use crate::lower;
+use crate::model::Project;
+use crate::model::service::Service;
+use crate::plan::compare::{divergence, is_done, is_up};
+use crate::plan::observation::{Activity, Desired, Observation, Resource, Role, Workload};
+use crate::plan::{Plan, Up, claims, orphans, resources};
+use crate::state::labels;
+use crate::state::observe::{Observed, is_hook, is_one_off, label};
+
+/// `scope` grows by the users of the resources that are recreated, for it or for a container of `one_off`.
+pub(super) fn observe<'a>(
+    project: &'a Project,
+    observed: &'a Observed,
+    options: &Up,
+    mut scope: BTreeSet<String>,
+    one_off: Option<&Service>,
+) -> Observation<'a> {
+    let mut workloads = Vec::from_iter(
+        observed
+            .containers
+            .iter()
+            .map(|container| workload(project, container)),
+    );
+    let changed = loop {
+        let services = scope.iter().filter_map(|name| project.service(name));
+        let users = services
+            .filter(|service| options.replicas_of(service) > 0)
+            .chain(one_off);
+        let changed = resources::changed(
+            project,
+            observed,
+            &users.map(|service| service.name.clone()).collect(),
+        );
+        let affected = workloads.iter().filter(|workload| {
+            project.services.contains_key(workload.service)
+                && workload
+                    .resources
+                    .intersection(&changed)
+                    .any(|used| used.is_recreated(options))
+        });
+        let before = scope.len();
+        scope.extend(affected.map(|workload| workload.service.to_owned()));
+        if scope.len() == before {
+            break changed;
+        }
+    };
+    for (workload, container) in workloads.iter_mut().zip(&observed.containers) {
+        if let Some(service) = project.service(workload.service)
+            && workload.is_service()
+            && scope.contains(&service.name)
+        {
+            workload.difference = divergence(project, service, observed, container);
+            if is_done(project, service, container, options) {
+                workload.activity = Activity::Finished;
+            }
+        }
+    }
+    let services = scope.iter().filter_map(|name| project.service(name));
+    Observation {
+        is_one_host: true,
+        desired: services
+            .map(|service| (service.name.as_str(), desired(project, service, options)))
+            .collect(),
+        workloads,
+        changed,
+    }
+}
+
+fn desired<'a>(project: &Project, service: &'a Service, options: &Up) -> Desired<'a> {
+    // Creating a container reports the errors.
+    let mut claims = claims::of_container(
+        &lower::mounts::mounts(project, service).unwrap_or_default(),
+        &lower::ports::bindings(service).unwrap_or_default(),
+    );
+    if options.replicas_of(service) == 0 {
+        claims.clear();
+    }
+    let after = service
+        .depends_on
+        .iter()
+        .map(|(name, dependency)| (name.as_str(), dependency.restart));
+    Desired {
+        claims,
+        after: after.collect(),
+    }
+}
+
+fn workload<'a>(project: &Project, container: &'a Container) -> Workload<'a> {
+    let (activity, ports) = if is_up(container) {
+        (Activity::Up, container.spec.ports.as_slice())
+    } else {
+        (
+            Activity::Stopped(container.state.exit().map(|exit| exit.finished_at)),
+            [].as_slice(),
+        )
+    };
+    let networks = container
+        .endpoints
+        .iter()
+        .map(|endpoint| Resource::Network(endpoint.network_name.clone()));
+    let volumes = container
+        .mounts
+        .iter()
+        .filter(|mount| mount.kind == MountKind::Volume);
+    Workload {
+        name: &container.name,
+        service: label(container, labels::SERVICE).unwrap_or_default(),
+        sidecars: Vec::new(),
+        role: if is_hook(container) {
+            Role::Hook
+        } else if is_one_off(container) {
+            Role::OneOff
+        } else if is_from_project_files(project, container) {
+            Role::Service
+        } else {
+            Role::OtherFiles
+        },
+        activity,
+        created: container.created,
+        claims: claims::of_container(&container.spec.mounts, ports),
+        resources: volumes
+            .filter_map(|mount| mount.name.clone().map(Resource::Volume))
+            .chain(networks)
+            .collect(),
+        difference: None,
+    }
+}
+
+/// Returns the containers of unknown services, and exited one-off containers.
+pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o Container> {
+    observed
+        .containers
+        .iter()
+        .filter(|container| orphans::is_orphan(project, &workload(project, container)))
+        .collect()
+}
+
+pub(super) fn warn_about_orphans(containers: &[&Container], project: &Project, plan: &mut Plan) {
+    let workloads = Vec::from_iter(
+        containers
+            .iter()
+            .map(|container| workload(project, container)),
+    );
+    orphans::warn(&workloads, project, plan);
+}
+
+/// Whether a container was created from a subset or superset of the project's files, since an override file
+/// may have been added or removed. They may be in another checkout. True if the label is missing.
+fn is_from_project_files(project: &Project, container: &Container) -> bool {
+    let own = BTreeSet::from_iter(
+        project
+            .files
+            .iter()
+            .map(|file| relative(&project.working_dir, file)),
+    );
+    let files = label(container, labels::CONFIG_FILES)
+        .unwrap_or_default()
+        .split(',')
+        .filter(|file| !file.is_empty());
+    let directory = label(container, labels::WORKING_DIR).map(Path::new);
+    directory
+        .into_iter()
+        .chain([&*project.working_dir])
+        .any(|directory| {
+            let files =
+                BTreeSet::from_iter(files.clone().map(|file| relative(directory, file.as_ref())));
+            files.is_subset(&own) || own.is_subset(&files)
+        })
+}
