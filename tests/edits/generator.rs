@@ -37,7 +37,7 @@ pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
     sequence.add_service();
     sequence.add_service();
     sequence.release(None);
-    if S::IS_LAB && !seed.is_multiple_of(3) {
+    if !seed.is_multiple_of(3) {
         sequence.hand_over();
     }
     while sequence.commands < steps {
@@ -111,7 +111,7 @@ impl<S: System> Sequence<'_, S> {
 
     fn step(&mut self) {
         let name = self.pick();
-        match self.below(if S::IS_LAB { 20 } else { 16 }) {
+        match self.below(if S::IS_LAB { 20 } else { 18 }) {
             0..=5 => {
                 self.edit();
                 self.edit();

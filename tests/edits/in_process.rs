@@ -1,103 +1,45 @@
-//! Runs the sequences through the real commands, planner and record, on a fake engine and real directories.
+//! Runs the sequences through the real commands, planner and record, on a fake engine, a fake cluster of one node
+//! and real directories.
+
+mod disk;
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use orc_base::clock::SystemClock;
-use orc_base::{Clock, Error, Name, Result, Time};
+use orc_base::{Clock, Error, Result, Time};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::plan::{Down, Up};
+use orc_compose::record::Location;
+use orc_compose::state::deployed::Deployed;
 use orc_deploy::connection::Connection;
 use orc_deploy::deploy::options::RunOptions;
 use orc_deploy::deploy::{rollback, up};
 use orc_deploy::target::{commands, select};
-use orc_docker_api::storage::{MirrorUpdate, StagingDirectory, Storage};
+use orc_docker_api::storage::Storage;
 use orc_edits::{Command, Seen, System};
 use orc_host::Host;
-use orc_host::container::{ContainerFilter, Mount};
+use orc_host::container::{ContainerFilter, ContainerSpec, Mount};
 use orc_host::fake::FakeHost;
 use orc_host::fake::cluster::FakeCluster;
 use orc_host::image::Credentials;
 use orc_host::storage::in_use::References;
-use orc_host::stream::{Bytes, Stream};
-use orc_host::swarm::Membership;
-use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
+use orc_host::swarm::volumes::local_volume;
+use orc_host::swarm::{InitSpec, Membership, Services, TaskState};
 use orc_terminal::progress::Mode;
-use serde_json::Value;
 
-/// A local daemon's record of the project, and its view of the file system.
-#[derive(Default)]
-struct Disk(Mutex<Value>);
-
-fn unused<T>() -> Result<T> {
-    Err(Error::internal("a local project does not need this"))
-}
-
-#[async_trait]
-impl Storage for Disk {
-    async fn history(&self, _: &Name) -> Result<Value> {
-        Ok(self.0.lock().expect("lock").clone())
-    }
-    async fn set_history(&self, _: &Name, history: Value) -> Result<()> {
-        *self.0.lock().expect("lock") = history;
-        Ok(())
-    }
-    async fn lock_project(&self, _: &Name) -> Result<Stream<bool>> {
-        Ok(Box::pin(futures_util::stream::iter([Ok(true)])))
-    }
-    async fn handover(&self, _: &Name) -> Result<Value> {
-        Ok(Value::Null)
-    }
-    async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {
-        Ok(path.metadata().ok().map(|found| (found.dev(), found.ino())))
-    }
-    async fn set_handover(&self, _: &Name, _: Value) -> Result<()> {
-        unused()
-    }
-    async fn upload(&self, _: Stream<Bytes>) -> Result<Stream<StagingDirectory>> {
-        unused()
-    }
-    async fn open_mirror(&self, _: &str) -> Result<Stream<StagingDirectory>> {
-        unused()
-    }
-    async fn update_mirror(&self, _: &Name, _: MirrorUpdate, _: Stream<Bytes>) -> Result<()> {
-        unused()
-    }
-    async fn download(&self, _: &Name) -> Result<Stream<Bytes>> {
-        unused()
-    }
-}
-
-#[async_trait]
-impl ProjectFiles for Disk {
-    async fn inspect_path(&self, path: PathBuf, _: bool) -> Result<PathState> {
-        Ok(PathState {
-            kind: orc_archive::project::kind(&path)?,
-            identity: (path.metadata().map_or(0, |found| found.ino()), 0),
-            ..PathState::default()
-        })
-    }
-    async fn seed_volume(&self, _: &str, _: Stream<Bytes>) -> Result<()> {
-        unused()
-    }
-    async fn attach_volume(&self, _: &str, _: &AttachRequest) -> Result<()> {
-        unused()
-    }
-    async fn release_volume(&self, _: &str) -> Result<Option<PathBuf>> {
-        unused()
-    }
-}
+use crate::disk::Disk;
 
 struct Daemon {
     runtime: tokio::runtime::Runtime,
     root: tempfile::TempDir,
     host: Arc<dyn Host>,
     disk: Arc<Disk>,
+    cluster: FakeCluster,
 }
 
 #[async_trait(?Send)]
@@ -106,9 +48,7 @@ impl Connection for Daemon {
         Ok(self.host.clone())
     }
     async fn membership(&self) -> Result<Arc<dyn Membership>> {
-        let mut membership = FakeCluster::new(Arc::new(SystemClock));
-        membership.files = Some(self.disk.clone());
-        Ok(Arc::new(membership))
+        Ok(Arc::new(self.cluster.clone()))
     }
     async fn storage(&self) -> Result<Arc<dyn Storage>> {
         Ok(self.disk.clone())
@@ -131,14 +71,26 @@ impl Daemon {
     fn new() -> Result<Self> {
         let host = FakeHost::new(Arc::new(SystemClock));
         host.add_image("example/busybox:1", Default::default());
+        let host = Arc::new(host);
+        let disk = Arc::new(Disk {
+            host: host.clone(),
+            record: Mutex::default(),
+            journal: Mutex::default(),
+        });
+        let mut cluster = FakeCluster::new(Arc::new(SystemClock));
+        cluster.files = Some(disk.clone());
+        cluster.volumes = Some(disk.clone());
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .start_paused(true)
+            .build()?;
+        runtime.block_on(cluster.init(&InitSpec::default()))?;
         Ok(Self {
-            runtime: tokio::runtime::Builder::new_current_thread()
-                .enable_time()
-                .start_paused(true)
-                .build()?,
+            runtime,
             root: tempfile::tempdir()?,
-            host: Arc::new(host),
-            disk: Arc::default(),
+            host,
+            disk,
+            cluster,
         })
     }
 
@@ -165,7 +117,12 @@ impl Daemon {
             dry_run: false,
             parallel: 8,
         };
-        let context = &select::open(self, options, &project, None).await?;
+        let requested = match command {
+            Command::HandOver { to_cluster: true } => Some(Location::Cluster),
+            Command::HandOver { .. } => Some(Location::Host),
+            _ => None,
+        };
+        let context = &select::open(self, options, &project, requested).await?;
         let deploy =
             async |options| up::run_detached(context, options, context.observe().await?).await;
         let waiting = Up {
@@ -187,20 +144,40 @@ impl Daemon {
                 .await
             }
             // The clock advances only once the command waits for the health check.
-            Command::KilledUp { service, .. } => {
-                let result = tokio::time::timeout(
-                    Duration::from_secs(1),
-                    deploy(Up {
-                        services: vec![service],
+            Command::KilledUp { service, version } => {
+                let is_deployed = async {
+                    while self
+                        .replicas()
+                        .await?
+                        .iter()
+                        .all(|(_, spec, _)| spec.env[0] != format!("V={version}"))
+                    {
+                        tokio::time::sleep(Duration::from_millis(10)).await;
+                    }
+                    Err(Error::unavailable("killed"))
+                };
+                // A fake cluster reports the failure at once.
+                tokio::select! {
+                    biased;
+                    killed = is_deployed => killed,
+                    result = deploy(Up { services: vec![service], ..waiting }) => result,
+                }
+            }
+            Command::HandOver { .. } => {
+                let outcome = commands::up(
+                    context,
+                    requested,
+                    Up {
+                        remove_orphans: true,
                         ..waiting
-                    }),
+                    },
+                    false,
+                    None,
                 )
                 .await;
-                Err(Error::timeout(
-                    result
-                        .expect_err("the command must still be waiting")
-                        .to_string(),
-                ))
+                outcome
+                    .map(drop)
+                    .map_err(|failure| failure.error.expect("nothing interrupts it"))
             }
             Command::Rollback { .. } => rollback::roll_back(context, None, waiting).await.map(drop),
             Command::Down => {
@@ -219,7 +196,16 @@ impl Daemon {
             }
             Command::Prune => {
                 let mut references = References::default();
-                references.add_history(&self.disk.0.lock().expect("lock"));
+                references.add_history(&self.disk.record.lock().expect("lock"));
+                for service in self.cluster.list_services().await? {
+                    references.volumes.extend(
+                        service
+                            .spec
+                            .mounts()
+                            .filter_map(local_volume)
+                            .map(str::to_owned),
+                    );
+                }
                 for volume in self
                     .host
                     .list_volumes()
@@ -231,30 +217,64 @@ impl Daemon {
                 }
                 Ok(())
             }
-            Command::HandOver { .. } | Command::Run { .. } | Command::LoseNode => {
+            Command::Run { .. } | Command::LoseNode => {
                 unreachable!("only in a lab")
             }
         }
     }
 
-    async fn read_and_append(&self, row: u32) -> Result<BTreeMap<String, Seen>> {
-        let mut all: BTreeMap<String, Seen> = BTreeMap::new();
-        let mut files = BTreeMap::new();
+    /// The service, the spec and the published port of all that runs on either target.
+    async fn replicas(&self) -> Result<Vec<(String, ContainerSpec, Option<u16>)>> {
+        let mut all = Vec::new();
         for container in self
             .host
             .list_containers(&ContainerFilter::default())
             .await?
         {
-            let (spec, name) = (
-                &container.spec,
-                &container.labels["com.docker.compose.service"],
-            );
+            let port = container
+                .spec
+                .ports
+                .first()
+                .and_then(|binding| Some(binding.host_ports?.0));
+            all.push((
+                container.labels["com.docker.compose.service"].clone(),
+                container.spec,
+                port,
+            ));
+        }
+        let deployed = Deployed::read(&self.cluster, "shop").await?;
+        for service in &deployed.services {
+            let port = service.ports.first().and_then(|port| port.published);
+            for task in deployed
+                .active_tasks(service)
+                .filter(|task| task.state >= TaskState::Starting)
+            {
+                all.push((
+                    deployed.key(&service.spec.name).to_owned(),
+                    task.spec.container.clone(),
+                    port,
+                ));
+            }
+        }
+        Ok(all)
+    }
+
+    async fn read_and_append(&self, row: u32) -> Result<BTreeMap<String, Seen>> {
+        let mut all: BTreeMap<String, Seen> = BTreeMap::new();
+        let mut files = BTreeMap::new();
+        for (name, spec, port) in &self.replicas().await? {
             let directory = match spec.mounts.first() {
                 Some(Mount::Bind { source, .. }) => Some(source.clone()),
-                Some(Mount::Volume { name, .. }) => Some(self.root.path().join(format!(
-                    "{name}.{}",
-                    self.host.inspect_volume(name).await?.created.nanos()
-                ))),
+                Some(Mount::Volume { name, .. }) => {
+                    let volume = self.host.inspect_volume(name).await?;
+                    Some(if volume.owns_data() {
+                        self.root
+                            .path()
+                            .join(format!("{name}.{}", volume.created.nanos()))
+                    } else {
+                        volume.mountpoint.into()
+                    })
+                }
                 _ => None,
             };
             let text = directory
@@ -264,10 +284,7 @@ impl Daemon {
             let found = Seen {
                 version: spec.env[0]["V=".len()..].parse().expect("a version"),
                 replicas: all.get(name).map_or(0, |seen| seen.replicas),
-                port: spec
-                    .ports
-                    .first()
-                    .and_then(|binding| Some(binding.host_ports?.0)),
+                port: *port,
                 rows: text
                     .lines()
                     .map(|line| line.parse().expect("a row"))

@@ -53,7 +53,7 @@ pub struct Seen {
 }
 
 pub trait System {
-    /// Whether it has real containers and a cluster, which `Run`, `HandOver` and `LoseNode` need.
+    /// Whether it has real containers and several nodes, which `Run` and `LoseNode` need.
     const IS_LAB: bool;
 
     /// The directory for checkouts and absolute paths.

@@ -15,11 +15,12 @@ use orc_base::{Clock, Error, Id, Result, Time};
 use crate::container::Content;
 use crate::network::{Network, NetworkSpec};
 use crate::stream::{LogLine, LogOptions, Output, Stream};
+use crate::swarm::volumes::ClusterVolumes;
 use crate::swarm::{
-    Availability, Cluster, CreatedService, InitSpec, JoinSpec, LocalNode, LocalState, LogTarget,
-    ManagerStatus, Membership, Node, NodeSpec, NodeState, PORT, Rotate, Service, ServiceMode,
-    ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskLogLine, TaskState,
-    UpdateState, UpdateStatus,
+    Availability, Cluster, CreatedService, FailureAction, InitSpec, JoinSpec, LocalNode,
+    LocalState, LogTarget, ManagerStatus, Membership, Node, NodeSpec, NodeState, PORT, Rotate,
+    Service, ServiceMode, ServiceSpec, Services, Source, SourceKind, SourceSpec, Task, TaskLogLine,
+    TaskState, UpdateState, UpdateStatus,
 };
 use crate::volume::project_files::ProjectFiles;
 
@@ -32,6 +33,7 @@ pub struct FakeCluster {
     clock: Arc<dyn Clock>,
     /// The project files of all nodes.
     pub files: Option<Arc<dyn ProjectFiles>>,
+    pub volumes: Option<Arc<dyn ClusterVolumes>>,
 }
 
 #[derive(Default)]
@@ -58,6 +60,7 @@ impl FakeCluster {
         Self {
             state: Arc::default(),
             files: None,
+            volumes: None,
             clock,
         }
     }
@@ -183,6 +186,7 @@ impl ClusterState {
             if (!task.is_current || !is_placed) && task.desired == TaskState::Running {
                 (task.state, task.desired) = (TaskState::Shutdown, TaskState::Shutdown);
                 (task.exit_code, task.since) = (Some(143), now);
+                task.container.clear();
             }
         }
         for placement in &placements {
@@ -218,6 +222,9 @@ impl ClusterState {
         let (state, desired) = match (&node, is_job) {
             (None, _) => (TaskState::Pending, TaskState::Running),
             (Some(_), true) => (TaskState::Complete, TaskState::Complete),
+            (Some(_), false) if is_unhealthy(&service.spec) => {
+                (TaskState::Starting, TaskState::Running)
+            }
             (Some(_), false) => (TaskState::Running, TaskState::Running),
         };
         let is_running = state == TaskState::Running;
@@ -238,6 +245,7 @@ impl ClusterState {
             message: if is_running { "started" } else { "" }.into(),
             error: match &node {
                 None => "no suitable node".into(),
+                Some(_) if state == TaskState::Starting => "unhealthy".into(),
                 Some(_) => String::new(),
             },
             container: match &node {
@@ -256,6 +264,20 @@ impl ClusterState {
                 .cloned()
                 .collect(),
         }
+    }
+
+    fn check_ports(&self, spec: &ServiceSpec) -> Result<()> {
+        for port in spec
+            .ports
+            .iter()
+            .filter(|port| port.published.is_some() && !port.on_host)
+        {
+            check_unused(
+                "a published port",
+                &self.services_using(|other| other.name != spec.name && other.ports.contains(port)),
+            )?;
+        }
+        Ok(())
     }
 
     /// Returns the names of the services whose spec satisfies `uses`.
@@ -282,6 +304,15 @@ fn manager_status(address: IpAddr, is_leader: bool) -> ManagerStatus {
         is_reachable: true,
         address: SocketAddr::new(address, PORT),
     }
+}
+
+/// As on the fake host, a health check fails if it runs `false`.
+fn is_unhealthy(spec: &ServiceSpec) -> bool {
+    spec.task
+        .container
+        .healthcheck
+        .as_ref()
+        .is_some_and(|check| check.test == ["CMD", "false"])
 }
 
 fn kind_name(kind: SourceKind) -> &'static str {
@@ -510,6 +541,12 @@ impl Membership for FakeCluster {
             .ok_or_else(|| Error::unsupported("this host has no project files"))
     }
 
+    async fn volumes(&self) -> Result<Arc<dyn ClusterVolumes>> {
+        self.volumes
+            .clone()
+            .ok_or_else(|| Error::unsupported("this cluster has no volumes"))
+    }
+
     async fn services(&self) -> Result<Arc<dyn Services>> {
         drop(self.lock_as_manager()?);
         Ok(Arc::new(self.clone()))
@@ -534,6 +571,7 @@ impl Services for FakeCluster {
                 spec.name
             )));
         }
+        cluster.check_ports(spec)?;
         let service = Service {
             id: Id::random().short().to_owned(),
             version: cluster.next_version(),
@@ -583,19 +621,31 @@ impl Services for FakeCluster {
         if service.spec.name != spec.name {
             return Err(Error::unsupported("renaming services is not supported"));
         }
-        let previous = std::mem::replace(&mut service.spec, spec.clone());
+        cluster.check_ports(spec)?;
+        let service = cluster.service(name)?;
+        let mut previous = std::mem::replace(&mut service.spec, spec.clone());
         let task_changed = previous.task != spec.task;
+        let (state, message) = if !is_unhealthy(spec) {
+            (UpdateState::Completed, "update completed")
+        } else if spec
+            .update
+            .as_ref()
+            .is_some_and(|policy| policy.on_failure == FailureAction::Rollback)
+        {
+            std::mem::swap(&mut service.spec, &mut previous);
+            (UpdateState::RollbackCompleted, "rollback completed")
+        } else {
+            (UpdateState::Paused, "update paused")
+        };
         service.previous = Some(previous);
         (service.version, service.updated) = (next_version, now);
-        service.ports.clone_from(&spec.ports);
-        if task_changed {
-            service.update = Some(UpdateStatus {
-                state: UpdateState::Completed,
-                started: Some(now),
-                completed: Some(now),
-                message: "update completed".into(),
-            });
-        }
+        service.ports.clone_from(&service.spec.ports);
+        service.update = task_changed.then(|| UpdateStatus {
+            state,
+            started: Some(now),
+            completed: Some(now),
+            message: message.into(),
+        });
         let id = service.id.clone();
         cluster.reconcile_tasks(&id, now);
         Ok(Vec::new())
@@ -610,6 +660,7 @@ impl Services for FakeCluster {
         let previous = service.previous.take().ok_or_else(|| {
             Error::invalid(format!("service {name} does not have a previous spec"))
         })?;
+        service.ports.clone_from(&previous.ports);
         service.previous = Some(std::mem::replace(&mut service.spec, previous));
         (service.version, service.updated) = (next_version, now);
         service.update = Some(UpdateStatus {

@@ -172,7 +172,10 @@ impl HostState {
             false => spec.name.clone(),
         };
         let volume = Volume {
-            mountpoint: format!("/fake/volumes/{name}/_data"),
+            mountpoint: match spec.options.get("o").map(String::as_str) {
+                Some("bind") => spec.options.get("device").cloned().unwrap_or_default(),
+                _ => format!("/fake/volumes/{name}/_data"),
+            },
             name: name.clone(),
             driver: "local".into(),
             options: spec.options.clone(),
