@@ -74,7 +74,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
          orc.dev/autoscaling-v2 orc.dev/canary orc.dev/canary-state orc.dev/compose orc.dev/constraints-from-file
          orc.dev/ends orc.dev/forced orc.dev/idle-replicas orc.dev/idle-timeout orc.dev/iteration
          orc.dev/last-schedule-time orc.dev/moved-from orc.dev/relocating orc.dev/runtime-handler orc.dev/schedule
-         orc.dev/stopped-replicas orc.dev/update",
+         orc.dev/path-nodes orc.dev/shared-paths orc.dev/stopped-replicas orc.dev/update",
     ),
     // Services, routes and policies. A virtual IP is allocated like a cluster IP, and the ingress controller
     // decides which namespace owns a host name.

@@ -136,7 +136,9 @@ impl Rejection {
     /// The smallest change to `node` or to the pod that would resolve the rejection.
     pub fn suggested_fix(&self, node: &str) -> String {
         match self {
-            Self::Volume { volume, nodes } if volume.starts_with(CLAIM_PREFIX) => {
+            Self::Volume { volume, nodes }
+                if volume.starts_with(CLAIM_PREFIX) || volume.starts_with('/') =>
+            {
                 format!("room on {nodes}")
             }
             Self::Volume { volume, .. } => format!("`orc volume move {volume} {node}`"),

@@ -73,6 +73,10 @@ pub const CANARY_STATE: &str = "orc.dev/canary-state";
 pub const CANARY_TESTING: &str = "testing";
 /// On a Deployment that was scaled to zero for being idle: its previous replica count.
 pub const IDLE_REPLICAS: Key<u32> = Key::text("orc.dev/idle-replicas");
+/// On a Compose service's Deployment: the nodes on which its tasks write to paths of the host.
+pub const PATH_NODES: Key<Vec<String>> = Key::list("orc.dev/path-nodes");
+/// As a service label: the paths that it writes are in `x-orc-shared`, so [`PATH_NODES`] does not apply.
+pub const SHARED_PATHS: &str = "orc.dev/shared-paths";
 /// On the `kube-system` namespace: the node ports that the proxy listens on, such as `80,443`.
 pub const PROXY_PORTS: Key<Vec<u16>> = Key::list("orc.dev/proxy-ports");
 /// On a Node: the standalone containers that it has on overlay networks. Written by the node.

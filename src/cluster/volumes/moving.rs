@@ -25,12 +25,12 @@ use orc_reconcile::commit::commit;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
 use orc_reconcile::pods;
-use orc_reconcile::volume::claims;
 use orc_reconcile::volume::inventory::{is_outdated, predates_0_3};
 use orc_reconcile::volume::mounts::{self, Sharing, service_name};
 use orc_reconcile::volume::record::{
     self, MoveLease, MovePhase, NodeStatus, PROJECT, VolumeRecord,
 };
+use orc_reconcile::volume::{claims, paths};
 use orc_scheduler::{Assignments, PodInfo, Rejection, unschedulable};
 use orc_swarm::id;
 use tokio::sync::mpsc;
@@ -327,7 +327,14 @@ pub(super) fn check_fit(cache: &Cache, users: &[&Pod], to: &str) -> Result<()> {
         .iter()
         .for_each(|pod| assignments.remove_pod(pod.uid()));
     for pod in users {
-        let pod_info = PodInfo::new(&with_current_placement(cache, pod));
+        let next = with_current_placement(cache, pod);
+        if let Some((path, node)) = paths::tie(cache, &next).filter(|(_, node)| *node != to) {
+            return Err(Error::conflict(format!(
+                "service {} also writes to {path} on node {node}, which cannot be moved: declare the path in `x-orc-shared` if node {to} has it",
+                service_name(pod)
+            )));
+        }
+        let pod_info = PodInfo::new(&next);
         let fits = unschedulable::explain(&mut assignments, &pod_info)
             .nodes
             .into_iter();

@@ -9,12 +9,12 @@ use orc_archive::project::{Source, kind};
 use orc_base::{Error, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::plan::Up;
-use orc_compose::record::data::Inventory;
+use orc_compose::record::data::{Inventory, overlaps};
 use orc_compose::stack::sidecars::with_sidecars;
 use orc_host::container::Mount;
 use orc_host::swarm::volumes::local_volume;
 use orc_host::volume::project_files::{
-    PathKind, is_cluster_image, is_project_volume, mounted_image,
+    DIRECTORY_LABEL, PathKind, PathState, is_cluster_image, is_project_volume, mounted_image,
 };
 use orc_terminal::out;
 
@@ -301,6 +301,24 @@ impl Planner<'_> {
         )))
     }
 
+    /// Whether a container, another project or a service of an inactive profile writes to a read-only source.
+    fn has_other_writer(&self, path: &Path, remote: &PathState) -> bool {
+        let mut volumes = self.server.local_volumes.iter();
+        let is_bound = volumes.any(|volume| {
+            !names::is_project_volume(self.project, &volume.name)
+                && volume
+                    .labels
+                    .get(DIRECTORY_LABEL)
+                    .is_some_and(|bound| overlaps(path, Path::new(bound)))
+        });
+        is_bound
+            || remote.writer.is_some() && !self.roots.iter().any(|root| root.starts_with(path))
+            || mounts::written_by_disabled(self.project).any(|written| {
+                written.starts_with(path)
+                    && !self.roots.iter().any(|root| written.starts_with(root))
+            })
+    }
+
     async fn plan_read_only(&mut self, path: &Path) -> Result<Option<Replacement>> {
         let (server, client_kind) = (self.server, kind(path)?);
         let cluster = server.options.cluster;
@@ -333,6 +351,12 @@ impl Planner<'_> {
         } else {
             match self.image(path).await {
                 Ok(image) => {
+                    if self.has_other_writer(path, &remote) {
+                        self.transfer.warnings.push(format!(
+                            "{} is sent as a copy, so its services do not see what others write to it: share a named volume, or remove `:ro`",
+                            with_location(self.project, path)
+                        ));
+                    }
                     return Ok(image.map(|(name, _)| {
                         self.replacement(
                             path,

@@ -52,6 +52,9 @@ pub(crate) async fn shares_directory(
     connection: &dyn Connection,
     project: &Project,
 ) -> Result<bool> {
+    if connection.is_scoped() {
+        return Ok(false);
+    }
     let client_identity = project
         .working_dir
         .metadata()
@@ -84,7 +87,11 @@ impl ServerState {
             membership: membership.clone(),
             is_local,
             local_node: String::new(),
-            local_volumes: connection.host().await?.list_known_volumes().await?,
+            local_volumes: if connection.is_scoped() {
+                Vec::new()
+            } else {
+                connection.host().await?.list_known_volumes().await?
+            },
             nodes: Vec::new(),
             cluster_volumes: Vec::new(),
             services: Vec::new(),

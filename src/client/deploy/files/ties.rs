@@ -9,7 +9,7 @@ use orc_compose::model::Project;
 use orc_compose::model::service::Service;
 use orc_compose::plan::{Recreate, Up};
 use orc_compose::record::Spec;
-use orc_compose::record::data::{Inventory, is_data_path, is_shared, overlaps};
+use orc_compose::record::data::{DataSource, Inventory, is_data_path, is_shared, overlaps};
 use orc_compose::stack::job::Job;
 use orc_compose::stack::model::Stack;
 use orc_compose::stack::plan::difference;
@@ -19,7 +19,9 @@ use orc_compose::stack::steps::started_spec;
 use orc_compose::stack::volumes::containers;
 use orc_compose::state::deployed::Deployed;
 use orc_host::container::Mount;
+use orc_host::swarm::volumes::VolumeState;
 use orc_host::swarm::{Availability, Node, NodeState, ServiceSpec};
+use orc_swarm::keys::SHARED_PATHS;
 use orc_swarm::lower::placement::node_matches;
 
 use crate::data::guard::OVERRIDE_HINT;
@@ -32,6 +34,8 @@ use crate::files::{mounts, placement};
 pub(crate) struct Ties {
     /// The constraint of each service, and the message that explains it.
     added: BTreeMap<String, (String, String)>,
+    /// The services whose paths are all in `x-orc-shared`.
+    shared: Vec<String>,
     warnings: Vec<String>,
 }
 
@@ -104,11 +108,17 @@ fn constraints(service: &Service) -> impl Iterator<Item = &String> {
     .flatten()
 }
 
+fn is_ready(node: &Node) -> bool {
+    node.state == NodeState::Ready && node.spec.availability != Availability::Drain
+}
+
 struct Planner<'a> {
     project: &'a Project,
     server: &'a ServerState,
     data: &'a Inventory,
     up: &'a Up,
+    /// A kubeconfig shows neither the files nor the labels of nodes.
+    is_scoped: bool,
     /// The node of each path that has been placed.
     chosen: Vec<(PathBuf, String)>,
 }
@@ -122,17 +132,63 @@ impl Planner<'_> {
             .values()
             .filter(|other| other.name != service.name && main(*other) == main(service));
         let task = others.chain([service]);
-        let is_ready = |node: &Node| {
-            node.state == NodeState::Ready && node.spec.availability != Availability::Drain
-        };
         self.server.nodes.iter().any(|node| {
             node.name == self.server.node_name(key)
                 && (!self.up.allow_empty_volumes || is_ready(node))
                 && task
                     .clone()
                     .flat_map(constraints)
+                    .filter(|text| !(self.is_scoped && text.contains(".labels.")))
                     .all(|text| node_matches(text, node).unwrap_or(true))
         })
+    }
+
+    /// One of the service's volumes that only another node has, and that node.
+    fn volume_elsewhere(&self, service: &Service, key: &str) -> Option<(&str, &str)> {
+        service.volumes.iter().find_map(|mount| {
+            let name = &self.project.volumes.get(mount.source.as_ref()?)?.name;
+            let mut copies = self.server.cluster_volumes.iter().filter(|copy| {
+                copy.name == *name
+                    && copy.state == VolumeState::Bound
+                    && !copy.has_storage_class()
+                    && (!self.up.allow_empty_volumes || copy.node_status == "ready")
+            });
+            let first = copies.clone().next()?;
+            copies
+                .all(|copy| copy.node != self.server.node_name(key))
+                .then_some((&**name, &*first.node))
+        })
+    }
+
+    /// Fails if a service without a task or a recorded node may be waiting for the node that has its path.
+    async fn check_waiting(&self, service: &Service, path: &Path) -> Result<()> {
+        let source = DataSource::Path(path.to_owned());
+        let mut mounts = self.data.mounts.iter();
+        if self.up.allow_empty_volumes
+            || !mounts.any(|mount| mount.service == service.name && mount.source == source)
+        {
+            return Ok(());
+        }
+        for node in self.server.nodes.iter().filter(|node| !is_ready(node)) {
+            let key = self.server.node_key(&node.name);
+            if node.state != NodeState::Ready || self.may_have_content(&key, path).await {
+                return Err(Error::conflict(locate(
+                    self.project,
+                    &format!(
+                        "services.{}.volumes: the data of {} may be on node {}, which is drained or down: bring it back, declare the path in `x-orc-shared`, {OVERRIDE_HINT}",
+                        service.name,
+                        path.display(),
+                        node.name
+                    ),
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn may_have_content(&self, key: &str, path: &Path) -> bool {
+        let state = self.server.inspect(key, path, false).await;
+        state.ok().is_none_or(|state| state.kind.has_content())
     }
 
     /// `None` if the service is spread over several nodes, or if none can run it.
@@ -160,9 +216,15 @@ impl Planner<'_> {
             else {
                 continue;
             };
-            let obstacle = match found {
+            let volume = self
+                .volume_elsewhere(service, node)
+                .filter(|_| !is_spread && self.can_run_on(service, node));
+            let obstacle = match (found, volume) {
                 _ if !self.can_run_on(service, node) => "where the service cannot run".to_owned(),
-                Some(other) if other != node => format!(
+                (_, Some((volume, other))) => {
+                    format!("and volume {volume} on node {other} (see `orc volume move`)")
+                }
+                (Some(other), _) if other != node => format!(
                     "and the service's other data on node {}",
                     server.node_name(other)
                 ),
@@ -171,11 +233,7 @@ impl Planner<'_> {
                     continue;
                 }
             };
-            if server
-                .inspect(node, path, false)
-                .await
-                .is_ok_and(|state| !state.kind.has_content())
-            {
+            if volume.is_none() && !self.may_have_content(node, path).await {
                 continue;
             }
             let text = locate(
@@ -196,6 +254,12 @@ impl Planner<'_> {
         }
         if is_spread || found.is_some() {
             return Ok(found.filter(|_| !is_spread).cloned());
+        }
+        for path in paths {
+            self.check_waiting(service, path).await?;
+        }
+        if self.is_scoped {
+            return Ok(None);
         }
         let key = format!("service {}_{}", project.name, service.name);
         let allowed = placement::allowed_nodes(
@@ -273,12 +337,16 @@ pub(crate) async fn add(
         .filter(|service| selected.contains(&service.name));
     let mut services =
         Vec::from_iter(services.map(|service| (data_paths(written, service), service)));
+    let shared = services
+        .iter()
+        .filter(|(paths, service)| paths.is_empty() && service.shared_paths.is_some());
+    ties.shared = shared.map(|(_, service)| service.name.clone()).collect();
     services.retain(|(paths, service)| {
         !paths.is_empty()
             || job == Some(&service.name)
             || data.origin.is_some() && host_dependency(service).is_some()
     });
-    if services.is_empty() || context.connection.is_scoped() {
+    if services.is_empty() {
         return Ok(ties);
     }
     if !context.options.dry_run {
@@ -290,6 +358,7 @@ pub(crate) async fn add(
         server,
         data,
         up,
+        is_scoped: context.connection.is_scoped(),
         chosen: Vec::new(),
     };
     // Those with the least choice come first.
@@ -345,9 +414,17 @@ pub(crate) async fn add(
 }
 
 impl Ties {
-    /// Reports the ties that are new. One that alone would restart a service waits for that service's next update.
+    /// Reports the ties that are new. One that alone would restart a service waits for that service's next update,
+    /// and until then the scheduler keeps the service on its node.
     pub(crate) fn finish(self, stack: &mut Stack, deployed: &Deployed, up: &Up) {
         stack.warnings.extend(self.warnings);
+        for spec in stack.services.iter_mut().filter(|spec| spec.is_compose()) {
+            if containers(spec)
+                .any(|(name, _)| self.shared.iter().any(|key| deployed.key(name) == key))
+            {
+                spec.labels.insert(SHARED_PATHS.into(), "true".into());
+            }
+        }
         for (key, (constraint, mut message)) in self.added {
             let has_service = |spec: &&mut ServiceSpec| {
                 containers(spec).any(|(name, _)| deployed.key(name) == key)
@@ -364,10 +441,16 @@ impl Ties {
                 untied.task.constraints.retain(|text| *text != constraint);
                 untied.task.force_update = current.task.force_update;
                 if up.recreate_of(&key) != Recreate::Force
+                    && !up.allow_empty_volumes
                     && current == service.spec
                     && difference(&current, &untied).is_none()
                 {
                     *spec = untied;
+                    let writes = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if is_data_path(source));
+                    if spec.is_compose() && !spec.mode.is_job() && spec.mounts().any(writes) {
+                        stack.warnings.push(message);
+                        continue;
+                    }
                     message += &format!(
                         ", but only after its next update: run `orc up --force-recreate {key}`"
                     );

@@ -19,6 +19,7 @@ pub mod load_balancer;
 pub mod mirroring;
 pub mod namespace;
 pub mod node;
+pub mod path_nodes;
 pub mod pod_claims;
 pub mod pod_gc;
 pub mod policy_peers;

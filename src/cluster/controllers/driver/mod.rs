@@ -46,6 +46,7 @@ use crate::control::load_balancer::LoadBalancerController;
 use crate::control::mirroring::MirroringController;
 use crate::control::namespace::NamespaceController;
 use crate::control::node::NodeController;
+use crate::control::path_nodes::PathNodesController;
 use crate::control::pod_claims::PodClaimsController;
 use crate::control::pod_gc::PodGc;
 use crate::control::policy_peers::PolicyPeersController;
@@ -541,6 +542,7 @@ fn controllers(settings: &Settings) -> Vec<Box<dyn Controller>> {
         Box::new(LoadBalancerController),
         Box::new(AutoscaleLabelController),
         Box::new(RouteAnnotationController),
+        Box::new(PathNodesController),
         Box::new(PolicyPeersController),
         Box::new(CrdFinalizer),
         Box::new(RoleAggregationController),

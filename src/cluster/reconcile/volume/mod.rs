@@ -8,6 +8,7 @@ pub mod claims;
 pub mod csi;
 pub mod inventory;
 pub mod mounts;
+pub mod paths;
 pub mod record;
 pub mod restore;
 pub mod service_claims;

@@ -9,9 +9,9 @@ use orc_host::swarm::{ServiceMode, ServiceSpec};
 use crate::cache::Cache;
 use crate::object::ResourceExt;
 use crate::pods;
-use crate::volume::claims;
 use crate::volume::inventory::project;
 use crate::volume::record::VolumeRecord;
+use crate::volume::{claims, paths};
 use orc_swarm::extras::variables::{self, Variables as Answers};
 use orc_swarm::extras::{Extras, expand, is_template};
 use orc_swarm::keys::EXTRAS;
@@ -113,7 +113,9 @@ fn extras_volumes(cache: &Cache, pod: &Pod) -> Vec<VolumeUse> {
 }
 
 pub fn has_data(cache: &Cache, pod: &Pod) -> bool {
-    claims::claim_names(pod).next().is_some() || !pod_volumes(cache, pod).is_empty()
+    claims::claim_names(pod).next().is_some()
+        || !pod_volumes(cache, pod).is_empty()
+        || paths::tie(cache, pod).is_some()
 }
 
 /// Whether a pod mounts per-slot anonymous volumes.
@@ -224,7 +226,7 @@ fn resolve<'m>(
     uses
 }
 
-fn sharing(cache: &Cache, pod: &Pod) -> Sharing {
+pub(super) fn sharing(cache: &Cache, pod: &Pod) -> Sharing {
     let Some((owner, spec)) = pod.controller().zip(pod.spec.as_ref()) else {
         return Sharing::Service;
     };

@@ -16,7 +16,7 @@ use orc_reconcile::volume::inventory::is_unconfirmed;
 use orc_reconcile::volume::mounts::{self, Sharing, VolumeUse};
 use orc_reconcile::volume::record::{self, MovePhase, NodeStatus, VolumeRecord};
 use orc_reconcile::volume::restore::{describe_conflict, newer_copy};
-use orc_reconcile::volume::{claims, service_claims};
+use orc_reconcile::volume::{claims, paths, service_claims};
 use orc_swarm::keys::SLOT;
 
 use crate::PodInfo;
@@ -88,6 +88,9 @@ pub fn constrain(cache: &Cache, pod: &Pod, pod_info: &mut PodInfo) -> Result<(),
         if !nodes.is_empty() {
             pod_info.volumes.push((used.volume, nodes));
         }
+    }
+    if let Some((path, node)) = paths::tie(cache, pod) {
+        pod_info.volumes.push((path, vec![node.to_owned()]));
     }
     if let Some(node) = claim_predecessor(cache, pod) {
         return Err(format!(

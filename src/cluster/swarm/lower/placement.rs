@@ -17,7 +17,7 @@ use crate::lower::container::{non_default, saturating_i32};
 use crate::lower::platforms::{self, ARCH, OS};
 use crate::node_labels::encode;
 
-const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 /// Builds the node affinity, or `None` if the pod may run anywhere. `nodes` maps node IDs to names.
