@@ -2,6 +2,7 @@
 //!
 //! An edit that plainly asks for other data gets a warning. Anything else that would lose sight of data is refused.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use orc_base::{Error, Result};
@@ -10,11 +11,12 @@ use orc_compose::record::Location;
 use orc_compose::record::data::{Change, DataMount, DataSource, Inventory, is_shared};
 use orc_compose::stack::position::locate;
 use orc_compose::state::observe::Observed;
-use orc_host::swarm::volumes::VolumeState;
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::project_files::{PathKind, PathState};
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::record::optional;
+use crate::deploy::record::{ignore_unsupported, optional};
 use crate::files::server::shares_directory;
 use crate::target::location::{self, Deployment, local_node};
 
@@ -27,8 +29,9 @@ pub(crate) async fn check(
     data: &Inventory,
 ) -> Result<Vec<String>> {
     let (project, mut warnings, mut errors) = (context.project, Vec::new(), Vec::new());
-    if context.connection.is_scoped() {
-        return Ok(warnings);
+    let is_scoped = context.connection.is_scoped();
+    if is_scoped && data.existing.is_empty() {
+        warnings = unrecorded_volumes(context, data).await?;
     }
     for service in up
         .scope(project)?
@@ -66,17 +69,22 @@ pub(crate) async fn check(
         }
         for (mount, change) in data.changes(project, service) {
             let target = &mount.target;
+            let new = service
+                .volumes
+                .iter()
+                .find(|new| new.target == *target)
+                .and_then(|new| new.source.as_deref().map(Path::new));
+            let is_other_checkout = new.is_some_and(|new| {
+                project.relative_binds.contains(new)
+                    && mount.place() != DataSource::Path(new.to_owned())
+            });
             let refusal = match (&change, &mount.source) {
                 _ if mount.is_stranded => Some(
                     "which is not in this host's cluster: restore it here with `orc volume import`"
                         .to_owned(),
                 ),
+                (Change::Kept, _) if is_scoped && is_other_checkout => Some("which a kubeconfig cannot mount from this checkout: deploy through the daemon's socket".to_owned()),
                 (Change::Kept, DataSource::Path(path)) => {
-                    let new = service
-                        .volumes
-                        .iter()
-                        .find(|new| new.target == *target)
-                        .and_then(|new| new.source.as_deref().map(Path::new));
                     let (Some(new), Some(node), false) = (new, mount.nodes.first(), exists) else {
                         continue;
                     };
@@ -139,6 +147,35 @@ pub(crate) async fn check(
     Ok(warnings)
 }
 
+/// The inventory lacks what was deployed with a kubeconfig, so after `down` only the volumes tell what it wrote.
+async fn unrecorded_volumes(context: &ProjectContext<'_>, data: &Inventory) -> Result<Vec<String>> {
+    let mut copies = cluster_volumes(context).await?;
+    copies.retain(|copy| {
+        let source = DataSource::Volume(copy.name.clone());
+        let mut declared = context.project.volumes.values();
+        copy.state == VolumeState::Bound
+            && data.mounts.iter().all(|mount| {
+                mount.source != source || context.project.service(&mount.service).is_none()
+            })
+            && !declared.any(|volume| match volume.name.split_once("{{") {
+                Some((prefix, _)) => copy.name.starts_with(prefix),
+                None => copy.name == volume.name,
+            })
+    });
+    let warnings = copies.iter().map(|copy| {
+        format!(
+            "data is left behind in volume {} on node {}, which the file does not name",
+            copy.name, copy.node
+        )
+    });
+    Ok(warnings.collect())
+}
+
+async fn cluster_volumes(context: &ProjectContext<'_>) -> Result<Vec<ClusterVolume>> {
+    let membership = context.connection.membership().await?;
+    ignore_unsupported(membership.volumes().await?.cluster_volumes().await)
+}
+
 /// Fails if a project on the host would get an empty volume under a name that the cluster has on another node, as
 /// after renaming the project.
 pub(crate) async fn check_new_volumes(
@@ -152,7 +189,7 @@ pub(crate) async fn check_new_volumes(
         .filter_map(|name| project.service(name))
         .flat_map(|service| &service.volumes);
     let names = mounts.filter_map(|mount| Some(&project.volumes.get(mount.source.as_ref()?)?.name));
-    let new = Vec::from_iter(names.filter(|name| !observed.volumes.contains_key(*name)));
+    let new = BTreeSet::from_iter(names.filter(|name| !observed.volumes.contains_key(*name)));
     if new.is_empty() || up.allow_empty_volumes {
         return Ok(());
     }
@@ -169,17 +206,16 @@ pub(crate) async fn check_new_volumes(
     ) {
         return Ok(());
     }
-    let listed = optional(async {
-        context
-            .connection
-            .membership()
-            .await?
-            .volumes()
-            .await?
-            .cluster_volumes()
-            .await
-    });
-    let mut copies = listed.await.unwrap_or_default();
+    let mut copies = optional(cluster_volumes(context))
+        .await
+        .unwrap_or_else(|error| {
+            for name in &new {
+                out::warning(&format!(
+                    "volume {name} starts empty, although another node may have it: {error}"
+                ));
+            }
+            Vec::new()
+        });
     copies.retain(|copy| {
         new.contains(&&copy.name)
             && copy.state == VolumeState::Bound
@@ -211,7 +247,9 @@ async fn is_out_of_sight(context: &ProjectContext<'_>, mount: &DataMount) -> Res
 /// True in case of doubt.
 async fn has_data(context: &ProjectContext<'_>, mount: &DataMount) -> bool {
     let DataSource::Path(path) = &mount.source else {
+        // A kubeconfig does not show the volumes of other projects.
         return mount.is_stranded
+            || context.connection.is_scoped()
             || !mount.nodes.is_empty()
             || matches!(mount.source, DataSource::SharedVolume(_));
     };

@@ -43,12 +43,13 @@ impl Storage {
             local_volumes: observed.volumes.clone(),
             ..Self::default()
         };
-        if context.target.location() == Location::Cluster {
+        let is_cluster = context.target.location() == Location::Cluster;
+        if is_cluster && !context.connection.is_scoped() {
             let volumes = context.host.list_known_volumes().await?.into_iter();
             this.local_volumes = volumes
                 .map(|volume| (volume.name.clone(), volume))
                 .collect();
-        } else if !needs_cluster {
+        } else if !is_cluster && !needs_cluster {
             return Ok(this);
         }
         this.local_node = location::local_node(context.connection)
@@ -196,6 +197,8 @@ impl Storage {
 }
 
 /// Brings the record's inventory up to date, and gives `observed` a copy of it for planning.
+///
+/// The manager discards the inventory that the user of a kubeconfig writes, so that one lasts for one command.
 pub(crate) async fn update(
     context: &ProjectContext<'_>,
     record: &mut Record,
@@ -219,8 +222,7 @@ pub(crate) async fn update(
         && mounts.is_empty()
         && data.mounts.is_empty()
         && data.anonymous.is_empty();
-    // A kubeconfig shows neither volumes nor paths. The administrator's next command catches up.
-    if has_no_data || context.connection.is_scoped() {
+    if has_no_data {
         observed.data = Some(data.clone());
         return Ok(());
     }

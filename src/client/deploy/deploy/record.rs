@@ -58,7 +58,11 @@ async fn read_newer(
         )
     };
     if connection.is_scoped() {
-        return shared.await;
+        let mut record = shared.await?;
+        record
+            .data
+            .rename_node(&location::active_node(connection).await?.name, "");
+        return Ok(record);
     }
     let mut local = connection
         .storage()
