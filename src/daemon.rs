@@ -43,6 +43,7 @@ use std::sync::Arc;
 use orc_base::dirs::Dirs;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Result};
+use orc_docker_api::storage::Storage as _;
 use orc_engine::Engine;
 use orc_membership::Member;
 use orc_membership::lock;
@@ -212,11 +213,15 @@ async fn serve(
     references.set(member.clone(), storage.clone(), ingress.clone());
     tasks.spawn("heap trim", memory::trim_when_idle());
     tasks.spawn("ingress", ingress.clone().run());
-    let cluster = member.clone();
+    let (cluster, records) = (member.clone(), storage.clone());
     let daemon = orc_backup::Daemon {
         host: engine.clone(),
         membership: member.clone(),
         objects: Box::new(move || Box::pin(cluster.clone().cluster_objects())),
+        history: Box::new(move |project| {
+            let records = records.clone();
+            Box::pin(async move { records.history(&project).await })
+        }),
         clock: Arc::new(orc_base::clock::SystemClock),
     };
     let backups = orc_backup::Service::new(daemon, dirs.data());

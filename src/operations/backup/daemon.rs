@@ -3,18 +3,22 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use orc_base::{Clock, Error, Result};
+use orc_base::{Clock, Error, Name, Result};
 use orc_host::Host;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
 use orc_kube::Objects;
 
 type ClusterObjects = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn Objects>>> + Send + Sync>;
 
+type History = Box<dyn Fn(Name) -> BoxFuture<'static, Result<serde_json::Value>> + Send + Sync>;
+
 pub struct Daemon {
     pub host: Arc<dyn Host>,
     pub membership: Arc<dyn Membership>,
     /// Returns the cluster's API, which changes with the node's role.
     pub objects: ClusterObjects,
+    /// Returns this host's stored record of a project.
+    pub history: History,
     pub clock: Arc<dyn Clock>,
 }
 

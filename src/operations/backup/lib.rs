@@ -4,7 +4,7 @@
 //! reads the changed files from there into the repository (`restic`). Workers therefore never see its credentials.
 //!
 //! ```ignore
-//! let service = Service::new(Daemon { host, membership, objects, clock }, data_root);
+//! let service = Service::new(Daemon { host, membership, objects, history, clock }, data_root);
 //! tokio::spawn(service.clone().run_schedules());
 //! ```
 

@@ -12,6 +12,7 @@ use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::restore::Restore;
 use orc_deploy::backup::{clone, session};
 use orc_deploy::connection::Connection as _;
+use orc_deploy::data::inventory;
 use orc_deploy::protection::settings;
 use orc_deploy::target::select;
 use orc_host::backup::{Origin, Scope};
@@ -113,13 +114,18 @@ impl CloneProject {
             options: flags.run_options(),
         };
         restore.check_directory()?;
-        let scope = settings::deployed_scope(
-            &select::open(session, flags.run_options(), &project, None).await?,
-        )
-        .await?;
+        let original = select::open(session, flags.run_options(), &project, None).await?;
+        let scope = settings::deployed_scope(&original).await?;
         let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
         for note in clone::rewrite(&mut snapshot.manifest, &name)? {
             out::note(&escape::line(&format!("In the clone, {note}")));
+        }
+        if original.host.info().await?.id == target.host().await?.info().await?.id {
+            clone::check_separate(
+                &snapshot.manifest,
+                &restore.directory,
+                &inventory::list(&original).await?,
+            )?;
         }
         restore.run(&target, &snapshot).await?;
         out::line(&name);

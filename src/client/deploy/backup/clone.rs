@@ -1,8 +1,11 @@
 //! Rewrites a project's manifest so that the copy shares nothing writable with the original, and takes over
 //! none of its ports, host names or schedules. Performs no I/O.
 
+use std::path::Path;
+
 use orc_base::{Error, Result};
 use orc_compose::model::protection::{BACKUP, STANDBY, STORAGE};
+use orc_compose::record::data::{DataMount, DataSource, overlaps};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, Scope};
@@ -147,6 +150,25 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
         .map(|(service, replicas)| (rename(service), json!(replicas)))
         .collect();
     Ok(notes)
+}
+
+/// Fails if a clone in `directory`, with its [rewritten](rewrite) manifest, would write to data of the `original`.
+pub fn check_separate(manifest: &Manifest, directory: &Path, original: &[DataMount]) -> Result<()> {
+    let Scope::Project(definition) = &manifest.scope else {
+        return Ok(());
+    };
+    let volumes = definition.compose["volumes"].as_object();
+    let shared = original.iter().find(|mount| match mount.place() {
+        // An agent that mounts the whole host would leave no place for a clone.
+        DataSource::Path(path) => path.parent().is_some() && overlaps(&path, directory),
+        DataSource::Volume(name) | DataSource::SharedVolume(name) => volumes
+            .into_iter()
+            .flatten()
+            .any(|(_, volume)| volume["name"] == name),
+    });
+    Error::all(shared.map(|mount| Error::conflict(format!(
+        "the clone would write to {}, which is data of the original: choose another name or `--directory`", mount.place()
+    ))))
 }
 
 fn isolate_data(service: &mut Value, note: &mut dyn FnMut(&str)) -> Result<()> {

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_compose::record::Record;
+use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::stack::volumes::{cluster_replicas, host_replicas};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::observe;
@@ -16,7 +18,7 @@ use orc_host::swarm::NodeState;
 use orc_host::swarm::slot_volumes::{SlotVolumes, normalize};
 use orc_host::swarm::volumes::{ClusterVolume, local_volume};
 use orc_host::volume::Volume;
-use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_volume};
+use orc_host::volume::project_files::{FILE_VOLUME, PathKind, is_cluster_image, is_project_volume};
 use orc_host::volume::snapshot::Source;
 
 use crate::daemon::Daemon;
@@ -111,14 +113,109 @@ impl<'a> ProjectState<'a> {
         }
         manifest.items.extend(self.paths().await?);
         manifest.replicas = serde_json::to_value(&self.replicas)?;
+        let mut lacking = self.lacking(&manifest.items).await.unwrap_or_else(|error| {
+            reporter.warn(format!(
+                "cannot check that all of the project's data is copied: {error}"
+            ));
+            Vec::new()
+        });
         for (service, spec) in &self.specs {
             for mount in &spec.mounts {
                 if let Some(what) = self.left_out(mount).await? {
                     reporter.warn(format!("service {service}: {what}"));
+                    lacking
+                        .retain(|data| data.service != *service || data.target != mount.target());
                 }
             }
         }
+        for data in lacking {
+            reporter.warn(match data.service.as_str() {
+                "" => format!("{data} is not copied, because no service mounts it any more"),
+                service => format!("service {service}: {data} is not copied"),
+            });
+        }
         self.add_images(manifest, reporter).await
+    }
+
+    /// The data in the project's inventory that may still exist, and is neither among `items` nor excluded.
+    async fn lacking(&self, items: &[Item]) -> Result<Vec<DataMount>> {
+        let (daemon, project) = (self.daemon, self.project);
+        let (mut data, local) = if project.cluster {
+            let stored = daemon
+                .membership
+                .services()
+                .await?
+                .shared_history(&project.name)
+                .await?;
+            (
+                Record::from_json(stored)?.data,
+                daemon.manager().await?.name,
+            )
+        } else {
+            let record = Record::from_json((daemon.history)(project.name.parse()?).await?)?;
+            (record.data, record.node)
+        };
+        data.rename_node(&local, "");
+        let mut lacking = Vec::new();
+        for mount in data.mounts {
+            let is_remote = mount.nodes.iter().any(|node| !node.is_empty());
+            let is_lacking = match mount.place() {
+                _ if items.iter().any(|item| self.covers(item, &mount)) => false,
+                DataSource::Path(path) => is_remote || self.path_kind(&path).await?.has_content(),
+                // A local edit has replaced such a file.
+                DataSource::Volume(name) | DataSource::SharedVolume(name)
+                    if project.excluded_volumes.contains(&name) || name.contains(FILE_VOLUME) =>
+                {
+                    false
+                }
+                DataSource::Volume(name) if project.cluster => {
+                    self.cluster_volumes.iter().any(|copy| copy.name == name)
+                }
+                DataSource::Volume(name) | DataSource::SharedVolume(name) => {
+                    project.cluster || is_remote || self.host_volumes.contains_key(&name)
+                }
+            };
+            lacking.extend(is_lacking.then_some(mount));
+        }
+        Ok(lacking)
+    }
+
+    fn covers(&self, item: &Item, mount: &DataMount) -> bool {
+        match (&item.kind, mount.place()) {
+            (
+                ItemKind::Volume { spec, .. },
+                DataSource::Volume(name) | DataSource::SharedVolume(name),
+            ) => {
+                spec.name == name
+                    || name
+                        .split_once("{{")
+                        .is_some_and(|(prefix, _)| spec.name.starts_with(prefix))
+            }
+            (
+                ItemKind::ProjectPath {
+                    source: Source::Path(root),
+                    ..
+                },
+                DataSource::Path(path),
+            ) => path.starts_with(root),
+            // The volume may be a bind of the path, or have moved since the inventory was stored.
+            (
+                ItemKind::ProjectPath {
+                    source: Source::Volume { name, .. },
+                    ..
+                },
+                place,
+            ) => {
+                let key = (mount.service.clone(), mount.target.clone());
+                place == DataSource::Volume(name.clone())
+                    || self
+                        .project
+                        .paths
+                        .values()
+                        .any(|path| path.mounts.contains(&key))
+            }
+            _ => false,
+        }
     }
 
     async fn left_out(&self, mount: &Mount) -> Result<Option<String>> {
