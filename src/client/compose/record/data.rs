@@ -35,7 +35,7 @@ const MAX_COPIES: usize = 5;
 pub struct Inventory {
     /// The writable mounts of each service, as it runs or last ran.
     pub mounts: Vec<DataMount>,
-    /// The anonymous volumes that each service has or last had. `down` forgets them.
+    /// The anonymous volumes that each service has or last had. `down` moves them to `mounts`.
     pub anonymous: Replicas,
     /// The node on which the project last ran without a cluster.
     pub origin: Option<String>,
@@ -97,7 +97,7 @@ impl fmt::Display for DataMount {
     }
 }
 
-/// Whether what a service writes to this path of its host is its data.
+/// Whether what a service writes to this path of its host is its data. The scheduler's `volume::paths` must agree.
 pub fn is_data_path(path: &Path) -> bool {
     let is_system = SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
         && !path.starts_with("/run/media");

@@ -2,7 +2,7 @@
 
 use orc_base::Result;
 use orc_compose::plan::Down;
-use orc_compose::record::data::DataSource;
+use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::record::{Location, Record, Running};
 use orc_compose::state::observe::Observed;
 use orc_terminal::out;
@@ -115,6 +115,14 @@ impl RecordedState {
             if options.services.is_empty() {
                 (self.record.location, data.origin) = (None, None);
             }
+        } else {
+            // The next `up` replaces them, as Compose does, and names them if they still exist.
+            let mounts = self.observed.data.iter().flat_map(|data| &data.mounts);
+            let anonymous = mounts.filter(|mount| mount.is_anonymous && is_down(&mount.service));
+            data.mounts.extend(anonymous.map(|mount| DataMount {
+                nodes: [].into(),
+                ..mount.clone()
+            }));
         }
     }
 }
