@@ -14,6 +14,7 @@ use orc_compose::model::Project;
 use orc_deploy::connection::Connection as _;
 use orc_deploy::deploy::execute::ProjectContext;
 use orc_deploy::deploy::options::{RunOptions, environment};
+use orc_deploy::deploy::record;
 use orc_deploy::remote::consent;
 use orc_deploy::remote::fetcher::Fetcher;
 use orc_deploy::target::location::Location;
@@ -334,6 +335,33 @@ impl ProjectFlags {
             }
             other => other,
         }
+    }
+
+    /// Like [`Self::load_or_name`], for a command that needs only the record, so the files may be broken.
+    pub(crate) async fn load_or_record(&self, session: &Session) -> Result<Project> {
+        let error = match self.load_or_name(&[]) {
+            Err(error) => error,
+            loaded => return loaded,
+        };
+        let Ok((mut project, is_certain)) = load::outline(&self.base_load_options(&[])?) else {
+            return Err(error);
+        };
+        let files = std::mem::take(&mut project.files);
+        if !is_certain {
+            let stored = record::read_at(session, &project.name, Location::Host).await?;
+            if stored
+                .revisions
+                .last()
+                .is_none_or(|latest| latest.files != files)
+            {
+                return Err(error.within("cannot tell the project's name without `-p`"));
+            }
+        }
+        out::warning(&format!(
+            "using only the record of project {}, because its files do not load: {error}",
+            project.name
+        ));
+        Ok(project)
     }
 
     /// Loads the project for commands on existing containers. `-p` without `-f` selects all containers with

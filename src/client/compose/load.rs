@@ -327,6 +327,33 @@ pub fn project_name_from(options: &LoadOptions, files: &dyn Files) -> Result<Str
     discover::project_name(explicit, &location, &documents)
 }
 
+/// A project without services, for files that do not load, and whether its name is certain. A typo can hide a `name`.
+pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
+    let mut reader = new_reader(options, &LocalFiles);
+    let location = discover::find(&discovery_options(options), &mut reader)?;
+    let documents = parse_files(&mut reader, &location.files).unwrap_or_default();
+    let explicit = options.project_name.as_deref();
+    let is_certain = explicit.is_some()
+        || location
+            .variables
+            .get("COMPOSE_PROJECT_NAME")
+            .is_some_and(|name| !name.is_empty())
+        || documents
+            .iter()
+            .flatten()
+            .last()
+            .and_then(|last| last.get("name")?.text())
+            .is_some_and(|name| !name.contains('$'));
+    let project = Project {
+        name: discover::project_name(explicit, &location, &documents)?,
+        working_dir: location.directory,
+        files: location.files,
+        environment: location.variables,
+        ..Project::default()
+    };
+    Ok((project, is_certain))
+}
+
 fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> {
     let mut reader = Reader::new(files, &options.working_dir);
     reader.stdin = options.stdin.as_deref();

@@ -35,7 +35,7 @@ pub(crate) struct History {
 
 impl History {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_or_record(session).await?;
         let context = flags.open_target(session, &project).await?;
         if self.clear {
             record::clear(&context).await?;

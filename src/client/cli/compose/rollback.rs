@@ -43,7 +43,7 @@ pub(crate) struct Rollback {
 
 impl Rollback {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
-        let project = flags.load_or_name(&[])?;
+        let project = flags.load_or_record(session).await?;
         let context = flags.open_for_change(session, &project).await?;
 
         let options = Up {
