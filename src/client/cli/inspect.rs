@@ -5,6 +5,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use orc_base::{Error, Result};
 use orc_commands::exit::{Failure, OK, OrExit, Outcome};
 use orc_commands::settings;
+use orc_deploy::containers::named;
 use orc_docker_api::Client;
 use orc_terminal::template::Template;
 use orc_terminal::{error, escape, json, out, terminal};
@@ -116,7 +117,14 @@ impl InspectArgs {
         let client = session.client().await?;
         let mut objects = Vec::new();
         for name in &self.names {
-            objects.push(look_up(&client, name, kind, self.size).await);
+            let mut object = look_up(&client, name, kind, self.size).await;
+            if object.is_err()
+                && matches!(kind, None | Some(Kind::Container))
+                && let Some(id) = named::find(session, name).await
+            {
+                object = look_up(&client, &id, kind, self.size).await;
+            }
+            objects.push(object);
         }
         output.print(objects)
     }

@@ -2,6 +2,7 @@
 
 pub mod actions;
 pub mod diagnosis;
+pub mod named;
 pub mod names;
 pub mod one_off;
 pub mod pause;

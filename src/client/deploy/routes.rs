@@ -14,7 +14,7 @@ use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::ingress::{CertificateState, RouteStatus, refused_port_message};
 use orc_host::swarm::STACK;
-use orc_swarm::names::NamespacedName;
+use orc_swarm::names::{NamespacedName, hashed, short_name};
 use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out};
 use tokio::time::Instant;
@@ -74,6 +74,22 @@ pub fn is_idle(route: &RouteStatus) -> bool {
     route.notes.iter().any(|note| note == "idle")
 }
 
+/// The name of a cluster service's objects. It has a hash if a similar name came first, which `routes` shows.
+pub(crate) fn object_name(
+    routes: &[RouteStatus],
+    service: &str,
+    labels: &BTreeMap<String, String>,
+) -> Result<NamespacedName> {
+    let plain = NamespacedName::from_docker_name(service, labels)?;
+    let hashed = labels.get(STACK).map(|stack| NamespacedName {
+        namespace: plain.namespace.clone(),
+        name: hashed(short_name(service, stack)),
+    });
+    Ok(hashed
+        .filter(|name| routes.iter().any(|route| belongs_to(route, name)))
+        .unwrap_or(plain))
+}
+
 /// Whether a route was generated from the route label of this cluster service.
 pub fn belongs_to(
     route: &RouteStatus,
@@ -108,7 +124,7 @@ pub async fn project_routes(
     let stack = [(STACK.to_owned(), project.to_owned())].into();
     for service in services {
         let on_host = format!("{project}/{service}");
-        let on_cluster = NamespacedName::from_docker_name(&format!("{project}_{service}"), &stack);
+        let on_cluster = object_name(&report.routes, &format!("{project}_{service}"), &stack);
         for route in &report.routes {
             if route.name == on_host
                 || on_cluster
@@ -159,8 +175,12 @@ async fn replicas(
     let cluster = connection.membership().await?.services().await?;
     let mut services = cluster.list_services().await?;
     services.retain(|candidate| {
-        NamespacedName::from_docker_name(&candidate.spec.name, &candidate.spec.labels)
-            .is_ok_and(|name| belongs_to(route, &name))
+        object_name(
+            std::slice::from_ref(route),
+            &candidate.spec.name,
+            &candidate.spec.labels,
+        )
+        .is_ok_and(|name| belongs_to(route, &name))
     });
     let Some(service) = services.first() else {
         return Ok(Vec::new());

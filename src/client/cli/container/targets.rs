@@ -9,8 +9,9 @@ use orc_base::{Kind, Result};
 use orc_commands::cluster::task_container;
 use orc_commands::exit::Outcome;
 use orc_compose::model::Project;
-use orc_deploy::containers::{self, Target};
+use orc_deploy::containers::{self, Target, named};
 use orc_host::Host;
+use orc_host::swarm::STACK;
 
 use crate::batch::for_each_found;
 use crate::project::{ProjectFlags, ServiceFlags};
@@ -23,12 +24,22 @@ pub(super) async fn find(
     name: &str,
     load: impl FnOnce() -> Result<Project>,
 ) -> Result<Target> {
-    if session.endpoint.client.as_docker {
-        return Ok(Target::Container(Box::new(
+    let inspect = async |name: &str| {
+        Ok(Target::Container(Box::new(
             host.inspect_container(name).await?,
-        )));
+        )))
+    };
+    let found = if session.endpoint.client.as_docker {
+        inspect(name).await
+    } else {
+        containers::find(host, name, load).await
+    };
+    if matches!(&found, Err(error) if error.kind() == Kind::NotFound)
+        && let Some(id) = named::find(session, name).await
+    {
+        return inspect(&id).await;
     }
-    containers::find(host, name, load).await
+    found
 }
 
 /// Finds the container of a replica or a service on any node of the cluster.
@@ -59,6 +70,13 @@ impl Targets {
         for name in self.names {
             match find(session, host, &name, || project.clone()).await {
                 Err(error) => resolved.push(Err(error)),
+                // The daemon does not know the `container_name` of a task.
+                Ok(Target::Container(task))
+                    if task.labels.contains_key(STACK)
+                        && host.inspect_container(&name).await.is_err() =>
+                {
+                    resolved.push(Ok(task.id));
+                }
                 Ok(Target::Container(_)) => resolved.push(Ok(name)),
                 Ok(Target::Service(replicas)) => {
                     resolved.extend(replicas.into_iter().map(|replica| Ok(replica.name)));

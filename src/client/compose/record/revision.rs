@@ -318,6 +318,11 @@ impl Revision {
             .changed_keys(&Document::of(earlier)?.in_directory(&self.working_dir)))
     }
 
+    /// Whether a service has this `container_name`.
+    pub fn names_container(&self, service: &str, name: &str) -> bool {
+        Document::of(self).is_ok_and(|file| file.get("services", service)["container_name"] == name)
+    }
+
     /// What changed in each service since `earlier`: `new`, `gone`, or some of `configuration`, `image`, `files`
     /// and `replicas`. Another checkout is no change.
     pub fn changes(&self, earlier: Option<&Self>) -> Vec<(String, Vec<&'static str>)> {

@@ -11,7 +11,7 @@ use orc_swarm::names::NamespacedName;
 use orc_terminal::out;
 use tokio::time::Instant;
 
-use crate::routes::belongs_to;
+use crate::routes::{belongs_to, object_name};
 
 /// An error that persists this long is not just left over from the previous route table.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,15 +48,17 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
     let routed = services
         .iter()
         .filter(|spec| spec.labels.contains_key(ROUTE));
-    let names = routed.map(|spec| NamespacedName::from_docker_name(&spec.name, &spec.labels));
-    let names: Vec<NamespacedName> = names.collect::<Result<_>>()?;
-    let Some(ingress) = host.ingress().filter(|_| !names.is_empty()) else {
+    let Some(ingress) = host.ingress().filter(|_| routed.clone().next().is_some()) else {
         return Ok(());
     };
     let is_compose = services.iter().any(ServiceSpec::is_compose);
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut report = ingress.routes(false).await?;
+        let names = routed
+            .clone()
+            .map(|spec| object_name(&report.routes, &spec.name, &spec.labels));
+        let names: Vec<NamespacedName> = names.collect::<Result<_>>()?;
         report
             .routes
             .retain(|route| names.iter().any(|name| belongs_to(route, name)));
