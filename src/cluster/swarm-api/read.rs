@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Context as _, Error, Result};
-use orc_host::swarm::SourceKind;
+use orc_host::swarm::{ServiceSpec, SourceKind};
 use orc_kube::kinds::{CONFIG_MAP, NODE, SECRET, SERVICE};
 use orc_kube::selector::LabelSelector;
 use orc_kube::{ListOptions, Object, ObjectKind, Objects, Reason, Scope};
@@ -50,7 +50,7 @@ pub(crate) async fn service_groups_for(
     objects: &dyn Objects,
     name: &str,
 ) -> Result<Vec<ServiceGroup>> {
-    if let Ok(Some(namespace)) = only_namespace_of(objects, name).await {
+    if let Ok(Some(namespace)) = only_namespace_of(objects, name, None).await {
         let groups = service_groups_in(objects, Some(&namespace)).await?;
         if groups.iter().any(|group| group.service.spec.name == name) {
             return Ok(groups);
@@ -59,13 +59,29 @@ pub(crate) async fn service_groups_for(
     service_groups(objects).await
 }
 
-/// A workload has a name through its label, or else through its namespace.
-async fn only_namespace_of(objects: &dyn Objects, name: &str) -> Result<Option<String>> {
+/// Enough services to notice that the name of a new service, or of one of its objects, is taken.
+pub(crate) async fn service_groups_beside(
+    objects: &dyn Objects,
+    spec: &ServiceSpec,
+) -> Result<Vec<ServiceGroup>> {
+    let only = async {
+        let key = names::NamespacedName::from_docker_name(&spec.name, &spec.labels)?;
+        only_namespace_of(objects, &spec.name, Some(key.namespace)).await
+    };
+    service_groups_in(objects, only.await.ok().flatten().as_deref()).await
+}
+
+/// A workload has a name through its label, or else through its namespace. `planned` counts as having one.
+async fn only_namespace_of(
+    objects: &dyn Objects,
+    name: &str,
+    planned: Option<String>,
+) -> Result<Option<String>> {
     let labelled = ListOptions {
         labels: LabelSelector::parse(&format!("{}={}", keys::SERVICE, names::service_label(name)))?,
         ..ListOptions::default()
     };
-    let mut namespaces = BTreeSet::new();
+    let mut namespaces = BTreeSet::from_iter(planned);
     for kind in WORKLOAD_KINDS {
         let mut workloads = objects.list(&Scope::all(kind), &labelled).await?.items;
         for namespace in names::prefix_namespaces(name) {

@@ -50,7 +50,7 @@ async fn try_create(
     spec: &ServiceSpec,
     now: Time,
 ) -> Result<CreatedService> {
-    let groups = read::service_groups(objects).await?;
+    let groups = read::service_groups_beside(objects, spec).await?;
     let is_taken = |name: &str| groups.iter().any(|item| item.service.spec.name == name);
     let mut spec = spec.clone();
     if spec.name.is_empty() {
