@@ -69,7 +69,7 @@ needs-fuzz: NEEDS += nightly cargo-fuzz
 needs-firewalld: NEEDS += service:firewalld
 needs-guides needs-upgrade: NEEDS += service:/usr/sbin/sshd
 needs-upgrade: NEEDS += $(call commits_to_build,$(RELEASE_BINARIES))
-needs-bench: NEEDS += $(call commits_to_build,$(PREVIOUS_RELEASE) $(RELEASE_0_2))
+needs-bench: NEEDS += $(call commits_to_build,$(PREVIOUS_RELEASE) $(RELEASE_0_2) $(RELEASE_0_3))
 needs-dist: NEEDS += target:$(TARGET)
 needs-cross needs-release: NEEDS += $(addprefix target:,$(RELEASE_TARGETS))
 needs-clients: NEEDS += target:x86_64-pc-windows-gnu
@@ -368,6 +368,7 @@ deps-bench: deps-test
 PEERS = $(CURDIR)/target/bench/peers
 PREVIOUS_RELEASE = target/previous/$(PREVIOUS)/target/release/orc
 RELEASE_0_2 = target/previous/d4f267e2/target/release/orc
+RELEASE_0_3 = target/previous/89b29c84/target/release/orc
 
 $(PEERS):
 	$(call conda,etcd kubernetes-server restic traefik)
@@ -378,8 +379,8 @@ target/bench/bench:
 	$(CARGO) build --profile $(PROFILE) --locked --package orc --package orc-bench --bin bench
 	install -D $(or $(CARGO_TARGET_DIR),target)/$(PROFILE:dev=debug)/bench $@
 
-bench: needs-bench deps-bench images $(PEERS) $(ORC) $(PREVIOUS_RELEASE) $(RELEASE_0_2) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
-	PATH="$(PEERS)/bin:$$PATH" ORC_PREVIOUS=$(abspath $(PREVIOUS_RELEASE)) ORC_0_2=$(RELEASE_0_2) benches/all.sh $(ORC)
+bench: needs-bench deps-bench images $(PEERS) $(ORC) $(PREVIOUS_RELEASE) $(RELEASE_0_2) $(RELEASE_0_3) target/bench/bench ## Runs the benchmarks, and writes the tables of docs/reference/benchmarks.md
+	PATH="$(PEERS)/bin:$$PATH" ORC_PREVIOUS=$(abspath $(PREVIOUS_RELEASE)) ORC_0_2=$(RELEASE_0_2) ORC_0_3=$(abspath $(RELEASE_0_3)) benches/all.sh $(ORC)
 
 deny: needs-deny ## Checks the licences, sources, bans and security advisories of all dependencies
 	$(CARGO) deny check bans licenses sources

@@ -9,13 +9,13 @@ export ORC_BIN
 cd "$(dirname "$0")/.."
 # A capitalized word is the heading of the next table.
 benchmarks=(
-    Containers host-{run,compose,memory} rootless start compose dns host-{scale,cycles}
+    Containers host-{run,compose,memory} rootless start compose-{projects,previous,config,durability} dns host-{scale,cycles}
     Images pull build host-rebuild
     Backups backup
     Routes proxy cluster-{wake,overlay}
     Dashboard dashboard
     Clusters host-{swarm,spread} cluster-{apiserver,admission,load,failover,vip,loss} sched store
-    Scale cluster-agents nodes
+    Scale compose-neighbours cluster-agents nodes
 )
 
 run() { # NAME [PART]

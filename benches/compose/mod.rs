@@ -7,6 +7,7 @@
 
 mod config;
 mod durability;
+mod overhead;
 
 use std::fmt::Write;
 use std::path::Path;
@@ -23,6 +24,8 @@ pub(crate) fn main() {
     run_parts(&[
         ("projects", compare),
         ("config", config),
+        ("neighbours", overhead::neighbours),
+        ("previous", overhead::previous),
         ("durability", || {
             durability::compare(&Lab::with_busybox("bench-durability"));
         }),
