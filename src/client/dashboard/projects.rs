@@ -11,6 +11,7 @@ use orc_compose::plan::{Goal, Up};
 use orc_compose::record::Record;
 use orc_compose::yaml::documents::{self, Document};
 use orc_deploy::connection::Connection;
+use orc_deploy::containers::names;
 use orc_deploy::deploy::options::RunOptions;
 use orc_deploy::deploy::{record, rollback};
 use orc_deploy::target::{commands, select};
@@ -39,6 +40,11 @@ pub(crate) enum Operation {
     /// Not an action: it has its own route, which a read-only dashboard serves too.
     #[serde(skip)]
     Revisions,
+    /// Not an action either: when a scheduled service runs next.
+    #[serde(skip)]
+    NextRun {
+        service: String,
+    },
 }
 
 type Job = (String, Operation, oneshot::Sender<Result<Value>>);
@@ -78,6 +84,15 @@ impl Queue {
                 match operation {
                     Operation::Revisions => {
                         return revisions(record::read(&work).await?, &named.name);
+                    }
+                    Operation::NextRun { service } => {
+                        let containers = work.target.containers(&work, &[]).await?;
+                        let own = containers
+                            .iter()
+                            .filter(|one| names::service(one) == service);
+                        return Ok(
+                            json!({ "time": own.filter_map(|one| one.details.next_run).min() }),
+                        );
                     }
                     Operation::Scale { service, replicas } => {
                         rollback::scale(&work, &service, replicas).await?;

@@ -79,6 +79,14 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
                 .perform(parameter("project"), projects::Operation::Revisions)
                 .await?,
         )),
+        ("GET", "/api/next-run") => {
+            let service = parameter("service");
+            let next = backend.projects.perform(
+                parameter("project"),
+                projects::Operation::NextRun { service },
+            );
+            Ok(reply::json(&next.await?))
+        }
         ("GET", "/api/why") => {
             let (name, namespace) = (parameter("name"), parameter("namespace"));
             let explanation = backend.kube(|objects| async move {

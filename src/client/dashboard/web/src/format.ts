@@ -14,7 +14,11 @@ export function cpu(cores: number): string {
 }
 
 export function age(time: number | string): string {
-  const seconds = Math.max(0, (Date.now() - new Date(time).getTime()) / 1000);
+  return duration(Date.now() - new Date(time).getTime());
+}
+
+export function duration(milliseconds: number): string {
+  const seconds = Math.max(0, milliseconds / 1000);
   if (seconds < 120) return `${Math.floor(seconds)}s`;
   if (seconds < 7200) return `${Math.floor(seconds / 60)}m`;
   return seconds < 172_800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86_400)}d`;

@@ -92,6 +92,14 @@ test("a project keeps its address, revisions and actions on the cluster", async 
   onManager("orc compose -p blog down");
 });
 
+test("a scheduled service shows its next run", async () => {
+  const file = "services: {my_job: {image: 'example/busybox:1', x-orc-schedule: '@every 330m'}}";
+  onManager(`echo "${file}" | orc compose -p cron -f - up --cluster -d`);
+  await page.goto(`${ui.origin}/projects/cron`);
+  await shows(region(page, "Services"), "next run in 5h");
+  onManager("orc compose -p cron down");
+});
+
 test("a stuck rollout of a Deployment is shown, and can be undone", async () => {
   onManager(`kubectl create deployment app --image=example/busybox:1 -- httpd -f
              kubectl rollout status deployment app

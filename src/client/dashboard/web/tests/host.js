@@ -65,6 +65,24 @@ test("routes show their request rate and latency", async () => {
   await page.goBack();
 });
 
+test("the graph has room for its edges, and a scheduled service shows its next run", async () => {
+  const service = (rest) => `{image: "example/busybox:1", init: true, command: sleep 1d, ${rest}}`;
+  const job = service('x-orc-schedule: "@every 330m"');
+  // Its edge to the network passes above db.
+  const web = service("depends_on: [db]");
+  sh(`echo 'services: {db: ${service("")}, job: ${job}, web: ${web}}' | orc compose -p cron -f - up -d`);
+  await page.goto(`${ui.origin}/projects/cron`);
+  await link(page, "job: Scheduled").waitFor();
+  const overflow = await page.locator(".graph svg").evaluate((svg) => {
+    const [drawn, view] = [svg.getBBox(), svg.viewBox.baseVal];
+    return Math.max(0, view.y - drawn.y, drawn.y + drawn.height - view.y - view.height);
+  });
+  assert.equal(overflow, 0);
+  await shows(link(page, "job: Scheduled"), "next run in 5h");
+  await shows(region(page, "Services"), "next run in 5h");
+  sh("orc compose -p cron down");
+});
+
 test("a refused port needs attention, and an idle service is not stopped", async () => {
   const service = (route) => `{image: "example/busybox:1", init: true, command: httpd -f, x-orc-route: {${route}}}`;
   const wrong = service("host: a.localhost, port: 8000");

@@ -6,6 +6,7 @@ import { useMemo } from "preact/hooks";
 
 import type { Project, Service } from "../data/model";
 import { Empty } from "./basics";
+import { Readiness } from "./readiness";
 
 interface Point {
   x: number;
@@ -20,6 +21,7 @@ type Edge = [from: string, to: string];
 const MAX_SERVICES = 150;
 const MAX_NAME = 24;
 const CHARACTER_WIDTH = 8;
+const MARGIN = 8;
 const NETWORK = "network/";
 
 const shorten = (name: string): string => (name.length > MAX_NAME ? `${name.slice(0, MAX_NAME - 1)}…` : name);
@@ -28,9 +30,9 @@ const idOf = (service: Service): string => `${service.kind}/${service.name}`;
 function arrange(
   names: Map<string, string>,
   edges: Edge[],
-): { size: number[]; shapes: Map<string, Shape>; paths: Point[][] } {
+): { top: number; size: number[]; shapes: Map<string, Shape>; paths: Point[][] } {
   const graph = new Digraph();
-  graph.setGraph({ rankdir: "LR", nodesep: 20, ranksep: 56, marginx: 8, marginy: 8 });
+  graph.setGraph({ rankdir: "LR", nodesep: 20, ranksep: 56, marginx: MARGIN, marginy: MARGIN });
   for (const [id, name] of names) {
     const isNetwork = id.startsWith(NETWORK);
     graph.setNode(id, {
@@ -41,10 +43,15 @@ function arrange(
   for (const [from, to] of edges) graph.setEdge(from, to, {});
   layout(graph);
   const { width, height } = graph.graph() as Shape;
+  const paths = edges.map(([from, to]) => (graph.edge(from, to) as { points: Point[] }).points);
+  // dagre's size covers only the nodes, and an edge may pass above or below all of them.
+  const top = paths.flat().reduce((least, { y }) => Math.min(least, y - MARGIN), 0);
+  const bottom = paths.flat().reduce((most, { y }) => Math.max(most, y + MARGIN), height);
   return {
-    size: [width, height],
+    top,
+    size: [width, bottom - top],
     shapes: new Map([...names.keys()].map((id) => [id, graph.node(id) as Shape])),
-    paths: edges.map(([from, to]) => (graph.edge(from, to) as { points: Point[] }).points),
+    paths,
   };
 }
 
@@ -92,7 +99,7 @@ export function Graph({ project }: { project: Project }): VNode {
       <svg
         width={drawing.size[0]}
         height={drawing.size[1]}
-        viewBox={`0 0 ${drawing.size.join(" ")}`}
+        viewBox={`0 ${drawing.top} ${drawing.size.join(" ")}`}
         style={{ "--width": `${drawing.size[0]}px` }}
         role="group"
         aria-label="Dependencies and networks"
@@ -120,7 +127,9 @@ export function Graph({ project }: { project: Project }): VNode {
             <g transform={place(idOf(service))}>
               {box(idOf(service), 8)}
               <text y="-3">{shorten(service.name)}</text>
-              <text y="15" class="detail">{`${service.ready}/${service.desired} ready`}</text>
+              <text y="15" class="detail">
+                <Readiness service={service} suffix=" ready" />
+              </text>
             </g>
           </a>
         ))}

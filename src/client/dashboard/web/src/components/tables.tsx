@@ -7,6 +7,7 @@ import { isManager, store } from "../data/store";
 import * as format from "../format";
 import { Action } from "./actions";
 import { Badge, type Column, Meter, Ports, Table } from "./basics";
+import { Readiness } from "./readiness";
 
 export function usageColumns<T>(instances: (row: T) => Instance[]): Column<T>[] {
   const cell = (text: (used: { cpu: number; memory: number }) => string) => (row: T) => {
@@ -123,7 +124,7 @@ export function ServiceTable({ services, isOverview = false }: { services: Servi
         ["Service", link],
         isOverview && ["Project", (one) => one.project.name],
         ["Status", (one) => <Badge status={one.status} />],
-        ["Ready", (one) => `${one.ready}/${one.desired}`, "number"],
+        ["Ready", (one) => <Readiness service={one} />, "number"],
         ...usageColumns<Service>((one) => one.instances),
         ["Ports", (one) => <Ports ports={one.ports} />, isOverview ? "wide" : undefined],
         !isOverview && ["Actions", (one) => <ServiceActions service={one} />, "actions"],
