@@ -1,6 +1,7 @@
 //! Runs the same Compose transcripts on a single host and on a cluster. On the cluster, the project's
 //! directory exists only on the first node.
 
+mod attribute_changes;
 mod coverage;
 mod edits;
 

@@ -1,4 +1,5 @@
 //! Every Compose attribute and command has a parity case, or a row in the manual's table of differences.
+//! An attribute also has a case that changes it on a deployed project.
 //!
 //! The lists come from the two pages that other tests generate from the schema and from the command tree.
 
@@ -9,6 +10,7 @@ use serde_json::Value;
 
 use crate::e2e::cluster::stacks::EXAMPLES_ON_BOTH;
 use crate::e2e::examples::{example, example_steps};
+use crate::e2e::project::attribute_changes::{ARROW, template};
 use crate::e2e::project::{TRANSCRIPTS, transcript};
 
 /// Commands that use only the files or the daemon's images, and so behave the same on a host and a cluster.
@@ -78,19 +80,24 @@ fn differences() -> Vec<String> {
 }
 
 /// In `path`, `*` is any member of a mapping and `[]` any item of a list.
-fn has_path(value: &Value, path: &[&str]) -> bool {
+fn has_path(value: &Value, path: &[&str], accept: fn(&Value) -> bool) -> bool {
     match (path, value) {
-        ([], _) => true,
-        (["*", rest @ ..], Value::Object(map)) => map.values().any(|one| has_path(one, rest)),
-        (["[]", rest @ ..], Value::Array(list)) => list.iter().any(|one| has_path(one, rest)),
-        ([key, rest @ ..], _) => value.get(key).is_some_and(|one| has_path(one, rest)),
+        ([], _) => accept(value),
+        (["*", rest @ ..], Value::Object(map)) => {
+            map.values().any(|one| has_path(one, rest, accept))
+        }
+        (["[]", rest @ ..], Value::Array(list)) => {
+            list.iter().any(|one| has_path(one, rest, accept))
+        }
+        ([key, rest @ ..], _) => value
+            .get(key)
+            .is_some_and(|one| has_path(one, rest, accept)),
     }
 }
 
-#[test]
-fn every_attribute_is_compared_or_documented() {
-    let (page, cases, mut differences) =
-        (page("reference/compose.md"), parity_files(), differences());
+/// The attributes that are no documented difference, and for which no case has a value to `accept`.
+fn uncovered_attributes(cases: &[Value], accept: fn(&Value) -> bool) -> Vec<String> {
+    let (page, mut differences) = (page("reference/compose.md"), differences());
     let (tables, _) = page
         .split_once("## Value-dependent")
         .expect("the page has no `Value-dependent` section");
@@ -120,10 +127,33 @@ fn every_attribute_is_compared_or_documented() {
             .iter()
             .any(|prefix| path.starts_with(prefix))
             || differences.iter().any(is_within)
-            || cases.iter().any(|case| has_path(case, &keys))
+            || cases.iter().any(|case| has_path(case, &keys, accept))
     };
     rows.retain(|(parent, path, _)| !is_covered(parent, path));
-    assert_eq!(rows, []);
+    rows.iter().map(|row| row.1.to_owned()).collect()
+}
+
+#[test]
+fn every_attribute_is_compared_or_documented() {
+    assert_eq!(uncovered_attributes(&parity_files(), |_| true), [""; 0]);
+}
+
+#[test]
+fn every_compared_attribute_is_changed() {
+    let unchanged = uncovered_attributes(&[template()], |value| value.to_string().contains(ARROW));
+    // The first two belong to the client. Linux has only one isolation, both targets refuse secret drivers,
+    // and another name is another project.
+    assert_eq!(
+        unchanged,
+        [
+            "build",
+            "develop",
+            "isolation",
+            "secrets.*.driver",
+            "secrets.*.driver_opts",
+            "name"
+        ]
+    );
 }
 
 #[test]
