@@ -121,7 +121,7 @@ pub async fn find_volume(
         // Not a manager: the query below fails and reports why.
         (_, Some(node)) => node.to_owned(),
     };
-    let mut copies = match membership.volumes().await?.cluster_volumes().await {
+    let mut copies = match membership.volume_copies().await {
         // A backup of the local volume must work without a quorum.
         Err(error) if node.is_none() => {
             out::warning(&format!(
@@ -159,7 +159,7 @@ pub async fn stranded_volume_warnings(
     node: &str,
     is_removed: bool,
 ) -> Vec<String> {
-    let copies = match async { membership.volumes().await?.cluster_volumes().await }.await {
+    let copies = match async { membership.volume_copies().await }.await {
         Ok(copies) => copies,
         Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
         Err(error) => return vec![format!("cannot list the volumes of node {node}: {error}")],

@@ -6,16 +6,16 @@
 //! Each Compose service becomes the cluster service `PROJECT_SERVICE`, built from the same `ContainerSpec` as
 //! on a single host. The cluster decides where it runs.
 
+pub mod compare;
 pub mod contents;
-pub mod deploy;
 mod differences;
 pub mod job;
 pub mod lifecycle;
 pub mod lower;
 pub mod model;
+pub mod objects;
 mod observe;
 pub mod pins;
-pub mod plan;
 mod ports;
 pub mod position;
 pub mod release;

@@ -20,7 +20,7 @@ use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Down, Goal, Plan, Recreate, Stop, Up};
 use orc_compose::record::data::Inventory;
-use orc_compose::stack::deploy::stack_of;
+use orc_compose::stack::objects::stack_of;
 use orc_host::container::Container;
 use orc_terminal::out;
 

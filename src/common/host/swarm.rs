@@ -133,6 +133,11 @@ pub trait Membership: Send + Sync {
         unsupported()
     }
 
+    /// All copies of all volumes, sorted by name and node.
+    async fn volume_copies(&self) -> Result<Vec<volumes::ClusterVolume>> {
+        self.volumes().await?.cluster_volumes().await
+    }
+
     /// The project files of a node. An empty name means this host, which needs no cluster.
     async fn project_files(
         &self,

@@ -60,6 +60,26 @@ impl Volume {
     }
 }
 
+/// Files often mount these without `:ro`, but they hold nothing of the service.
+const SYSTEM_PATHS: [&str; 9] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/run",
+    "/var/run",
+    "/lib/modules",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/etc/machine-id",
+];
+
+/// Whether what a service writes to this path of its host is its data.
+pub fn is_data_path(path: &std::path::Path) -> bool {
+    let is_system = SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
+        && !path.starts_with("/run/media");
+    !is_system && path.extension().is_none_or(|extension| extension != "sock")
+}
+
 /// An option of [`VolumeSpec`], a word of `o`: the file system of the volume stays mounted until the volume is
 /// removed or the machine starts anew, whoever uses it. So several containers can have memory in common that
 /// outlives each of them. As mount(8) has it, words that begin with `x-` are no options of a file system.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::stack::deploy::stack_of;
+use orc_compose::stack::objects::stack_of;
 use orc_terminal::format::{Column, Format, Row};
 
 use crate::session::Session;

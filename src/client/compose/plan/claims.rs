@@ -6,8 +6,9 @@ use orc_base::{Error, Result};
 use orc_host::container::Mount;
 use orc_host::network::{PortBinding, Protocol};
 use orc_host::swarm::ServiceSpec;
+use orc_host::volume::is_data_path;
 
-use crate::record::data::{DataSource, is_data_path};
+use crate::record::data::DataSource;
 
 pub(crate) const HANDED_OVER: &str = "another service takes its port or data";
 

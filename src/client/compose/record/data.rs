@@ -13,19 +13,6 @@ use crate::model::Project;
 use crate::model::service::{Service, ServiceVolume};
 use crate::state::replicas::Replicas;
 
-/// Files often mount these without `:ro`, but they hold nothing of the service.
-const SYSTEM_PATHS: [&str; 9] = [
-    "/dev",
-    "/proc",
-    "/sys",
-    "/run",
-    "/var/run",
-    "/lib/modules",
-    "/etc/localtime",
-    "/etc/timezone",
-    "/etc/machine-id",
-];
-
 /// Of the copies of one project path that other checkouts have left behind.
 const MAX_COPIES: usize = 5;
 
@@ -95,13 +82,6 @@ impl fmt::Display for DataMount {
             _ => Ok(()),
         }
     }
-}
-
-/// Whether what a service writes to this path of its host is its data. The scheduler's `volume::paths` must agree.
-pub fn is_data_path(path: &Path) -> bool {
-    let is_system = SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
-        && !path.starts_with("/run/media");
-    !is_system && path.extension().is_none_or(|extension| extension != "sock")
 }
 
 /// Whether the file declares that the service may use this path on any node.

@@ -63,7 +63,7 @@ fn add_warnings(project: &Project, service: &Service, stack: &mut Stack) {
         (
             "container_name",
             service.container_name.is_some(),
-            "only a DNS name on a cluster: the container is named after its task",
+            "on a cluster, only DNS and orc's commands know this name: the container is named after its task",
         ),
         ("mac_address", service.mac_address.is_some(), ONE_INTERFACE),
         (

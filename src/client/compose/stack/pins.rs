@@ -7,7 +7,7 @@
 use orc_host::swarm::volumes::local_volume;
 use orc_host::swarm::{Node, Service, ServiceMode, ServiceSpec};
 
-use crate::stack::deploy::stack_of;
+use crate::stack::objects::stack_of;
 
 const HOSTNAME_CONSTRAINT: &str = "node.hostname==";
 /// Marks a service whose hostname constraint comes from its Compose file, so that the constraint is removed

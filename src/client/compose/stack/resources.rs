@@ -12,8 +12,8 @@ use orc_host::volume::plugin_name;
 use crate::model::Project;
 use crate::plan::observation::Resource;
 use crate::plan::resources::{missing_external, uses_network, uses_volume};
-use crate::stack::deploy::stack_of;
 use crate::stack::model::Stack;
+use crate::stack::objects::stack_of;
 use crate::stack::position::locate;
 use crate::state::deployed::Deployed;
 

@@ -16,6 +16,7 @@ use orc_host::swarm::{
     COMPOSE, Hooks, STACK, STACK_IMAGE, ServiceMode, ServiceSpec, SourceFile, SourceKind, TaskSpec,
     autoscale,
 };
+use orc_host::volume::is_data_path;
 
 use crate::lower::{self, secrets};
 use crate::model::Project;
@@ -471,8 +472,7 @@ fn mounts(
             Mount::Bind {
                 source, read_only, ..
             } if stack.semantics == Semantics::Compose
-                && (data::is_shared(service, source)
-                    || !*read_only && data::is_data_path(source)) => {}
+                && (data::is_shared(service, source) || !*read_only && is_data_path(source)) => {}
             Mount::Bind { source, .. } => {
                 let text = format!(
                     "bind source {} refers to a path on whichever node runs the task",

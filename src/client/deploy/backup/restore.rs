@@ -349,7 +349,7 @@ impl<'a> Planner<'a> {
                 active_node(connection).await?.name,
                 membership.nodes().await?,
             );
-            planner.copies = membership.volumes().await?.cluster_volumes().await?;
+            planner.copies = membership.volume_copies().await?;
         }
         Ok(planner)
     }

@@ -173,7 +173,7 @@ async fn unrecorded_volumes(context: &ProjectContext<'_>, data: &Inventory) -> R
 
 async fn cluster_volumes(context: &ProjectContext<'_>) -> Result<Vec<ClusterVolume>> {
     let membership = context.connection.membership().await?;
-    ignore_unsupported(membership.volumes().await?.cluster_volumes().await)
+    ignore_unsupported(membership.volume_copies().await)
 }
 
 /// Fails if a project on the host would get an empty volume under a name that the cluster has on another node, as

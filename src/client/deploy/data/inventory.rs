@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use orc_base::Result;
 use orc_compose::load::files;
 use orc_compose::model::Project;
-use orc_compose::record::data::{DataMount, DataSource, Inventory, is_data_path};
+use orc_compose::record::data::{DataMount, DataSource, Inventory};
 use orc_compose::record::{Location, Record, Running, RunningService};
 use orc_compose::stack::volumes::{cluster_replicas, has_generated_name, host_replicas};
 use orc_compose::state::observe::Observed;
@@ -15,6 +15,7 @@ use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::SlotVolumes;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState, is_local, local_volume};
 use orc_host::swarm::{LocalNode, Node};
+use orc_host::volume::is_data_path;
 use orc_host::volume::project_files::{DIRECTORY_LABEL, is_project_volume};
 use orc_host::volume::{LOCAL, Volume};
 
@@ -57,9 +58,7 @@ impl Storage {
             .unwrap_or_default();
         if this.local_node.is_manager {
             let membership = context.connection.membership().await?;
-            let volumes = async {
-                record::ignore_unsupported(membership.volumes().await?.cluster_volumes().await)
-            };
+            let volumes = async { record::ignore_unsupported(membership.volume_copies().await) };
             let listed = async { tokio::try_join!(membership.nodes(), volumes) };
             (this.nodes, this.cluster_volumes) = match context.target.location() {
                 Location::Cluster => listed.await?,

@@ -105,7 +105,7 @@ impl ServerState {
             server.nodes = membership.nodes().await?;
             let deployed = Deployed::read(&*membership.services().await?, &project.name).await?;
             (server.services, server.tasks) = (deployed.services, deployed.tasks);
-            server.cluster_volumes = match membership.volumes().await?.cluster_volumes().await {
+            server.cluster_volumes = match membership.volume_copies().await {
                 Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
                 copies => copies?,
             };

@@ -20,14 +20,7 @@ use crate::target::location::{Location, active_node};
 /// All copies of all volumes that the cluster knows.
 pub(super) async fn cluster_volumes(context: &ProjectContext<'_>) -> Result<Vec<ClusterVolume>> {
     if has_cluster(context).await? {
-        context
-            .connection
-            .membership()
-            .await?
-            .volumes()
-            .await?
-            .cluster_volumes()
-            .await
+        context.connection.membership().await?.volume_copies().await
     } else {
         Ok(Vec::new())
     }

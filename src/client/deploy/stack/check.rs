@@ -46,16 +46,8 @@ pub(crate) async fn check_surroundings(
             found.services = cluster.list_services().await?;
         }
         if has_external_volume {
-            let copies = ignore_unsupported(
-                context
-                    .connection
-                    .membership()
-                    .await?
-                    .volumes()
-                    .await?
-                    .cluster_volumes()
-                    .await,
-            )?;
+            let copies =
+                ignore_unsupported(context.connection.membership().await?.volume_copies().await)?;
             found
                 .volumes
                 .extend(copies.into_iter().map(|copy| copy.name));

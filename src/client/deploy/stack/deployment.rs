@@ -9,7 +9,7 @@ use orc_compose::plan::{Build, Goal, Up};
 use orc_compose::stack::contents::read_all;
 use orc_compose::stack::lower::{LowerInputs, lower};
 use orc_compose::stack::model::{Semantics, Stack};
-use orc_compose::stack::{deploy, pins, release};
+use orc_compose::stack::{objects, pins, release};
 use orc_host::swarm::volumes::PrepareRequest;
 use orc_host::swarm::{LocalState, Service, ServiceSpec};
 use orc_terminal::out;
@@ -64,11 +64,11 @@ pub async fn deploy_stack(
     execute(
         connection,
         name,
-        &deploy::plan_old_versions(name, &*services).await?,
+        &objects::plan_old_versions(name, &*services).await?,
         &NoopObserver,
     )
     .await?;
-    deploy::resolve(&mut stack, &*services, true).await?;
+    objects::resolve(&mut stack, &*services, true).await?;
     let plan = release::plan(project, &stack, &before, &up)?;
     let display = Progress::new(context.options.progress, context.options.ansi, "deploy");
     let result: Result<()> = with_ticks(&display, async {
@@ -77,7 +77,7 @@ pub async fn deploy_stack(
             execute(
                 connection,
                 name,
-                &deploy::plan_prune(name, &*services).await?,
+                &objects::plan_prune(name, &*services).await?,
                 &display,
             )
             .await?;

@@ -7,13 +7,13 @@ use orc_base::Result;
 use orc_compose::converge::NoopObserver;
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Action, Goal, Plan, PullPolicy, Recreate, Up};
+use orc_compose::stack::compare::difference;
 use orc_compose::stack::job::Job;
 use orc_compose::stack::model::{Semantics, Stack};
-use orc_compose::stack::plan::difference;
 use orc_compose::stack::service::restarts_by_default;
 use orc_compose::stack::sidecars::with_sidecars;
 use orc_compose::stack::steps::started_spec;
-use orc_compose::stack::{deploy, release};
+use orc_compose::stack::{objects, release};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::Observed;
 use orc_host::container::Mount;
@@ -241,7 +241,7 @@ pub(crate) async fn prepare(
         connect::ensure_cluster(&*context.connection.membership().await?).await?;
     }
     if has_cluster(context).await? {
-        deploy::resolve(&mut stack, &*context.services().await?, !dry_run).await?;
+        objects::resolve(&mut stack, &*context.services().await?, !dry_run).await?;
     }
     if up.recreate != Recreate::Force {
         keep_unchanged(context, &request, &mut stack, &deployed).await?;
@@ -330,7 +330,7 @@ async fn keep_unchanged(
     else {
         return Ok(());
     };
-    deploy::resolve(&mut earlier, &*context.services().await?, false).await?;
+    objects::resolve(&mut earlier, &*context.services().await?, false).await?;
     for mut spec in earlier.services {
         let desired = stack
             .services
@@ -392,9 +392,9 @@ fn was_converted_incorrectly(spec: &ServiceSpec, desired: &ServiceSpec) -> bool 
 pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> {
     let (name, services) = (&context.project.name, context.services().await?);
     let unused = if up.remove_orphans {
-        deploy::plan_prune(name, &*services).await
+        objects::plan_prune(name, &*services).await
     } else {
-        deploy::plan_old_versions(name, &*services).await
+        objects::plan_old_versions(name, &*services).await
     };
     if let Err(error) = async { context.execute_with(&unused?, &NoopObserver).await }.await {
         out::warning(&format!(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result};
 use orc_compose::plan::{Action, Down, Goal, plan};
-use orc_compose::stack::deploy::{self, stack_of};
+use orc_compose::stack::objects::{self, stack_of};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, Service, Services};
@@ -36,7 +36,7 @@ pub async fn remove_stack(
     execute(
         connection,
         stack,
-        &deploy::plan_removal(stack, services).await?,
+        &objects::plan_removal(stack, services).await?,
         display,
     )
     .await?;
@@ -50,7 +50,7 @@ pub async fn remove_stack(
 pub(crate) async fn finish_down(context: &ProjectContext<'_>, options: &Down) -> Result<()> {
     let project = context.project;
     if options.services.is_empty() && has_cluster(context).await? {
-        let unused = deploy::plan_prune(&project.name, &*context.services().await?).await?;
+        let unused = objects::plan_prune(&project.name, &*context.services().await?).await?;
         context.execute(&unused, "down").await?;
         if options.volumes || options.images.is_some() {
             wait_for_removal(&project.name, &*context.host).await?;

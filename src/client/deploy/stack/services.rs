@@ -5,7 +5,7 @@ use orc_compose::converge::cluster::Cluster;
 use orc_compose::converge::{self, Observer};
 use orc_compose::plan::Plan;
 use orc_compose::provider::NoProgramRunner;
-use orc_compose::stack::deploy::stack_of;
+use orc_compose::stack::objects::stack_of;
 use orc_compose::state::deployed::Deployed;
 use orc_host::swarm::{LocalState, Membership, Service};
 

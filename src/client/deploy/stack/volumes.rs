@@ -128,7 +128,7 @@ pub(crate) async fn relocate(
 ) -> Result<()> {
     let moved = move_misplaced(membership, services).await;
     // A handover that was killed between two moves may have left one task's volumes on two nodes.
-    let mut copies = membership.volumes().await?.cluster_volumes().await?;
+    let mut copies = membership.volume_copies().await?;
     copies.retain(|copy| copy.state == VolumeState::Bound);
     let moves = Vec::from_iter(
         colocated(services, inherited)

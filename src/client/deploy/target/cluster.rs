@@ -202,9 +202,7 @@ impl Target for ClusterTarget {
             .connection
             .membership()
             .await?
-            .volumes()
-            .await?
-            .cluster_volumes()
+            .volume_copies()
             .await?;
         copies.retain(|copy| {
             copy.project == context.project.name && copy.state <= VolumeState::PerNode

@@ -3,7 +3,7 @@
 use orc_base::{Error, Kind, Result};
 use orc_compose::model::Project;
 pub use orc_compose::record::Location;
-use orc_compose::stack::deploy::stack_of;
+use orc_compose::stack::objects::stack_of;
 use orc_compose::stack::volumes::has_generated_name;
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::labels;
@@ -97,7 +97,7 @@ async fn has_cluster_leftovers(connection: &dyn Connection, project: &str) -> Re
     {
         return Ok(true);
     }
-    let mut copies = match membership.volumes().await?.cluster_volumes().await {
+    let mut copies = match membership.volume_copies().await {
         Err(error) if error.kind() == Kind::Unsupported => return Ok(false),
         copies => copies?,
     };

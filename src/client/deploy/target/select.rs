@@ -2,7 +2,7 @@
 
 use orc_base::Result;
 use orc_compose::model::Project;
-use orc_compose::stack::deploy::stack_of;
+use orc_compose::stack::objects::stack_of;
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::{labels, task_containers};
 use orc_host::container::{Container, ContainerFilter};

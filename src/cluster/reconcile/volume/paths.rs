@@ -2,25 +2,17 @@
 //!
 //! `orc up` adds such a constraint, but 0.3.0 did not, and adding one replaces the tasks.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_host::container::Mount;
+use orc_host::volume::is_data_path;
 use orc_swarm::keys::{PATH_NODES, SHARED_PATHS};
 use orc_swarm::lower::placement::HOSTNAME_LABEL;
 
 use crate::cache::Cache;
 use crate::object::ResourceExt;
 use crate::volume::mounts::{Sharing, extras_mounts, sharing};
-
-/// Must agree with the client's `record::data::is_data_path`.
-fn is_data_path(path: &Path) -> bool {
-    let system =
-        "/dev /proc /sys /run /var/run /lib/modules /etc/localtime /etc/timezone /etc/machine-id";
-    let is_system =
-        system.split(' ').any(|system| path.starts_with(system)) && !path.starts_with("/run/media");
-    !is_system && path.extension().is_none_or(|extension| extension != "sock")
-}
 
 /// A path of the host to which the pod can write data.
 pub fn written_path(pod: &Pod) -> Option<PathBuf> {
