@@ -267,7 +267,8 @@ impl DataMount {
         }
     }
 
-    fn path_in(&self, project: &Project) -> Option<PathBuf> {
+    /// Its project path in the checkout of `project`.
+    pub fn path_in(&self, project: &Project) -> Option<PathBuf> {
         Some(files::join(
             &project.working_dir,
             self.project_path.as_ref()?,

@@ -130,6 +130,7 @@ pub(crate) async fn check(
                 }
                 _ => None,
             };
+            let mount = &after_rename(context, mount).await;
             if !has_data(context, mount).await {
                 continue;
             }
@@ -242,6 +243,17 @@ async fn is_out_of_sight(context: &ProjectContext<'_>, mount: &DataMount) -> Res
         }
         _ => true,
     })
+}
+
+/// A path of the project that is gone may have moved with the project's directory.
+async fn after_rename(context: &ProjectContext<'_>, mount: &DataMount) -> DataMount {
+    let mut mount = mount.clone();
+    if let (DataSource::Path(_), Some(path)) = (&mount.source, mount.path_in(context.project))
+        && !has_data(context, &mount).await
+    {
+        mount.source = DataSource::Path(path);
+    }
+    mount
 }
 
 /// True in case of doubt.
