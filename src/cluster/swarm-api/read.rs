@@ -1,6 +1,6 @@
 //! Reads a snapshot of the cluster's objects.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Context as _, Error, Result};
 use orc_host::swarm::{ServiceSpec, SourceKind};
@@ -103,7 +103,13 @@ pub(crate) async fn service_groups_in(
     objects: &dyn Objects,
     namespace: Option<&str>,
 ) -> Result<Vec<ServiceGroup>> {
-    let services = list_in(objects, &SERVICE, namespace).await?;
+    let mut services: BTreeMap<String, Vec<Object>> = BTreeMap::new();
+    for service in list_in(objects, &SERVICE, namespace).await? {
+        services
+            .entry(service.namespace().to_owned())
+            .or_default()
+            .push(service);
+    }
     let mut groups = Vec::new();
     for kind in WORKLOAD_KINDS {
         let workloads = list_in(objects, kind, namespace)
@@ -111,7 +117,8 @@ pub(crate) async fn service_groups_in(
             .into_iter()
             .filter(is_workload);
         for workload in workloads {
-            let group = ServiceGroup::new(workload, &services);
+            let nearby = services.get(workload.namespace());
+            let group = ServiceGroup::new(workload, nearby.map_or(&[], Vec::as_slice));
             groups.extend(group.sidecars());
             groups.push(group);
         }

@@ -52,7 +52,7 @@ impl Named for ServiceGroup {
 }
 
 impl ServiceGroup {
-    /// `services` are all Services in the cluster.
+    /// `services` include all Services of its namespace.
     pub fn new(workload: Object, services: &[Object]) -> Self {
         let service_objects = services
             .iter()
