@@ -336,9 +336,19 @@ impl System for Daemon {
     }
 }
 
+/// Two tests share the seeds, so that they run in parallel.
+fn check_every_other_seed(offset: usize) {
+    for seed in orc_edits::seeds(2000).skip(offset).step_by(2) {
+        orc_edits::run(&mut Daemon::new().expect("set up the daemon"), seed, 20);
+    }
+}
+
 #[test]
 fn edits_match_the_model() {
-    for seed in orc_edits::seeds(200) {
-        orc_edits::run(&mut Daemon::new().unwrap(), seed, 20);
-    }
+    check_every_other_seed(0);
+}
+
+#[test]
+fn more_edits_match_the_model() {
+    check_every_other_seed(1);
 }
