@@ -78,7 +78,8 @@ impl Plan {
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
         let copies_images = context.copy_group_images(&options).await?;
-        let (mut plan, changed_keys) = orc_deploy::deploy::up::preview(&context, &options).await?;
+        let (mut plan, changed_keys) =
+            orc_deploy::deploy::up::preview(&context, options, self.converge.yes).await?;
         if let Some(member) = &session.member {
             plan = member.without_copied_images(plan);
             let volumes = project.volumes.keys();

@@ -79,7 +79,7 @@ pub(crate) struct ConvergeFlags {
     allow_empty_volumes: bool,
     /// Answer yes to all prompts
     #[arg(short = 'y', long, alias = "y")]
-    yes: bool,
+    pub(super) yes: bool,
 }
 
 impl ConvergeFlags {

@@ -117,15 +117,18 @@ pub(crate) async fn deploy(
 }
 
 /// All steps of `up`, and the keys in which each service differs from what runs. `context` must be in dry-run mode.
+/// `yes` confirms all prompts.
 pub async fn preview(
     context: &ProjectContext<'_>,
-    options: &Up,
+    options: Up,
+    yes: bool,
 ) -> Result<(Plan, BTreeMap<String, Vec<String>>)> {
-    let state = RecordedState::open(context, context.observe().await?).await?;
+    let (options, observed) = context.confirm_volume_recreation(options, yes).await?;
+    let state = RecordedState::open(context, observed).await?;
     check_member(context, &state.record)?;
     let plan = context
         .target
-        .preview(context, options, &state.observed)
+        .preview(context, &options, &state.observed)
         .await?;
     let intent = Revision::describe(
         context.project,
