@@ -587,10 +587,15 @@ impl Membership for Member {
             .await
     }
 
-    async fn sync_images(&self) -> Result<()> {
+    async fn sync_images(&self, project: Option<&str>) -> Result<()> {
         let context = self.manager_context().await?;
         self.agent().await?.confirm_deployed_images().await?;
-        orc_volumes::images::sync(&*context.manager.objects, &context.daemon_connector()).await
+        orc_volumes::images::sync(
+            &*context.manager.objects,
+            &context.daemon_connector(),
+            project,
+        )
+        .await
     }
 
     async fn image_platform(&self, name: &str) -> Result<Option<String>> {

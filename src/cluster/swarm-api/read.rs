@@ -20,7 +20,7 @@ pub async fn list(objects: &dyn Objects, kind: &'static ObjectKind) -> Result<Ve
 }
 
 /// The objects of a kind in one namespace, or in all.
-pub(crate) async fn list_in(
+pub async fn list_in(
     objects: &dyn Objects,
     kind: &'static ObjectKind,
     namespace: Option<&str>,
@@ -99,7 +99,7 @@ async fn only_namespace_of(
         .filter(|_| namespaces.is_empty() && name.contains('_')))
 }
 
-pub(crate) async fn service_groups_in(
+pub async fn service_groups_in(
     objects: &dyn Objects,
     namespace: Option<&str>,
 ) -> Result<Vec<ServiceGroup>> {

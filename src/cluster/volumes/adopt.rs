@@ -15,7 +15,7 @@ use orc_reconcile::volume::inventory::project;
 use orc_reconcile::volume::mounts;
 use orc_reconcile::volume::record::{self, VolumeRecord};
 
-use crate::remote::{ClusterClient, RECORD_KINDS, TASK_KINDS};
+use crate::remote::{ClusterClient, RECORD_KINDS, USER_KINDS};
 
 /// Converts the anonymous volumes that the services refer to into cluster volumes. Each is on `local_node` or
 /// on the node of one of the service's tasks.
@@ -24,7 +24,15 @@ pub(super) async fn adopt(
     services: &[ServiceSpec],
     local_node: &str,
 ) -> Result<()> {
-    let cache = cluster.read(TASK_KINDS).await?;
+    if services
+        .iter()
+        .flat_map(ServiceSpec::mounts)
+        .filter_map(SlotVolumes::from_mount)
+        .all(|volumes| volumes.adopted.is_empty())
+    {
+        return Ok(());
+    }
+    let cache = cluster.read(USER_KINDS).await?;
     for spec in services {
         let tasks = cache
             .pods

@@ -22,7 +22,9 @@ use orc_reconcile::volume::mounts::{self, service_name};
 use orc_reconcile::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
 use orc_reconcile::volume::{claims, service_claims};
 
-use crate::remote::{ClusterClient, Connect, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS};
+use crate::remote::{
+    ClusterClient, Connect, PLACEMENT_KINDS, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS, USER_KINDS,
+};
 use crate::standby_record::StandbyRecord;
 use crate::{adopt, failover, moving, prepare, standby};
 
@@ -132,7 +134,7 @@ impl Volumes {
 #[async_trait]
 impl ClusterVolumes for Volumes {
     async fn cluster_volumes(&self) -> Result<Vec<ClusterVolume>> {
-        let cache = self.cluster.read(TASK_KINDS).await?;
+        let cache = self.cluster.read(USER_KINDS).await?;
         let mut users: BTreeMap<(String, &str), BTreeSet<String>> = BTreeMap::new();
         for pod in cache.pods.all().filter(|pod| !pods::is_terminated(pod)) {
             for (used, node) in mounts::pod_volumes(&cache, pod)
@@ -175,7 +177,7 @@ impl ClusterVolumes for Volumes {
         adopt::check_nodes(&self.cluster, &request.services).await?;
         adopt::adopt(&self.cluster, &request.services, &self.local_node).await?;
         self.cluster
-            .transact(TASK_KINDS, |cache, _| {
+            .transact(PLACEMENT_KINDS, |cache, _| {
                 prepare::plan(cache, request, &self.local_node)
             })
             .await

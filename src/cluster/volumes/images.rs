@@ -16,7 +16,7 @@ use orc_notation::reference::normalize;
 use orc_reconcile::conditions::{is_node_ready, node_condition};
 use orc_reconcile::informer;
 use orc_reconcile::object::ResourceExt;
-use orc_swarm_api::read::{list, service_groups};
+use orc_swarm_api::read::{list_in, service_groups_in};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -61,20 +61,22 @@ enum Step<'a> {
 /// The leader's loop.
 pub async fn run(objects: &dyn Objects, connect: Connect) -> Result<()> {
     loop {
-        let (needed, by_node, size) = observe(objects).await.unwrap_or_default();
+        let (needed, by_node, size) = observe(objects, None).await.unwrap_or_default();
         let has_work = !plan(&needed, &by_node).is_empty();
         // Meanwhile, the nodes of new tasks fetch their images themselves.
         sleep((INTERVAL_PER_OBJECT * size as u32).clamp(SYNC_INTERVAL, MAX_SYNC_INTERVAL)).await;
-        if has_work && let Err(error) = sync(objects, &connect).await {
+        if has_work && let Err(error) = sync(objects, &connect, None).await {
             tracing::warn!(%error, "replicate local images");
         }
     }
 }
 
-/// Makes the missing copies, and removes those that are no longer needed.
-pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
+/// Makes the missing copies, and removes those that are no longer needed. With `project`, it reads no other
+/// workloads, and so leaves the removals to the leader.
+pub async fn sync(objects: &dyn Objects, connect: &Connect, project: Option<&str>) -> Result<()> {
     let _guard = SYNC_LOCK.lock().await;
-    let (needed, by_node, _) = observe(objects).await?;
+    let (needed, by_node, _) =
+        observe(objects, project.map(orc_swarm::names::label).as_deref()).await?;
     let mut errors = Vec::new();
     for step in plan(&needed, &by_node) {
         match step {
@@ -90,6 +92,7 @@ pub async fn sync(objects: &dyn Objects, connect: &Connect) -> Result<()> {
                 }
                 errors.extend(copied.err());
             }
+            Step::Remove { .. } if project.is_some() => {}
             Step::Remove { node, tags } => {
                 for tag in tags {
                     // It fails while a container uses the image; the next pass tries again.
@@ -133,7 +136,10 @@ pub async fn platform(
 }
 
 /// Returns the needed images, the images of each node, and roughly how many objects were read.
-async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, ImagesByNode, usize)> {
+async fn observe(
+    objects: &dyn Objects,
+    namespace: Option<&str>,
+) -> Result<(BTreeSet<String>, ImagesByNode, usize)> {
     // Nodes are read first, so that the service for any image seen here is also seen below.
     let cache = informer::read(objects, &[&NODE]).await?;
     let names = |node: &Node| -> Vec<Vec<String>> {
@@ -156,7 +162,7 @@ async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, ImagesByNod
             )
         })
         .collect();
-    let referenced = workload_images(objects).await?;
+    let referenced = workload_images(objects, namespace).await?;
     let size = referenced.len() + by_node.len();
     let (mut needed, tags): (BTreeSet<_>, BTreeSet<_>) = referenced
         .into_iter()
@@ -180,9 +186,9 @@ async fn observe(objects: &dyn Objects) -> Result<(BTreeSet<String>, ImagesByNod
 }
 
 /// The images of the workloads. Unlike [`crate::in_use`], this reads no pods, because it runs all the time.
-async fn workload_images(objects: &dyn Objects) -> Result<Vec<String>> {
+async fn workload_images(objects: &dyn Objects, namespace: Option<&str>) -> Result<Vec<String>> {
     let mut found = Vec::new();
-    for group in service_groups(objects).await? {
+    for group in service_groups_in(objects, namespace).await? {
         let images = group
             .service
             .current_and_previous_specs()
@@ -190,7 +196,7 @@ async fn workload_images(objects: &dyn Objects) -> Result<Vec<String>> {
         found.extend(images.map(str::to_owned));
     }
     for kind in [&STATEFUL_SET, &CRON_JOB] {
-        for workload in list(objects, kind).await? {
+        for workload in list_in(objects, kind, namespace).await? {
             let spec = workload
                 .at(&["spec", "jobTemplate", "spec"])
                 .unwrap_or(workload.get(&["spec"]));

@@ -20,6 +20,16 @@ use tokio::time::Instant;
 
 /// The kinds needed to read volume records.
 pub(super) const RECORD_KINDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];
+/// The kinds needed to tell which pods use a volume, but not how they share it.
+pub(super) const USER_KINDS: &[&ObjectKind] =
+    &[&NODE, &PERSISTENT_VOLUME, &PERSISTENT_VOLUME_CLAIM, &POD];
+/// The kinds needed to place the volumes of a service spec.
+pub(super) const PLACEMENT_KINDS: &[&ObjectKind] = &[
+    &NODE,
+    &PERSISTENT_VOLUME,
+    &PERSISTENT_VOLUME_CLAIM,
+    &STORAGE_CLASS,
+];
 /// The kinds needed to read volume records, tasks and their services.
 pub(super) const TASK_KINDS: &[&ObjectKind] = &[
     &NODE,

@@ -170,7 +170,9 @@ pub trait Membership: Send + Sync {
     }
 
     /// Copies the local images of services to a second node now, and removes unused copies.
-    async fn sync_images(&self) -> Result<()> {
+    /// With `project`, it only copies that project's images.
+    async fn sync_images(&self, project: Option<&str>) -> Result<()> {
+        let _ = project;
         unsupported()
     }
 

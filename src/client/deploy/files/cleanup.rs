@@ -101,7 +101,8 @@ pub async fn collect_garbage(context: &ProjectContext<'_>, is_deleted: bool) {
         "unused project files were not removed",
     );
     if cluster {
-        let synced = async { connection.membership().await?.sync_images().await };
+        let only = (!is_deleted).then_some(context.project.name.as_str());
+        let synced = async { connection.membership().await?.sync_images(only).await };
         report(synced.await, "an image is on only one node so far");
     }
 }

@@ -205,8 +205,10 @@ impl Membership for Client {
             .map_err(crate::client::storage::map_unknown_route)
     }
 
-    async fn sync_images(&self) -> Result<()> {
-        let request = ApiRequest::post(RequestUri::new("/orc/v1/cluster/images/sync"));
+    async fn sync_images(&self, project: Option<&str>) -> Result<()> {
+        let request = ApiRequest::post(
+            RequestUri::new("/orc/v1/cluster/images/sync").optional_param("project", project),
+        );
         request
             .execute(&self.connections)
             .await

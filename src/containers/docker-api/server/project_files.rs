@@ -64,7 +64,9 @@ pub(crate) async fn prefetch_image(call: Call) -> Result<Reply> {
 
 /// `POST /orc/v1/cluster/images/sync`
 pub(crate) async fn sync_images(call: Call) -> Result<Reply> {
-    call.membership.sync_images().await?;
+    call.membership
+        .sync_images(call.query.get("project"))
+        .await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
 
