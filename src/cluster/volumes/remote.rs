@@ -23,8 +23,9 @@ pub(super) const RECORD_KINDS: &[&ObjectKind] = &[&NODE, &PERSISTENT_VOLUME];
 /// The kinds needed to tell which pods use a volume, but not how they share it.
 pub(super) const USER_KINDS: &[&ObjectKind] =
     &[&NODE, &PERSISTENT_VOLUME, &PERSISTENT_VOLUME_CLAIM, &POD];
-/// The kinds needed to place the volumes of a service spec.
+/// The kinds needed to place the volumes of a service spec. Pods tell whether a paused node still serves one.
 pub(super) const PLACEMENT_KINDS: &[&ObjectKind] = &[
+    &POD,
     &NODE,
     &PERSISTENT_VOLUME,
     &PERSISTENT_VOLUME_CLAIM,
