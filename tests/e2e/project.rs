@@ -206,6 +206,7 @@ transcripts! {
     mounts: host, cluster;
     changes: host, cluster;
     adoption: host, cluster;
+    hidden_data: host;
     checkouts: cluster;
     inventory: cluster;
     members: host;

@@ -132,11 +132,13 @@ impl<S: System> Sequence<'_, S> {
                 }
                 self.directory = next;
                 self.release_all();
+                self.plan_hazard(&name);
             }
             13 => self.check(&Command::Down),
             14 => {
                 self.release_all();
                 self.check(&Command::Prune);
+                self.plan_hazard(&name);
             }
             15 => {
                 self.has_internal_network ^= true;
@@ -158,6 +160,41 @@ impl<S: System> Sequence<'_, S> {
                 self.check(&Command::LoseNode);
             }
         }
+    }
+
+    /// Whatever came before, an edit that hides a service's data without naming other data must be announced.
+    fn plan_hazard(&mut self, name: &str) {
+        let Some(data) = self.model.file[name].data else {
+            return;
+        };
+        let (file, mut missing) = (self.file(), None);
+        let (file, expected) = match (self.below(3), data) {
+            (0, Data::Absolute(key)) if !self.model.is_on_cluster => {
+                missing = Some(format!("{}/a{key}", self.system.root()));
+                (file, "starts empty")
+            }
+            (1, _) => (
+                file.replace(":/data'", ":/data', 'cover:/data/rows'")
+                    .replace("\nvolumes: {", "\nvolumes: {cover: {}, "),
+                "hides",
+            ),
+            _ => (file.replace(":/data'", ":/moved'"), "no longer mounted"),
+        };
+        let away = format!("{}/away", self.system.root());
+        missing
+            .iter()
+            .for_each(|path| self.system.rename(path, &away));
+        let (_, output) = self.system.execute(&self.directory, &file, &Command::Plan);
+        missing
+            .iter()
+            .for_each(|path| self.system.rename(&away, path));
+        assert!(
+            output
+                .lines()
+                .any(|line| line.contains(&format!("services.{name}.")) && line.contains(expected)),
+            "{}\n{file}{output}\n{name} would lose its data without a warning",
+            self.log
+        );
     }
 
     fn change_version(&mut self, name: Option<String>) -> String {

@@ -114,7 +114,7 @@ impl Daemon {
         let options = RunOptions {
             progress: Mode::Quiet,
             ansi: Default::default(),
-            dry_run: false,
+            dry_run: matches!(command, Command::Plan),
             parallel: 8,
         };
         let requested = match command {
@@ -180,6 +180,11 @@ impl Daemon {
                     .map_err(|failure| failure.error.expect("nothing interrupts it"))
             }
             Command::Rollback { .. } => rollback::roll_back(context, None, waiting).await.map(drop),
+            Command::Plan => {
+                let (plan, _) = up::preview(context, Up::default(), false).await?;
+                orc_terminal::out::warnings(&plan.warnings);
+                Ok(())
+            }
             Command::Down => {
                 let outcome = commands::down(
                     context,

@@ -35,6 +35,8 @@ pub enum Command {
         service: String,
         row: u32,
     },
+    /// Changes nothing, and prints the warnings of `up`.
+    Plan,
     Down,
     Prune,
     /// Kills a worker, and starts it again.

@@ -72,7 +72,7 @@ impl Model {
             }
             Command::Run { service, row } => self.append(service, *row),
             Command::Down => self.running.clear(),
-            Command::Prune | Command::LoseNode => {}
+            Command::Plan | Command::Prune | Command::LoseNode => {}
         }
         true
     }

@@ -91,6 +91,8 @@ pub struct LoadOptions {
     pub no_path_resolution: bool,
     /// Do not merge `env_file` into `environment`.
     pub no_env_resolution: bool,
+    /// Entries of `environment` without a value stay unset, because the file was resolved before.
+    pub keep_unset: bool,
     /// Fetches remote Compose files. If `None`, they are rejected.
     pub remotes: Option<Arc<dyn RemoteFetcher>>,
     /// `--compatibility`: use `_` as the separator in container and image names, like docker-compose v1.
@@ -361,6 +363,7 @@ fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> 
     reader.remotes = options.remotes.as_deref();
     reader.home = options.environment.get("HOME").map(String::as_str);
     reader.interpolate = !options.no_interpolate;
+    reader.keep_unset = options.keep_unset;
     reader.stack_syntax = options.stack_syntax;
     reader.resolve_paths = !options.no_path_resolution;
     reader

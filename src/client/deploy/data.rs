@@ -2,3 +2,5 @@
 
 pub(crate) mod guard;
 pub mod inventory;
+pub mod outdated;
+pub(crate) mod paths;

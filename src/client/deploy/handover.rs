@@ -27,9 +27,9 @@ use orc_terminal::out;
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::check_member;
-use crate::deploy::replay;
 use crate::deploy::state::RecordedState;
 use crate::deploy::up;
+use crate::deploy::{record, replay};
 use crate::routes;
 use crate::stack::removal::wait_for_removal;
 use crate::target::location::Location;
@@ -91,6 +91,13 @@ pub(crate) async fn hand_over(
         arrived.save(to).await;
         failpoint("handover", "moved");
         up::run_detached(to, up.clone(), to.observe().await?).await?;
+        if source == Location::Cluster
+            && let Err(error) = record::share(to).await
+        {
+            out::warning(&format!(
+                "the other managers do not know that the project's data is here: {error}"
+            ));
+        }
         Ok(OK)
     });
     let Err(Failure { code, error }) = moved.await else {

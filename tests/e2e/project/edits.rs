@@ -83,6 +83,7 @@ impl System for Manager {
             Command::Run { service, row } => format!(
                 "{COMPOSE} run --rm -T {service} sh -c '[ ! -d /data ] || echo {row} >>/data/rows'"
             ),
+            Command::Plan => format!("{COMPOSE} plan"),
             Command::Down => format!("{COMPOSE} down --remove-orphans"),
             Command::Prune => {
                 self.0

@@ -6,9 +6,12 @@ use clap::{Args, ValueEnum};
 use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::output::render::{Format, render};
+use orc_compose::record::Location;
 use orc_compose::stack::model::Semantics;
+use orc_deploy::data::outdated;
 use orc_deploy::stack::deployment::{DeployRequest, deploy_stack};
 use orc_deploy::stack::images;
+use orc_deploy::target::select;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
 
@@ -105,6 +108,11 @@ impl Deploy {
             allow_empty_volumes: self.volumes.allow_empty_volumes,
             drop_pins: false,
         };
+        outdated::check_stack(
+            &select::open_at(session, flags.run_options(), &project, Location::Cluster).await?,
+            request.allow_empty_volumes,
+        )
+        .await?;
         deploy_stack(
             &flags.open_host_target(session, &project).await?,
             &request,

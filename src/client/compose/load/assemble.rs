@@ -63,7 +63,9 @@ fn merge_files(
             tree = merge(tree, document, &ROOT);
         }
     }
-    resolve_environment(&mut tree, file_set.variables);
+    if !reader.keep_unset {
+        resolve_environment(&mut tree, file_set.variables);
+    }
     set_default_build_contexts(&mut tree, file_set.base);
     Ok(tree)
 }

@@ -37,6 +37,7 @@ pub(crate) struct Reader<'a> {
     /// The expansion of `~`.
     pub(crate) home: Option<&'a str>,
     pub(crate) interpolate: bool,
+    pub(crate) keep_unset: bool,
     pub(crate) resolve_paths: bool,
     pub(crate) stack_syntax: bool,
     /// The content of included secrets and configs, by section, key and variable name.
@@ -59,6 +60,7 @@ impl<'a> Reader<'a> {
             working_dir,
             home: None,
             interpolate: true,
+            keep_unset: false,
             resolve_paths: true,
             stack_syntax: false,
             included_values: BTreeMap::new(),

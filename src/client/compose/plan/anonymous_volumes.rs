@@ -12,8 +12,16 @@ use crate::state::observe::Observed;
 use crate::state::replicas::Replica;
 
 /// Mounts the anonymous volumes of `old` by name in `spec`, unless something else is mounted at the target.
-/// This covers unnamed volumes of the service and the image's `VOLUME`s.
-pub(crate) fn carry_over(old: &Container, spec: &mut ContainerSpec, observed: &Observed) {
+/// This covers unnamed volumes of the service and the image's `VOLUME`s. Returns the targets and volumes that are dropped.
+pub(crate) fn carry_over<'c>(
+    old: &'c Container,
+    spec: &mut ContainerSpec,
+    observed: &Observed,
+) -> Vec<(&'c String, &'c String)> {
+    let image = observed
+        .image(&spec.image)
+        .or(observed.image(&old.image_id));
+    let mut dropped = Vec::new();
     for mount_point in &old.mounts {
         let Some(name) = mount_point
             .name
@@ -38,7 +46,12 @@ pub(crate) fn carry_over(old: &Container, spec: &mut ContainerSpec, observed: &O
                 existing.clone_from(name);
             }
             Some(_) => {}
-            None if was_declared_in_file(old, &mount_point.target) => {}
+            None if was_declared_in_file(old, &mount_point.target)
+                && image
+                    .is_none_or(|image| !image.config.volumes.contains(&mount_point.target)) =>
+            {
+                dropped.push((&mount_point.target, name));
+            }
             None => spec.mounts.push(Mount::Volume {
                 name: name.clone(),
                 target: mount_point.target.clone(),
@@ -51,12 +64,14 @@ pub(crate) fn carry_over(old: &Container, spec: &mut ContainerSpec, observed: &O
             }),
         }
     }
+    dropped
 }
 
-/// Attaches the first set of handover volumes that no existing or planned container uses. `service` has the
+/// Attaches the first set of handover volumes that no container but `old` uses or will use. `service` has the
 /// form `PROJECT_SERVICE`.
 pub(crate) fn attach_inherited(
     service: &str,
+    old: Option<&Container>,
     spec: &mut ContainerSpec,
     observed: &Observed,
     plan: &Plan,
@@ -65,6 +80,7 @@ pub(crate) fn attach_inherited(
         let mount_points = observed
             .containers
             .iter()
+            .filter(|container| old.is_none_or(|old| old.id != container.id))
             .flat_map(|container| &container.mounts);
         let planned = plan
             .operations()

@@ -8,7 +8,7 @@ use orc_host::network::{PortBinding, Protocol};
 use orc_host::swarm::ServiceSpec;
 use orc_host::volume::is_data_path;
 
-use crate::record::data::DataSource;
+use crate::record::data::{DataSource, overlaps};
 
 pub(crate) const HANDED_OVER: &str = "another service takes its port or data";
 
@@ -33,6 +33,36 @@ pub(crate) enum Fate {
     /// It is replaced, or may be stopped.
     Ends,
     Removed,
+}
+
+/// The directory of a volume that has these driver options.
+pub(crate) fn of_bind_volume(options: &BTreeMap<String, String>) -> Option<Claim> {
+    options
+        .get("o")?
+        .split(',')
+        .find(|word| word.ends_with("bind"))?;
+    Some(Claim::Data(
+        DataSource::Path(options.get("device")?.into()),
+        None,
+    ))
+}
+
+/// The source of `claim`, if it and `other` are different but overlapping parts of a directory or volume.
+fn overlap<'c>(claim: &'c Claim, other: &Claim) -> Option<&'c DataSource> {
+    let (Claim::Data(source, part), Claim::Data(other_source, other_part)) = (claim, other) else {
+        return None;
+    };
+    let is_nested = match (source, other_source) {
+        (DataSource::Path(path), DataSource::Path(other)) => overlaps(path, other),
+        _ => {
+            source == other_source
+                && overlaps(
+                    part.as_deref().unwrap_or_default().as_ref(),
+                    other_part.as_deref().unwrap_or_default().as_ref(),
+                )
+        }
+    };
+    (is_nested && claim != other).then_some(source)
 }
 
 fn data(mount: &Mount) -> Option<Claim> {
@@ -67,7 +97,20 @@ pub(crate) fn of_service(spec: &ServiceSpec) -> Claims {
         .ports
         .iter()
         .filter_map(|port| Some(Claim::Port(port.published?, port.protocol)));
-    spec.mounts().filter_map(data).chain(ports).collect()
+    let directories = spec.mounts().filter_map(|mount| match mount {
+        Mount::Volume {
+            options,
+            subpath: None,
+            read_only: false,
+            ..
+        } => of_bind_volume(options),
+        _ => None,
+    });
+    spec.mounts()
+        .filter_map(data)
+        .chain(directories)
+        .chain(ports)
+        .collect()
 }
 
 /// The services that must stop before each of `wanted` starts. Fails if one would write to an orphan's data: after a
@@ -96,6 +139,13 @@ pub(crate) fn predecessors(
             );
         }
         for claim in claims.iter().filter(is_new) {
+            // Often the outer one is only a checkout that is mounted for its code.
+            for (holder, (_, held)) in running
+                .iter()
+                .filter(|(_, (fate, _))| matches!(fate, Fate::Orphaned | Fate::Tolerated))
+            {
+                warnings.extend(held.iter().find_map(|other| overlap(claim, other)).map(|source| format!("service {service} writes to {source}, which overlaps the data of the orphan {holder}: `--remove-orphans` stops that first")));
+            }
             for (holder, (fate, _)) in running.iter().filter(|(_, (_, held))| held.contains(claim))
             {
                 match (fate, claim) {

@@ -109,8 +109,11 @@ pub(crate) fn decide(
         .desired
         .iter()
         .map(|(name, desired)| (*name, desired.claims.clone()));
-    decisions.predecessors =
-        claims::predecessors(&rules.holders(), &wanted.collect(), &mut plan.warnings)?;
+    decisions.predecessors = claims::predecessors(
+        &rules.holders(),
+        &wanted.chain(found.one_off.clone()).collect(),
+        &mut plan.warnings,
+    )?;
     orphans::warn(kept_orphans, project, plan);
     Ok(decisions)
 }

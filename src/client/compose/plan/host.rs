@@ -9,9 +9,11 @@ use crate::load::files::relative;
 use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
+use crate::plan::claims::{Claim, Claims};
 use crate::plan::compare::{divergence, is_done, is_up};
 use crate::plan::observation::{Activity, Desired, Observation, Resource, Role, Workload};
 use crate::plan::{Plan, Up, claims, orphans, resources};
+use crate::record::data::DataSource;
 use crate::state::labels;
 use crate::state::observe::{Observed, is_hook, is_one_off, label};
 
@@ -21,7 +23,7 @@ pub(super) fn observe<'a>(
     observed: &'a Observed,
     options: &Up,
     mut scope: BTreeSet<String>,
-    one_off: Option<&Service>,
+    one_off: Option<&'a Service>,
 ) -> Observation<'a> {
     let mut workloads = Vec::from_iter(
         observed
@@ -53,6 +55,23 @@ pub(super) fn observe<'a>(
         }
     };
     for (workload, container) in workloads.iter_mut().zip(&observed.containers) {
+        for lender in container
+            .spec
+            .volumes_from
+            .iter()
+            .filter(|from| !from.read_only)
+        {
+            let lender = observed
+                .containers
+                .iter()
+                .find(|other| [&other.id, &other.name].contains(&&lender.container));
+            workload.claims.extend(
+                lender
+                    .into_iter()
+                    .flat_map(|lender| claims::of_container(&lender.spec.mounts, &[])),
+            );
+        }
+        add_directories(&mut workload.claims, project, observed);
         if let Some(service) = project.service(workload.service)
             && workload.is_service()
             && scope.contains(&service.name)
@@ -66,20 +85,66 @@ pub(super) fn observe<'a>(
     let services = scope.iter().filter_map(|name| project.service(name));
     Observation {
         is_one_host: true,
+        one_off: one_off.map(|service| (service.name.as_str(), wanted(project, observed, service))),
         desired: services
-            .map(|service| (service.name.as_str(), desired(project, service, options)))
+            .map(|service| {
+                (
+                    service.name.as_str(),
+                    desired(project, observed, service, options),
+                )
+            })
             .collect(),
         workloads,
         changed,
     }
 }
 
-fn desired<'a>(project: &Project, service: &'a Service, options: &Up) -> Desired<'a> {
-    // Creating a container reports the errors.
+/// Creating a container reports the errors.
+fn wanted(project: &Project, observed: &Observed, service: &Service) -> Claims {
+    let lenders = service
+        .volumes_from
+        .iter()
+        .filter_map(|text| project.service(text.trim_end_matches(":rw")));
+    let mounts = lenders
+        .chain([service])
+        .flat_map(|service| lower::mounts::mounts(project, service).unwrap_or_default());
     let mut claims = claims::of_container(
-        &lower::mounts::mounts(project, service).unwrap_or_default(),
+        &Vec::from_iter(mounts),
         &lower::ports::bindings(service).unwrap_or_default(),
     );
+    add_directories(&mut claims, project, observed);
+    claims
+}
+
+/// A volume can be a bind of a directory that others mount directly.
+fn add_directories(all: &mut Claims, project: &Project, observed: &Observed) {
+    let directories = Vec::from_iter(all.iter().filter_map(|claim| {
+        let Claim::Data(DataSource::Volume(name), None) = claim else {
+            return None;
+        };
+        let declared = project
+            .volumes
+            .values()
+            .find(|volume| volume.name == *name)
+            .map(|volume| &volume.driver_opts);
+        claims::of_bind_volume(
+            observed
+                .volumes
+                .get(name)
+                .map(|volume| &volume.options)
+                .or(declared)?,
+        )
+    }));
+    all.extend(directories);
+}
+
+fn desired<'a>(
+    project: &Project,
+    observed: &Observed,
+    service: &'a Service,
+    options: &Up,
+) -> Desired<'a> {
+    let mut claims = wanted(project, observed, service);
     if options.replicas_of(service) == 0 {
         claims.clear();
     }

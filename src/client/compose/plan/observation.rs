@@ -16,6 +16,8 @@ pub(crate) struct Observation<'a> {
     pub(crate) is_one_host: bool,
     /// The services to deploy.
     pub(crate) desired: BTreeMap<&'a str, Desired<'a>>,
+    /// The service of `run`, and what its container needs.
+    pub(crate) one_off: Option<(&'a str, Claims)>,
     pub(crate) workloads: Vec<Workload<'a>>,
     /// The networks and volumes of `desired` that exist with other settings.
     pub(crate) changed: BTreeSet<Resource>,

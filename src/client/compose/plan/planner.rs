@@ -347,11 +347,16 @@ impl<'a> Planner<'a> {
             },
         )?;
         if let Some(old) = old.filter(|_| !self.options.renew_anonymous_volumes) {
-            carry_over(old, &mut spec, self.observed);
+            for (target, volume) in carry_over(old, &mut spec, self.observed) {
+                self.plan.warn(format!(
+                    "services.{}.volumes: the data of {target} is left behind in volume {volume}",
+                    service.name
+                ));
+            }
         }
         if !self.options.renew_anonymous_volumes && (old.is_none() || self.options.rollback) {
             let service = format!("{}_{}", self.project.name, service.name);
-            attach_inherited(&service, &mut spec, self.observed, &self.plan);
+            attach_inherited(&service, old, &mut spec, self.observed, &self.plan);
         }
         if let Some(config) = service.shared_config.clone() {
             let first =

@@ -28,6 +28,9 @@ pub struct Inventory {
     pub origin: Option<String>,
     /// Where this node had each project path when the latest revision was last good.
     pub good_paths: BTreeMap<String, PathBuf>,
+    /// The inode number and birth time that each directory of this node had when it was last deployed.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub directories: BTreeMap<PathBuf, (u64, u64)>,
     /// The services that exist now.
     #[serde(skip)]
     pub existing: BTreeSet<String>,
@@ -102,6 +105,8 @@ pub fn overlaps(path: &Path, other: &Path) -> bool {
 pub enum Change {
     /// It names the same source.
     Kept,
+    /// It mounts the same source at this other path in the container.
+    Moved(String),
     /// It plainly asks for something else.
     Replaced,
     /// It mounts this path of the checkout instead, which may be an outdated copy.
@@ -179,9 +184,16 @@ impl Inventory {
     }
 
     /// The most recent use of an absolute path, preferably by `service`.
-    pub fn last_use(&self, service: &str, path: &Path) -> Option<&DataMount> {
+    pub fn last_use(&self, project: &Project, service: &str, path: &Path) -> Option<&DataMount> {
+        // A new service may be one that the file has lost, under another name.
+        let is_own = |mount: &DataMount| {
+            mount.service == service
+                || !self.existing.contains(service)
+                    && !mount.service.is_empty()
+                    && project.service(&mount.service).is_none()
+        };
         let mut uses = self.mounts.iter().filter(|mount| {
-            !mount.nodes.is_empty() && matches!(&mount.source, DataSource::Path(source) if path.starts_with(source) || mount.service == service && source.starts_with(path))
+            !mount.nodes.is_empty() && matches!(&mount.source, DataSource::Path(source) if path.starts_with(source) || is_own(mount) && source.starts_with(path))
         });
         uses.clone()
             .find(|mount| mount.service == service && self.existing.contains(service))
@@ -307,7 +319,11 @@ impl DataMount {
             let is_anonymous = |new: &ServiceVolume| {
                 new.kind == "volume" && new.source.as_deref().is_none_or(str::is_empty)
             };
-            return if self.service == service.name && new.is_none_or(is_anonymous) {
+            let is_tmpfs = service
+                .tmpfs
+                .iter()
+                .any(|text| text.split(':').next() == Some(&self.target));
+            return if self.service == service.name && !is_tmpfs && new.is_none_or(is_anonymous) {
                 Change::Kept
             } else {
                 Change::Replaced
@@ -336,14 +352,16 @@ impl DataMount {
                     }
                 }
         };
-        match new {
+        if new.is_none()
+            && let Some(moved) = service.volumes.iter().find(|new| is_same(new))
+        {
+            return Change::Moved(moved.target.clone());
+        }
+        match new.or_else(|| service.volumes.iter().find(|new| covers(new))) {
             Some(new) if is_same(new) && self.is_same_part(all, project, new) => Change::Kept,
             Some(new) if is_same(new) => Change::Replaced,
-            None if service.volumes.iter().any(is_same) => Change::Kept,
-            new => match new
-                .and_then(|new| project_bind(project, new))
-                .filter(|_| own_path.is_some())
-            {
+            None => Change::Replaced,
+            Some(new) => match project_bind(project, new).filter(|_| own_path.is_some()) {
                 Some(path) => Change::ReplacedByCopy(files::relative(&project.working_dir, path)),
                 None => Change::Replaced,
             },

@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::Result;
+use orc_host::container::State;
 
 use crate::record::document::Document;
 use crate::record::{Outcome, Record, Revision, Running, RunningService, ServiceRevision};
@@ -29,7 +30,7 @@ impl Record {
     }
 
     /// Ends the revision of [`Self::begin`] with `outcome`. Services that have a version which no revision knows got
-    /// it from this one. If it is the last good state, whose health was never checked, it is dropped: that is what a
+    /// it from this one. If it ran, and is the last good state, whose health was never checked, it is dropped: that is what a
     /// rollback has to undo.
     pub fn fail(&mut self, outcome: Outcome, after: &Running, observed: &Observed) {
         // After an interruption, another tool may have been at work.
@@ -39,10 +40,18 @@ impl Record {
         let Some(attempt) = self.revisions.pop() else {
             return;
         };
+        let was_started = |name| {
+            after.services.get(name).is_some_and(|found| {
+                found.is_up || !matches!(found.container.state, State::Created { .. })
+            })
+        };
+        let has_run = attempt.services.iter().all(|(name, service)| {
+            service.stopped || service.replicas == Some(0) || was_started(name)
+        });
         if !self
             .good()
             .next()
-            .is_some_and(|good| !good.waited && attempt.is_same_state(good, after))
+            .is_some_and(|good| has_run && !good.waited && attempt.is_same_state(good, after))
         {
             self.push(Revision { outcome, ..attempt });
         }
@@ -134,6 +143,39 @@ impl Record {
                 .next()
                 .is_some_and(|good| revision.changes(Some(good)).is_empty());
         self.push(revision);
+    }
+
+    /// `intent` with the definitions of the services that run differently, or `None` if there are none. A version that
+    /// failed counts only if it mounts other data.
+    pub fn as_running(&self, intent: &Revision, running: &Running) -> Result<Option<Revision>> {
+        let (mut differing, mut changes) = (Running::default(), BTreeMap::new());
+        for (name, service) in &running.services {
+            let is_exact = |version: &&Revision| {
+                version.author.is_none() && version.services[name].adopted.is_none()
+            };
+            let Some(version) = self.version_of(name, running).filter(is_exact) else {
+                continue;
+            };
+            let changed = match changes.entry(version.number) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(intent.changed_keys(version)?),
+            };
+            let mut keys = changed.get(name).into_iter().flatten();
+            if intent.services.contains_key(name)
+                && keys.any(|key| version.outcome.is_good() || key.starts_with("volumes"))
+            {
+                differing.services.insert(name.clone(), service.clone());
+            }
+        }
+        if differing.services.is_empty() {
+            return Ok(None);
+        }
+        let same = intent
+            .services
+            .keys()
+            .filter(|name| !differing.services.contains_key(*name));
+        self.combine(intent, &same.cloned().collect(), &differing)
+            .map(Some)
     }
 
     /// The `deployed` services of `intent`, and the other services of `running` from their own revisions.

@@ -72,6 +72,7 @@ impl Revision {
             environment: environment.clone(),
             working_dir: self.working_dir.clone(),
             defer_checks: true,
+            keep_unset: true,
             // A service may have run without its dependencies.
             no_consistency: true,
             ..LoadOptions::default()

@@ -94,6 +94,7 @@ pub(super) fn observe<'a>(
         .map(|network| Resource::Network(network.name.clone()));
     let found = Observation {
         is_one_host: false,
+        one_off: None,
         desired,
         workloads: workloads.collect(),
         changed: volumes

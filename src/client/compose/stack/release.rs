@@ -9,7 +9,7 @@ use orc_base::Result;
 use orc_host::swarm::{Service, ServiceSpec, TaskState, UpdateState};
 
 use crate::model::Project;
-use crate::plan::claims::HANDED_OVER;
+use crate::plan::claims::{self, HANDED_OVER};
 use crate::plan::cluster_action::ClusterAction;
 use crate::plan::decide::{Decisions, Verdict, decide};
 use crate::plan::observation::{NETWORK_CHANGED, Resource, VOLUME_CHANGED};
@@ -52,7 +52,10 @@ fn plan_with(
         .services
         .iter()
         .partition(|spec| job.is_some_and(|job| job.name(&project.name) == spec.name));
-    let (found, specs) = observe::observe(project, stack, &services, deployed, options)?;
+    let (mut found, specs) = observe::observe(project, stack, &services, deployed, options)?;
+    found.one_off = job
+        .zip(one_off.first())
+        .map(|(job, spec)| (job.service.as_str(), claims::of_service(spec)));
     let decisions = &decide(project, &found, options, &mut steps.plan)?;
     steps.swarm_semantics = options.swarm_semantics;
     if !options.swarm_semantics {

@@ -115,7 +115,7 @@ impl Observed {
     }
 
     /// The local image of a service, if there is one for its `platform`.
-    pub(crate) fn image_of(&self, project: &Project, service: &Service) -> Option<&Image> {
+    pub fn image_of(&self, project: &Project, service: &Service) -> Option<&Image> {
         let name = service.image_name(&project.name);
         let platform = service.platform.as_deref().unwrap_or_default();
         match platform.split('/').nth(1) {

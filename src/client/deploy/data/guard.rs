@@ -6,29 +6,33 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use orc_base::{Error, Result};
+use orc_compose::model::service::Service;
 use orc_compose::plan::{Recreate, Up, orphan_conflict};
 use orc_compose::record::Location;
 use orc_compose::record::data::{Change, DataMount, DataSource, Inventory, is_shared};
 use orc_compose::stack::position::locate;
 use orc_compose::state::observe::Observed;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
-use orc_host::volume::project_files::{PathKind, PathState};
+use orc_host::volume::is_data_path;
+use orc_host::volume::project_files::PathKind;
 use orc_terminal::out;
 
+use crate::data::outdated::{self, OVERRIDE_HINT};
+use crate::data::paths::{self, inspect};
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::record::{ignore_unsupported, optional};
 use crate::files::server::shares_directory;
 use crate::target::location::{self, Deployment, local_node};
-
-pub(crate) const OVERRIDE_HINT: &str = "or use `--allow-empty-volumes` to start without that data";
 
 /// Returns the warnings.
 pub(crate) async fn check(
     context: &ProjectContext<'_>,
     up: &Up,
     data: &Inventory,
+    observed: &Observed,
 ) -> Result<Vec<String>> {
     let (project, mut warnings, mut errors) = (context.project, Vec::new(), Vec::new());
+    outdated::check_new_project(context, up, data).await?;
     let is_scoped = context.connection.is_scoped();
     if is_scoped && data.existing.is_empty() {
         warnings = unrecorded_volumes(context, data).await?;
@@ -52,7 +56,7 @@ pub(crate) async fn check(
             binds.filter_map(|mount| Some((Path::new(mount.source.as_ref()?), &mount.target)))
         {
             if let Some(mount) = data
-                .last_use(name, path)
+                .last_use(project, name, path)
                 .filter(|mount| !mount.nodes.contains(""))
                 && !is_shared(service, path)
                 && !project.relative_binds.contains(path)
@@ -67,7 +71,29 @@ pub(crate) async fn check(
                 warnings.push(text);
             }
         }
+        let qualified = format!("{}_{name}", project.name);
+        if !exists && !observed.inherited_volumes.contains_key(&qualified) {
+            let volumes = data
+                .anonymous
+                .get(&qualified)
+                .into_iter()
+                .flatten()
+                .flat_map(|replica| &replica.volumes);
+            warnings.extend(volumes.map(|(target, volume)| {
+                located(format!(
+                    "the data of {target} is left behind in volume {volume}"
+                ))
+            }));
+        }
         for (mount, change) in data.changes(project, service) {
+            if exists && change == Change::Kept {
+                warnings.extend(
+                    hidden_parts(context, data, observed, service, mount)
+                        .await
+                        .into_iter()
+                        .map(located),
+                );
+            }
             let target = &mount.target;
             let new = service
                 .volumes
@@ -78,28 +104,32 @@ pub(crate) async fn check(
                 project.relative_binds.contains(new)
                     && mount.place() != DataSource::Path(new.to_owned())
             });
+            let is_on_other_host = context.target.location() == Location::Host
+                && new.is_some_and(|new| project.relative_binds.contains(new))
+                && data
+                    .origin
+                    .as_ref()
+                    .is_some_and(|node| !node.is_empty() && mount.nodes.contains(node));
             let refusal = match (&change, &mount.source) {
                 _ if mount.is_stranded => Some(
                     "which is not in this host's cluster: restore it here with `orc volume import`"
                         .to_owned(),
                 ),
                 (Change::Kept, _) if is_scoped && is_other_checkout => Some("which a kubeconfig cannot mount from this checkout: deploy through the daemon's socket".to_owned()),
-                (Change::Kept, DataSource::Path(path)) => {
-                    let (Some(new), Some(node), false) = (new, mount.nodes.first(), exists) else {
+(Change::Kept, DataSource::Path(_)) if is_on_other_host => Some("where the project last ran without the cluster: run the command there".to_owned()),
+(Change::Kept, DataSource::Path(path)) => {
+                    // An unchanged service must not wait for another node.
+let node = mount.nodes.first().filter(|node| !exists || node.is_empty());
+let (Some(new), Some(node)) = (new, node) else {
                         continue;
                     };
                     let Some(old) = inspect(context, node, path).await else {
                         continue;
                     };
-                    let is_orphans = data.existing.contains(&mount.service)
+                    let is_orphans = !exists && data.existing.contains(&mount.service)
                         && !up.remove_orphans
                         && !up.remove.contains(&mount.service);
-                    if new == path && old.kind == PathKind::Missing {
-                        warnings.push(located(format!(
-                            "{mount} no longer exists, so {target} starts empty"
-                        )));
-                    } else if new != path
-                        && is_orphans
+                    if new == path { warnings.extend(paths::loss(data, mount, &old).map(located)); } else if is_orphans
                         && old.writer.is_some()
                         && inspect(context, node, new).await.is_some_and(|new| {
                             old.kind == PathKind::Missing && new.kind.has_content()
@@ -120,6 +150,10 @@ pub(crate) async fn check(
                     continue;
                 }
                 (Change::Kept, _) => continue,
+(Change::Moved(other), _) => {
+    warnings.push(located(format!("{mount} is no longer mounted at {target}, so the service has to find that data through {other}")));
+    continue;
+}
                 (Change::ReplacedByCopy(path), _)
                     if !up.rollback && is_out_of_sight(context, mount).await? =>
                 {
@@ -146,6 +180,50 @@ pub(crate) async fn check(
     }
     Error::all(errors)?;
     Ok(warnings)
+}
+
+/// Warnings about the new mounts of a service, or of its image, that cover a part of `mount`.
+async fn hidden_parts(
+    context: &ProjectContext<'_>,
+    data: &Inventory,
+    observed: &Observed,
+    service: &Service,
+    mount: &DataMount,
+) -> Vec<String> {
+    let written = service.volumes.iter().filter(|new| {
+        !new.read_only
+            && matches!(&*new.kind, "bind" | "volume")
+            && new
+                .source
+                .as_ref()
+                .is_none_or(|source| is_data_path(source.as_ref()))
+    });
+    let of_image = observed
+        .image_of(context.project, service)
+        .into_iter()
+        .flat_map(|image| &image.config.volumes);
+    let of_image =
+        of_image.filter(|target| service.volumes.iter().all(|new| new.target != **target));
+    let mut warnings = Vec::new();
+    for target in written.map(|new| &new.target).chain(of_image) {
+        let is_known = |known: &DataMount| {
+            known.service == service.name && Path::new(&known.target) == Path::new(target)
+        };
+        let (Ok(rest), false) = (
+            Path::new(target).strip_prefix(&mount.target),
+            data.mounts.iter().any(is_known),
+        ) else {
+            continue;
+        };
+        let mut part = mount.clone();
+        if let DataSource::Path(path) = mount.place() {
+            part.source = DataSource::Path(path.join(rest));
+        }
+        if has_data(context, &part).await {
+            warnings.push(format!("the new mount at {target} hides what the service had there, which is left behind in {part}"));
+        }
+    }
+    warnings
 }
 
 /// The inventory lacks what was deployed with a kubeconfig, so after `down` only the volumes tell what it wrote.
@@ -274,21 +352,4 @@ async fn has_data(context: &ProjectContext<'_>, mount: &DataMount) -> bool {
         }
     }
     false
-}
-
-/// `None` if the node does not answer.
-pub(crate) async fn inspect(
-    context: &ProjectContext<'_>,
-    node: &str,
-    path: &Path,
-) -> Option<PathState> {
-    let files = context
-        .connection
-        .membership()
-        .await
-        .ok()?
-        .project_files(node)
-        .await
-        .ok()?;
-    files.inspect_path(path.to_owned(), false).await.ok()
 }

@@ -10,6 +10,7 @@ use orc_compose::record::data::{DataMount, DataSource, Inventory};
 use orc_compose::record::{Location, Record, Running, RunningService};
 use orc_compose::stack::volumes::{cluster_replicas, has_generated_name, host_replicas};
 use orc_compose::state::observe::Observed;
+use orc_compose::state::replicas::Replica;
 use orc_compose::state::{labels, replicas};
 use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::SlotVolumes;
@@ -285,24 +286,56 @@ pub(crate) async fn update(
         data_for_plan
             .mounts
             .extend(anonymous_mounts(project, &current, &storage));
-        data.anonymous.retain(|_, replicas| {
-            replicas.retain(|replica| {
-                replica
-                    .volumes
-                    .values()
-                    .all(|name| !storage.volume_nodes(name).is_empty())
-            });
-            !replicas.is_empty()
-        });
-        replicas::merge(
-            &mut data.anonymous,
-            found
-                .into_iter()
-                .filter(|(_, replica)| !replica.volumes.is_empty()),
-        );
+        update_anonymous(project, data, found, &storage);
+        data_for_plan.anonymous.clone_from(&data.anonymous);
     }
     observed.data = Some(data_for_plan);
     Ok(())
+}
+
+/// A replica keeps the volumes of the targets that it has lost, for a rollback. One that was replaced is left behind.
+fn update_anonymous(
+    project: &Project,
+    data: &mut Inventory,
+    mut found: Vec<(String, Replica)>,
+    storage: &Storage,
+) {
+    data.anonymous.retain(|_, replicas| {
+        replicas.retain_mut(|replica| {
+            replica
+                .volumes
+                .retain(|_, name| !storage.volume_nodes(name).is_empty());
+            !replica.volumes.is_empty()
+        });
+        !replicas.is_empty()
+    });
+    let before = Vec::from_iter(anonymous_mounts(project, data, storage));
+    found.retain(|(_, replica)| !replica.volumes.is_empty());
+    for (service, replica) in &mut found {
+        let earlier = data
+            .anonymous
+            .get(service)
+            .into_iter()
+            .flatten()
+            .find(|old| old.number == replica.number);
+        for (target, volume) in earlier.into_iter().flat_map(|old| &old.volumes) {
+            replica
+                .volumes
+                .entry(target.clone())
+                .or_insert_with(|| volume.clone());
+        }
+    }
+    replicas::merge(&mut data.anonymous, found);
+    let kept =
+        BTreeSet::from_iter(anonymous_mounts(project, data, storage).map(|mount| mount.source));
+    let replaced = before
+        .into_iter()
+        .filter(|mount| !kept.contains(&mount.source));
+    data.mounts.extend(replaced.map(|mount| DataMount {
+        service: String::new(),
+        is_anonymous: false,
+        ..mount
+    }));
 }
 
 fn anonymous_mounts(
@@ -375,8 +408,19 @@ pub(crate) async fn forget_restored(context: &ProjectContext<'_>) -> Result<()> 
         .flat_map(|service| &service.volumes)
         .filter_map(|mount| mount.source.as_deref().map(Path::new));
     let absolute = Vec::from_iter(sources.filter(|path| !project.relative_binds.contains(*path)));
+    for (relative, path) in record.data.mounted_paths() {
+        if path != files::join(&project.working_dir, &relative)
+            && !absolute.contains(&path.as_path())
+        {
+            orc_terminal::out::warning(&format!(
+                "the project last had {relative} in {}: see `orc compose data` for where it is now",
+                path.display()
+            ));
+        }
+    }
     record.data.mounts.retain(|mount| matches!(&mount.source, DataSource::Path(path) if absolute.contains(&path.as_path())));
     record.data.anonymous.clear();
     record.data.good_paths.clear();
+    record.data.directories.clear();
     record::write(context, &mut record, &Running::default(), false).await
 }

@@ -120,6 +120,15 @@ pub async fn clear(context: &ProjectContext<'_>) -> Result<()> {
     write(context, &mut record, &Running::default(), false).await
 }
 
+/// Updates the managers' copy of a project on the host.
+pub(crate) async fn share(context: &ProjectContext<'_>) -> Result<()> {
+    let running = context
+        .target
+        .running(context, &context.observe().await?)
+        .await?;
+    write(context, &mut read(context).await?, &running, true).await
+}
+
 /// `was_on_cluster` also updates the managers' copy of a project on the host.
 pub(crate) async fn write(
     context: &ProjectContext<'_>,

@@ -133,6 +133,7 @@ impl RecordedState {
             if !self.observe_again(context).await {
                 return Ok(());
             }
+            crate::data::paths::identify(context, &mut self.record.data, &deployed).await;
         }
         self.find_images(context, &deployed).await;
         self.record

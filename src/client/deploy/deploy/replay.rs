@@ -14,7 +14,7 @@ use orc_compose::state::observe::Observed;
 use orc_host::swarm::{Service, SourceKind};
 use orc_terminal::out;
 
-use crate::data::{guard, inventory};
+use crate::data::{inventory, paths};
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
 use crate::deploy::state::RecordedState;
@@ -163,7 +163,7 @@ async fn directory(
 
 async fn is_on_server(context: &ProjectContext<'_>, path: &Path) -> bool {
     path.has_root()
-        && guard::inspect(context, "", path)
+        && paths::inspect(context, "", path)
             .await
             .is_some_and(|state| state.kind.has_content())
 }

@@ -12,7 +12,7 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::check_member;
 use crate::deploy::state::RecordedState;
 use crate::handover::journal;
-use crate::protection::settings::Protection;
+use crate::protection::settings::{self, Protection};
 use crate::routes;
 
 /// [`run_detached`], with a rollback of canaries after Ctrl-C. A second Ctrl-C leaves that to the daemon.
@@ -102,7 +102,14 @@ pub(crate) async fn deploy(
         Err(error) => return Err(state.reject(context, options, verb, error).await),
     };
     let intent = state.describe(context, &plan, verb)?;
-    state.execute(context, options, &plan, intent, verb).await?;
+    if let Err(failure) = state.execute(context, options, &plan, intent, verb).await {
+        if let Err(error) = settings::follow_failed_release(context).await {
+            orc_terminal::out::warning(&format!(
+                "backups may hold the previous definition of the project: {error}"
+            ));
+        }
+        return Err(failure);
+    }
     if has_journal && !context.options.dry_run {
         let scope = options.scope(context.project)?;
         journal::remove_entries(context.connection, &context.project.name, |service| {

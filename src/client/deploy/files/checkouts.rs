@@ -7,7 +7,7 @@ use orc_compose::model::Project;
 use orc_compose::plan::Up;
 use orc_host::volume::project_files::PathKind;
 
-use crate::data::guard::OVERRIDE_HINT;
+use crate::data::outdated::OVERRIDE_HINT;
 use crate::files::names::with_location;
 use crate::files::server::ServerState;
 
@@ -45,6 +45,10 @@ pub(super) async fn choose(
                 "{name} has its data in {old}, which no longer exists on the server: run the command in the directory that has it now, {OVERRIDE_HINT}"
             )));
         }
+        _ if is_config && up.rollback => Some(format!(
+            "{name} returns to {}, and what services wrote to it since is left behind in {old}",
+            root.display()
+        )),
         // As in Compose. A cluster is deployed from fresh checkouts, whose data directories are empty.
         _ if is_config
             || is_users_choice && (!server.options.cluster || has_visible_files(root)) =>

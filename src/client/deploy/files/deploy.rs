@@ -31,7 +31,7 @@ pub(crate) async fn prepare_for_host<'p>(
 ) -> Result<(Cow<'p, Project>, Transfer)> {
     let data = inventory::read(context, observed).await?;
     guard::check_new_volumes(context, up, observed).await?;
-    let mut warnings = guard::check(context, up, &data).await?;
+    let mut warnings = guard::check(context, up, &data, observed).await?;
     let (connection, dry_run) = (context.connection, context.options.dry_run);
     if context.project.relative_binds.is_empty() && !secrets::has_files(context.project) {
         return Ok((

@@ -25,7 +25,7 @@ use orc_host::volume::is_data_path;
 use orc_swarm::keys::SHARED_PATHS;
 use orc_swarm::lower::placement::node_matches;
 
-use crate::data::guard::OVERRIDE_HINT;
+use crate::data::outdated::{self, OVERRIDE_HINT};
 use crate::deploy::execute::ProjectContext;
 use crate::files::server::{Options, ServerState};
 use crate::files::{mounts, placement};
@@ -53,8 +53,8 @@ fn absolute_paths<'p>(
     })
 }
 
-/// Those of [`absolute_paths`] that some service of the project writes.
-fn data_paths(project: &Project, service: &Service) -> Vec<PathBuf> {
+/// Those of [`absolute_paths`] that some service of the project writes or wrote.
+fn data_paths(project: &Project, data: &Inventory, service: &Service) -> Vec<PathBuf> {
     let all = || {
         project
             .services
@@ -63,7 +63,13 @@ fn data_paths(project: &Project, service: &Service) -> Vec<PathBuf> {
             .flat_map(|other| absolute_paths(project, other))
     };
     let own = absolute_paths(project, service).filter(|(path, writes)| {
-        *writes || all().any(|(other, writes)| writes && path.starts_with(other))
+        *writes
+            || data
+                .mounts
+                .iter()
+                .any(|mount| mount.place() == DataSource::Path(path.into()))
+                && !placement::needs_several_nodes(service)
+            || all().any(|(other, writes)| writes && path.starts_with(other))
     });
     own.map(|(path, _)| path.to_owned()).collect()
 }
@@ -165,14 +171,20 @@ impl Planner<'_> {
     async fn check_waiting(&self, service: &Service, path: &Path) -> Result<()> {
         let source = DataSource::Path(path.to_owned());
         let mut mounts = self.data.mounts.iter();
-        if self.up.allow_empty_volumes
-            || !mounts.any(|mount| mount.service == service.name && mount.source == source)
-        {
+        let had_path = mounts.any(|mount| mount.service == service.name && mount.source == source);
+        if self.up.allow_empty_volumes || self.is_scoped && !had_path {
             return Ok(());
         }
         for node in self.server.nodes.iter().filter(|node| !is_ready(node)) {
             let key = self.server.node_key(&node.name);
-            if node.state != NodeState::Ready || self.may_have_content(&key, path).await {
+            let is_candidate = had_path
+                || constraints(service).all(|text| node_matches(text, node).unwrap_or(true));
+            let may_have_data = if node.state == NodeState::Ready {
+                is_candidate && self.may_have_content(&key, path).await
+            } else {
+                had_path
+            };
+            if may_have_data {
                 return Err(Error::conflict(locate(
                     self.project,
                     &format!(
@@ -203,7 +215,7 @@ impl Planner<'_> {
         let (mut is_spread, mut found): (_, Option<&String>) =
             (placement::needs_several_nodes(service), None);
         for path in paths {
-            let used = self.data.last_use(&service.name, path);
+            let used = self.data.last_use(project, &service.name, path);
             is_spread |= used.is_some_and(|mount| mount.nodes.len() > 1);
             let chosen = self
                 .chosen
@@ -326,6 +338,16 @@ pub(crate) async fn add(
     job: Option<&Job>,
 ) -> Result<Ties> {
     let (written, mut ties) = (context.project, Ties::default());
+    for mount in job.iter().flat_map(|job| &job.options.mounts) {
+        if let Mount::Bind { source, .. } = mount
+            && let Some(volume) = outdated::successor(context, data, source)
+        {
+            ties.warnings.push(format!(
+                "`--volume` mounts an outdated copy of {}, whose data is in {volume}",
+                volume.project_path.as_deref().unwrap_or_default()
+            ));
+        }
+    }
     let binds_data =
         |mount: &Mount| matches!(mount, Mount::Bind { source, .. } if is_data_path(source));
     let job = job
@@ -337,7 +359,7 @@ pub(crate) async fn add(
         .values_mut()
         .filter(|service| selected.contains(&service.name));
     let mut services =
-        Vec::from_iter(services.map(|service| (data_paths(written, service), service)));
+        Vec::from_iter(services.map(|service| (data_paths(written, data, service), service)));
     let shared = services
         .iter()
         .filter(|(paths, service)| paths.is_empty() && service.shared_paths.is_some());

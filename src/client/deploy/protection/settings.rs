@@ -17,6 +17,7 @@ use serde_json::Value;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
 use crate::deploy::record;
+use crate::deploy::state::RecordedState;
 use crate::protection::definition;
 use crate::scoped::check::require_socket;
 use crate::target::location::Location;
@@ -108,6 +109,51 @@ fn scope(context: &ProjectContext<'_>) -> Result<Scope> {
     ))
 }
 
+/// The project with its services as they run, if a partial or failed release has made them differ.
+async fn as_running(context: &ProjectContext<'_>) -> Result<Option<Project>> {
+    let (project, state) = (
+        context.project,
+        RecordedState::open(context, context.observe().await?).await?,
+    );
+    let intent = Revision::describe(project, &state.observed, context.connection.now(), "backup")?;
+    let revision = state.record.as_running(&intent, &state.running)?;
+    revision
+        .map(|revision| revision.definition(&project.name, &project.environment))
+        .transpose()
+}
+
+async fn running_scope(context: &ProjectContext<'_>) -> Result<Scope> {
+    scope(
+        &context.with_project(
+            as_running(context)
+                .await?
+                .as_ref()
+                .unwrap_or(context.project),
+        ),
+    )
+}
+
+/// A release that failed may still have moved services to other data, which is then what backups have to restore.
+pub(crate) async fn follow_failed_release(context: &ProjectContext<'_>) -> Result<()> {
+    if context.options.dry_run || stored_policy(context).await?.is_none() {
+        return Ok(());
+    }
+    let mut revisions = record::read(context).await?.revisions.into_iter();
+    let Some(good) =
+        revisions.rfind(|revision| revision.is_deployable_file() && revision.author.is_none())
+    else {
+        return Ok(());
+    };
+    let own = context.project;
+    let good = good
+        .in_directory(&own.working_dir)?
+        .definition(&own.name, &own.environment)?;
+    match as_running(&context.with_project(&good)).await? {
+        Some(project) => update_definition(&context.with_project(&project)).await,
+        None => Ok(()),
+    }
+}
+
 /// The project as it was last deployed, which is what its data belongs to.
 pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     let (project, last) = (
@@ -124,7 +170,7 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
             render::render(project, Format::Yaml, &[], true).is_ok_and(|text| text == last.text)
         })
     {
-        return scope(context);
+        return running_scope(context).await;
     }
     if let Some(policy) = stored_policy(context).await? {
         return Ok(policy.scope);
@@ -132,9 +178,10 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     // Another user's revision could name any of this user's files as a secret.
     match last.filter(|last| last.author.is_none() && last.working_dir.is_dir()) {
         Some(last) => {
-            scope(&context.with_project(&last.definition(&project.name, &environment())?))
+            running_scope(&context.with_project(&last.definition(&project.name, &environment())?))
+                .await
         }
-        None if has_files => scope(context),
+        None if has_files => running_scope(context).await,
         None => Err(Error::not_found(format!(
             "the files of project {} were not found: run the command in its directory",
             project.name
@@ -216,7 +263,10 @@ impl Protection {
                 .connection
                 .backups()
                 .await?
-                .set_policy(policy)
+                .set_policy(Policy {
+                    scope: running_scope(context).await?,
+                    ..policy
+                })
                 .await
                 .context(|| "the project is up, but its backups are not scheduled")?,
             None => unregister(context).await?,

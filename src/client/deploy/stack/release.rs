@@ -189,7 +189,7 @@ pub(crate) async fn prepare(
     }
     let scope = up.scope(context.project)?;
     let data = inventory::read(context, observed).await?;
-    let warnings = guard::check(context, up, &data).await?;
+    let warnings = guard::check(context, up, &data, observed).await?;
     let mut sent = context.project.clone();
     let ties = files::ties::add(context, &mut sent, up, &data, job).await?;
     let transfer = files::prepare(

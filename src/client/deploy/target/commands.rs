@@ -6,7 +6,7 @@ use orc_base::Error;
 use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::one_off::RunOptions;
-use orc_compose::plan::{BuildPolicy, Down, Goal, Up};
+use orc_compose::plan::{BuildPolicy, Down, Goal, Restart, Start, Up};
 use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
@@ -136,6 +136,9 @@ pub async fn change_state(
         Goal::Stop(_) | Goal::Kill(_) => context.check_location().await.map(|()| None)?,
         _ => Some(context.lock().await?),
     };
+    if let Goal::Start(Start { services, .. }) | Goal::Restart(Restart { services, .. }) = goal {
+        crate::data::paths::warn_before_start(context, services).await;
+    }
     context.apply(goal, verb).await.map(drop)
 }
 

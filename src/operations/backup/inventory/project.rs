@@ -121,7 +121,7 @@ impl<'a> ProjectState<'a> {
         });
         for (service, spec) in &self.specs {
             for mount in &spec.mounts {
-                if let Some(what) = self.left_out(mount).await? {
+                if let Some(what) = self.left_out(service, mount).await? {
                     reporter.warn(format!("service {service}: {what}"));
                     lacking
                         .retain(|data| data.service != *service || data.target != mount.target());
@@ -218,13 +218,19 @@ impl<'a> ProjectState<'a> {
         }
     }
 
-    async fn left_out(&self, mount: &Mount) -> Result<Option<String>> {
+    async fn left_out(&self, service: &str, mount: &Mount) -> Result<Option<String>> {
+        let key = (service.to_owned(), mount.target().to_owned());
         Ok(match mount {
             Mount::Bind {
                 source,
                 read_only: false,
                 ..
-            } if self.project.paths.values().all(|path| path.path != *source) => {
+            } if self
+                .project
+                .paths
+                .values()
+                .all(|path| path.path != *source && !path.mounts.contains(&key)) =>
+            {
                 (self.path_kind(source).await? != PathKind::Special).then(|| {
                     format!(
                         "{} is not copied: only volumes and relative paths are",

@@ -364,8 +364,15 @@ impl Planner<'_> {
                 }
                 self.transfer.seeds.insert(seed.clone());
             }
+            if let Some(node) = self
+                .server
+                .volume_node(&name)
+                .filter(|node| !node.is_empty())
+            {
+                self.transfer.warnings.push(format!("{} has its data in volume {name} on node {node}, so tasks on other nodes start from an outdated copy", with_location(self.project, root)));
+            }
             self.transfer.warnings.push(format!(
-                "{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
+"{} is writable and its tasks may run on several nodes, so each node writes to its own copy",
                 with_location(self.project, root)
             ));
             seed
