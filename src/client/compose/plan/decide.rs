@@ -114,6 +114,10 @@ pub(crate) fn decide(
         &wanted.chain(found.one_off.clone()).collect(),
         &mut plan.warnings,
     )?;
+    if options.swarm_semantics {
+        // `service rollback` would return to the stopped version.
+        decisions.predecessors.clear();
+    }
     orphans::warn(kept_orphans, project, plan);
     Ok(decisions)
 }
@@ -190,7 +194,10 @@ impl Rules<'_> {
             Fate::Ends
         } else if !orphans::is_orphan(self.project, workload) {
             Fate::Stays
-        } else if orphans::are_ignored(self.project) || !self.found.workloads.iter().any(is_up) {
+        } else if self.options.swarm_semantics
+            || orphans::are_ignored(self.project)
+            || !self.found.workloads.iter().any(is_up)
+        {
             Fate::Tolerated
         } else {
             Fate::Orphaned
@@ -212,8 +219,7 @@ impl Rules<'_> {
             // A stopped service has a claim to its data only if it ran beside the orphans.
             let is_superseded = self.found.desired.contains_key(workload.service)
                 && matches!(workload.activity, Activity::Stopped(since) if newest_orphan.is_some() && since <= newest_orphan);
-            // Swarm lets any services share data.
-            let has_data = !is_superseded && !self.options.swarm_semantics;
+
             let (_, held) = all
                 .entry(workload.service)
                 .or_insert_with(|| (self.fate(workload), Claims::new()));
@@ -221,7 +227,7 @@ impl Rules<'_> {
                 workload
                     .claims
                     .iter()
-                    .filter(|claim| has_data || matches!(claim, Claim::Port(..)))
+                    .filter(|claim| !is_superseded || matches!(claim, Claim::Port(..)))
                     .cloned(),
             );
         }

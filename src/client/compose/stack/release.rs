@@ -201,7 +201,7 @@ impl Release<'_> {
                 steps.push(*step);
             } else if let Some(change) = self.steps.last_change(other) {
                 steps.push(change);
-                if self.options.start && !self.options.swarm_semantics {
+                if self.options.start {
                     steps.extend(self.steps.wait(other, None, true, HANDED_OVER));
                 }
             } else if let Some(service) = deployed.service(&deployed.qualified_name(other))

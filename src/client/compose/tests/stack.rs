@@ -306,6 +306,27 @@ async fn restart_with_a_dependency_keeps_the_autoscaled_replica_count() {
 }
 
 #[tokio::test]
+async fn a_stack_warns_about_an_orphans_data_and_stops_nothing() {
+    let (cluster, up) = (cluster().await, &stack_deploy(false, false));
+    let old = "services:\n  db: {image: a, volumes: ['/srv/pg:/d']}\n  web: {image: b, ports: ['80:80']}\n";
+    deploy_events(&cluster, old, up).await;
+    let new = "services:\n  pg: {image: a, volumes: ['/srv/pg:/d'], ports: ['80:80']}\n  web: {image: b}\n";
+    let plan = plan(
+        &cluster,
+        new,
+        stack(&format!("name: demo\n{new}")).unwrap(),
+        up,
+    )
+    .await
+    .unwrap();
+    assert_eq!(
+        Vec::from_iter(plan.operations().iter().map(|step| step.action.verb())),
+        ["create", "update"]
+    );
+    assert!(plan.warnings.concat().contains("so does the orphan db"));
+}
+
+#[tokio::test]
 async fn both_targets_refuse_the_same_files() {
     for (settings, message) in [
         (

@@ -59,7 +59,7 @@ pub async fn deploy_stack(
     let (name, up) = (&project.name, Up::for_stack(project, prune, wait));
     let before = deployed(context).await?;
     let mut stack = desired_stack(context, request, &before.services).await?;
-    out::warnings(&stack.warnings);
+    out::warnings(&std::mem::take(&mut stack.warnings));
     provision(context, request, &mut stack, &before.services).await?;
     execute(
         connection,
@@ -70,6 +70,7 @@ pub async fn deploy_stack(
     .await?;
     objects::resolve(&mut stack, &*services, true).await?;
     let plan = release::plan(project, &stack, &before, &up)?;
+    out::warnings(&plan.warnings);
     let display = Progress::new(context.options.progress, context.options.ansi, "deploy");
     let result: Result<()> = with_ticks(&display, async {
         execute(connection, name, &plan, &display).await?;
