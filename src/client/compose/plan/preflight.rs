@@ -71,7 +71,7 @@ pub(super) fn check(
         .keys()
         .filter_map(|name| project.service(name))
     {
-        rolling::check(service)?;
+        rolling::check(service, found.is_one_host)?;
         replicas.insert(service.name.clone(), options.replicas_of(service));
     }
     let (scope, mut errors) = (

@@ -61,6 +61,11 @@ pub(super) fn strategy(
         (true, None, Some(_)) => UpdateConfig::default(),
         _ => return Ok(None),
     };
+    if is_rollback {
+        failure_action(&config, true).map_err(|error| {
+            error.within(format!("service {}: deploy.rollback_config", service.name))
+        })?;
+    }
     let policy = policy(&config, is_rollback)
         .map_err(|error| error.within(format!("service {}", service.name)))?;
     Ok(Some(UpdateStrategy {
@@ -91,7 +96,8 @@ pub(crate) fn policy(config: &UpdateConfig, is_rollback: bool) -> Result<UpdateP
     Ok(UpdatePolicy {
         parallelism: config.parallelism.unwrap_or(1),
         delay: config.delay.unwrap_or_default(),
-        on_failure: failure_action(config, is_rollback).map_err(|error| error.within(key))?,
+        // Swarm also accepts `rollback` in `rollback_config`.
+        on_failure: failure_action(config, false).map_err(|error| error.within(key))?,
         monitor: config.monitor.unwrap_or(DEFAULT_MONITOR),
         max_failure_ratio: failure_ratio(config).map_err(|error| error.within(key))?,
         start_first: config.order.as_deref() == Some("start-first"),
@@ -99,9 +105,11 @@ pub(crate) fn policy(config: &UpdateConfig, is_rollback: bool) -> Result<UpdateP
 }
 
 /// Validates the update settings and `deploy.mode` before anything is planned.
-pub(super) fn check(service: &Service) -> Result<()> {
+pub(super) fn check(service: &Service, is_one_host: bool) -> Result<()> {
     strategy(service, None, 1, false)?;
-    strategy(service, None, 1, true)?;
+    if is_one_host {
+        strategy(service, None, 1, true)?;
+    }
     match service.mode() {
         "replicated" | "global" | "replicated-job" | "global-job" => Ok(()),
         other => Err(Error::invalid(format!(

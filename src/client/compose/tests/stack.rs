@@ -339,8 +339,8 @@ async fn both_targets_refuse_the_same_files() {
             "invalid value `undo`",
         ),
         (
-            "deploy: {rollback_config: {failure_action: rollback}}",
-            "invalid value `rollback`",
+            "deploy: {rollback_config: {failure_action: retry}}",
+            "invalid value `retry`",
         ),
         (
             "deploy: {update_config: {max_failure_ratio: 2}}",
