@@ -19,9 +19,7 @@ use crate::plan::decide::{Decisions, Verdict, decide};
 use crate::plan::pre_start::{PendingStart, PreStartSteps};
 use crate::plan::removal::RemovalOptions;
 use crate::plan::resources::{self, ResourceSteps};
-use crate::plan::{
-    Action, Plan, Recreate, Up, WaitCondition, hooks, host, images, orphans, replicas,
-};
+use crate::plan::{Action, Plan, Recreate, Up, WaitCondition, hooks, host, images, replicas};
 use crate::state::config_hash::SharedConfig;
 use crate::state::observe::{Observed, number};
 
@@ -499,10 +497,8 @@ impl<'a> Planner<'a> {
                 let removal = RemovalOptions {
                     cause,
                     timeout: self.options.timeout,
-                    // Finishing an interrupted replacement must keep the same volumes as an uninterrupted
-                    // one.
-                    volumes: ![replicas::DUPLICATE, orphans::ORPHAN].contains(&cause)
-                        && !self.options.rollback
+                    // A rollback may return to the volumes of any other container.
+                    volumes: cause == replicas::UNFINISHED_CANARY && !self.options.rollback
                         || matches!(container.state, State::Created { .. }),
                 };
                 self.remove_with_volumes(container, &removal, &[])

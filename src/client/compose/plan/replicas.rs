@@ -11,7 +11,7 @@ use crate::plan::compare::{is_up, needs_start};
 use crate::state::observe::number;
 
 /// The cause for removing one of two containers with the same replica number.
-pub(super) const DUPLICATE: &str = "duplicate replica";
+const DUPLICATE: &str = "duplicate replica";
 /// The cause for removing a replacement left by an interrupted canary update.
 pub(super) const UNFINISHED_CANARY: &str = "unfinished canary";
 
