@@ -12,6 +12,8 @@ use orc_host::swarm::slot_volumes::{
 };
 use orc_host::swarm::volumes::ClusterVolume;
 use orc_host::swarm::{STACK, ServiceMode, ServiceSpec, TaskSpec};
+use orc_host::volume::is_data_path;
+use orc_host::volume::project_files::is_project_volume;
 
 use crate::model::Project;
 use crate::plan::cluster_action::ClusterAction;
@@ -140,6 +142,43 @@ pub fn remove_replaced(plan: &mut Plan, deployed: &Deployed, cluster_volumes: &[
             plan.add(None, action, "anonymous volume", after.clone());
         }
     }
+}
+
+/// Warnings about the data that `stack deploy` takes from the deployed services. A stack has no inventory.
+pub fn unmounted(stack: &Stack, deployed: &Deployed) -> Vec<String> {
+    let source = |mount: &Mount| match mount {
+        Mount::Bind {
+            source,
+            read_only: false,
+            ..
+        } if is_data_path(source) => Some(source.display().to_string()),
+        _ if SlotVolumes::from_mount(mount).is_some() => Some("its anonymous volumes".to_owned()),
+        Mount::Volume {
+            name,
+            read_only: false,
+            ..
+        } if !name.is_empty() && !is_project_volume(name) => Some(format!("volume {name}")),
+        _ => None,
+    };
+    let mut warnings = Vec::new();
+    for spec in &stack.services {
+        for old in deployed
+            .service(&spec.name)
+            .iter()
+            .flat_map(|old| old.spec.mounts())
+        {
+            if let Some(data) = source(old)
+                && spec.mounts().all(|new| source(new).as_ref() != Some(&data))
+            {
+                warnings.push(format!(
+                    "services.{}.volumes: the data of {} is left behind in {data}",
+                    deployed.key(&spec.name),
+                    old.target()
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// Whether `down -v` removes a cluster volume. As on a single host, a named volume is kept unless one of the

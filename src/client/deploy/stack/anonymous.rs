@@ -1,5 +1,7 @@
 //! Finds the anonymous volumes that a service needs, and those that its tasks already have.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::slice;
 
@@ -27,6 +29,7 @@ pub(crate) async fn assign_all(
     stack: &mut Stack,
     deployed: &Deployed,
     inherited: &Replicas,
+    recorded: &Replicas,
 ) -> Result<()> {
     for spec in &mut stack.services {
         // Skip the job of `run`, and unchanged services of an earlier release.
@@ -44,9 +47,37 @@ pub(crate) async fn assign_all(
             up.renew_anonymous_volumes && recreate == Recreate::Force
         };
         assign(&*context.host, spec, deployed, inherited, should_renew).await?;
+        if !should_renew(&spec.name) {
+            stack.warnings.extend(left_behind(spec, deployed, recorded));
+        }
     }
     volumes::force_stop_first_on_conflict(context.project, stack);
     Ok(())
+}
+
+/// Warnings about the `recorded` volumes that a service cannot keep when its mode changes, or after `stack deploy`.
+fn left_behind(spec: &ServiceSpec, deployed: &Deployed, recorded: &Replicas) -> Vec<String> {
+    let is_converted = deployed.service(&spec.name).is_some_and(|old| {
+        !old.spec.is_compose() || discriminant(&old.spec.mode) != discriminant(&spec.mode)
+    });
+    let replicas = recorded
+        .get(&spec.name)
+        .filter(|_| is_converted)
+        .into_iter()
+        .flatten();
+    let mounts = &spec.task.container.mounts;
+    let lost = replicas
+        .flat_map(|replica| &replica.volumes)
+        .filter(|(target, name)| {
+            let volumes = slot_volumes::position(mounts, target)
+                .and_then(|index| SlotVolumes::from_mount(&mounts[index]));
+            volumes.is_some_and(|volumes| volumes.key_for(name).is_none())
+        });
+    let key = deployed.key(&spec.name);
+    lost.map(|(target, name)| {
+        format!("services.{key}.volumes: the data of {target} is left behind in volume {name}")
+    })
+    .collect()
 }
 
 /// Extends a plan for anonymous volumes: services of an earlier release adopt theirs before their tasks are
@@ -210,14 +241,24 @@ async fn assign(
                     known.existing = task_volumes(host, deployed, service, has_new).await?;
                 }
                 // A rollback returns to the volumes that another mount had replaced.
-                if let Some(replicas) = inherited.get(name).filter(|_| {
-                    has_new
-                        && known
-                            .existing
-                            .iter()
-                            .all(|replica| replica.volumes.is_empty())
-                }) {
-                    known.existing.clone_from(replicas);
+                for recorded in inherited
+                    .get(name)
+                    .into_iter()
+                    .flatten()
+                    .filter(|_| has_new)
+                {
+                    match known
+                        .existing
+                        .iter_mut()
+                        .find(|replica| replica.number == recorded.number)
+                    {
+                        Some(replica) => {
+                            let current =
+                                std::mem::replace(&mut replica.volumes, recorded.volumes.clone());
+                            replica.volumes.extend(current);
+                        }
+                        None => known.existing.push(recorded.clone()),
+                    }
                 }
             }
             None => known.existing = inherited.get(name).cloned().unwrap_or_default(),
@@ -253,6 +294,22 @@ async fn task_volumes(
                 )));
             }
             Err(_) => {}
+        }
+    }
+    if service.spec.mode == ServiceMode::Global {
+        // Its tasks have no slots. The first go to the volumes that it had before it became global.
+        let slots = service.spec.mounts().filter_map(SlotVolumes::from_mount);
+        let adopted = Vec::from_iter(slots.flat_map(|volumes| volumes.adopted.into_values()));
+        let mut nodes = BTreeSet::new();
+        replicas.retain(|replica| nodes.insert(replica.node.clone()));
+        replicas.sort_by_cached_key(|replica| {
+            (
+                Reverse(adopted.iter().any(|name| replica.has_volume(name))),
+                replica.volumes.clone(),
+            )
+        });
+        for (replica, number) in replicas.iter_mut().zip(1..) {
+            replica.number = number;
         }
     }
     Ok(replicas)

@@ -9,6 +9,7 @@ use orc_compose::plan::{Build, Goal, Up};
 use orc_compose::stack::contents::read_all;
 use orc_compose::stack::lower::{LowerInputs, lower};
 use orc_compose::stack::model::{Semantics, Stack};
+use orc_compose::stack::volumes::unmounted;
 use orc_compose::stack::{objects, pins, release};
 use orc_host::swarm::volumes::PrepareRequest;
 use orc_host::swarm::{LocalState, Service, ServiceSpec};
@@ -60,6 +61,7 @@ pub async fn deploy_stack(
     let before = deployed(context).await?;
     let mut stack = desired_stack(context, request, &before.services).await?;
     out::warnings(&std::mem::take(&mut stack.warnings));
+    out::warnings(&unmounted(&stack, &before));
     provision(context, request, &mut stack, &before.services).await?;
     execute(
         connection,

@@ -259,6 +259,7 @@ pub(crate) async fn prepare(
         &mut stack,
         &deployed,
         &observed.inherited_volumes,
+        &data.anonymous,
     )
     .await?;
     ties.finish(&mut stack, &deployed, up);
