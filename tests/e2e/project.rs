@@ -5,7 +5,7 @@ mod attribute_changes;
 mod coverage;
 mod edits;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use orc_transcript::replay;
@@ -13,11 +13,15 @@ use orc_transcript::replay;
 use crate::support::cluster::Cluster;
 use crate::support::lab::Lab;
 
-fn transcript(name: &str) -> String {
-    let path = Path::new(crate::REPOSITORY).join(format!("tests/e2e/project/{name}.txt"));
-    std::fs::read_to_string(path).expect("read the transcript")
+fn transcript_path(name: &str) -> PathBuf {
+    Path::new(crate::REPOSITORY).join(format!("tests/e2e/project/{name}.txt"))
 }
 
+fn transcript(name: &str) -> String {
+    std::fs::read_to_string(transcript_path(name)).expect("read the transcript")
+}
+
+/// `NAME.TARGET.txt`, if it exists, continues the transcript on that target.
 pub(super) fn run_transcript(lab: &Lab, target: &str, name: &str) {
     let mut shell = lab.command(["bash"]);
     shell.env("SOURCE", crate::REPOSITORY).env("TARGET", target);
@@ -31,7 +35,12 @@ pub(super) fn run_transcript(lab: &Lab, target: &str, name: &str) {
     let common = preludes
         .into_iter()
         .find(|prelude| prelude.split('_').next() == name.split('_').next());
-    let names = ["prelude"].into_iter().chain(common).chain([name]);
+    let rest = Some(format!("{name}.{target}")).filter(|rest| transcript_path(rest).exists());
+    let names = ["prelude"]
+        .into_iter()
+        .chain(common)
+        .chain([name])
+        .chain(rest.as_deref());
     let texts = Vec::from_iter(names.map(transcript));
     replay(&mut shell, lab.path().join("work"), &texts);
 }
@@ -203,6 +212,7 @@ transcripts! {
     commands: host, cluster;
     releases: host, cluster;
     rollback: host, cluster;
+    failed_releases: host, cluster;
     mounts: host, cluster;
     changes: host, cluster;
     adoption: host, cluster;

@@ -259,6 +259,8 @@ impl<S: System> Sequence<'_, S> {
             return;
         }
         let (kind, version) = (self.below(4), self.number());
+        // The rollback then has to restore the network too.
+        self.has_internal_network ^= kind == 3 && self.model.file[&name].network == 1;
         let service = self.service(&name);
         (service.version, service.fault) = (
             version,

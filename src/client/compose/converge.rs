@@ -33,7 +33,7 @@ use crate::converge::wait::ContainerEvents;
 use crate::image_build::ImageBuild;
 use crate::model::provider::ProviderOutputs;
 use crate::plan::cluster_action::ClusterAction;
-use crate::plan::{Action, Operation, Plan};
+use crate::plan::{Action, HookPhase, Operation, Plan};
 use crate::provider::run::{self, ProviderEvent};
 use crate::provider::{NoProgramRunner, ProgramRunner};
 use crate::state::config_hash::SharedConfig;
@@ -101,6 +101,8 @@ pub struct Outcome {
     /// The services whose update failed and that must be rolled back, each with the digest of its previous
     /// version if known.
     pub rollbacks: Vec<(String, Option<String>)>,
+    /// A container was started, but one of its `post_start` hooks did not succeed.
+    pub misses_hooks: bool,
     /// The values returned by service providers and model runners.
     pub provider_outputs: ProviderOutputs,
 }
@@ -264,6 +266,16 @@ async fn run_graph(
     Outcome {
         result: first_error.map_or(Ok(()), Err),
         rollbacks,
+        misses_hooks: operations.iter().any(|step| {
+            matches!(
+                step.action,
+                Action::RunHook {
+                    phase: HookPhase::PostStart,
+                    ..
+                }
+            ) && !succeeded[step.id]
+                && step.after.iter().all(|earlier| succeeded[*earlier])
+        }),
         provider_outputs: ProviderOutputs::default(),
     }
 }

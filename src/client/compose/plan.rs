@@ -140,6 +140,16 @@ pub struct Up {
 }
 
 impl Up {
+    /// Applies `--renew-anon-volumes`, which also recreates what is up to date.
+    #[must_use]
+    pub fn renewing_volumes(mut self, renew: bool) -> Self {
+        self.renew_anonymous_volumes = renew;
+        if renew && self.recreate == Recreate::Diverged {
+            self.recreate = Recreate::Force;
+        }
+        self
+    }
+
     /// The options of `stack deploy`.
     pub fn for_stack(project: &Project, prune: bool, wait: bool) -> Self {
         Self {
@@ -348,6 +358,10 @@ pub struct Plan {
     pub max_parallel: Option<usize>,
     /// The copies of project files that its services mount.
     pub sent: crate::record::SentFiles,
+    /// A service with `failure_action: rollback` that cannot return to its previous version alone.
+    pub rolls_back_for: Option<String>,
+    /// A service of a cluster is stopped without its ports or networks, and a failure may leave it so.
+    pub has_interim_specs: bool,
     /// The config hashes that depend on container IDs, by service.
     pub(crate) shared_configs: BTreeMap<String, SharedConfig>,
     /// The previous specs of the networks that the plan recreates.

@@ -72,8 +72,10 @@ impl Plan {
             no_deps: self.no_deps,
             start: !self.no_start,
             wait: self.wait,
-            renew_anonymous_volumes: self.renew_anon_volumes,
-            ..self.converge.up_options(&flags, &self.services)?
+            ..self
+                .converge
+                .up_options(&flags, &self.services)?
+                .renewing_volumes(self.renew_anon_volumes)
         };
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;

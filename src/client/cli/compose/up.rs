@@ -271,7 +271,10 @@ impl Up {
     }
 
     fn up_options(&self, flags: &ProjectFlags) -> Result<UpOptions> {
-        let base = self.converge.up_options(flags, &self.services)?;
+        let base = self
+            .converge
+            .up_options(flags, &self.services)?
+            .renewing_volumes(self.renew_anon_volumes);
         Ok(UpOptions {
             no_deps: self.no_deps,
             start: !self.no_start,
@@ -279,11 +282,7 @@ impl Up {
             wait_timeout: wait_timeout(self.wait_timeout),
             timeout: time::timeout(self.timeout),
             rerun_completed: self.aborts(),
-            renew_anonymous_volumes: self.renew_anon_volumes,
-            recreate: match base.recreate {
-                Recreate::Diverged if self.renew_anon_volumes => Recreate::Force,
-                recreate => recreate,
-            },
+
             recreate_dependencies: match self.always_recreate_deps {
                 true => Recreate::Force,
                 false => base.recreate_dependencies,

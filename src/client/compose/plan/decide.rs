@@ -10,7 +10,7 @@ use orc_base::Result;
 use crate::model::Project;
 use crate::plan::claims::{self, Claim, Claims, Fate};
 use crate::plan::observation::{Activity, Observation, Resource, Workload};
-use crate::plan::{Plan, Recreate, Up, graph, orphans, preflight};
+use crate::plan::{Plan, Recreate, Up, graph, orphans, preflight, rolling};
 
 /// What becomes of a workload whose service is deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,6 +119,10 @@ pub(crate) fn decide(
         decisions.predecessors.clear();
     }
     orphans::warn(kept_orphans, project, plan);
+    if let Some(service) = rules.coupled_rollback(&decisions) {
+        plan.warn(format!("service {service}: a failure rolls back the whole release, because a network, port or volume is recreated or moves to another service"));
+        plan.rolls_back_for = Some(service.to_owned());
+    }
     Ok(decisions)
 }
 
@@ -173,6 +177,33 @@ impl Rules<'_> {
             Some(user) => Err(resource.in_use(user.name)),
             None => Ok(()),
         }
+    }
+
+    /// See [`Plan::rolls_back_for`].
+    fn coupled_rollback(&self, decisions: &Decisions) -> Option<&str> {
+        let options = self.options;
+        if options.rollback
+            || options.swarm_semantics
+            || !options.start
+            || self.found.one_off.is_some()
+        {
+            return None;
+        }
+        let is_coupled = |workload: &Workload<'_>| {
+            !workload.resources.is_disjoint(&decisions.recreated)
+                || decisions.predecessors.iter().any(|(name, others)| {
+                    others.contains(workload.service)
+                        || name == workload.service && !others.is_empty()
+                })
+        };
+        let coupled = self
+            .found
+            .workloads
+            .iter()
+            .filter(|workload| self.verdict(workload).is_some() && is_coupled(workload));
+        coupled
+            .map(|workload| workload.service)
+            .find(|name| self.project.service(name).is_some_and(rolling::rolls_back))
     }
 
     fn fate(&self, workload: &Workload<'_>) -> Fate {

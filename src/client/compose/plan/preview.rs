@@ -38,6 +38,8 @@ pub(super) fn preview(project: &Project, observed: &Observed, options: &Up) -> R
 pub(super) fn concat(first: Plan, next: Plan) -> Plan {
     let mut combined = first;
     combined.skip_in_use |= next.skip_in_use;
+    combined.has_interim_specs |= next.has_interim_specs;
+    combined.rolls_back_for = combined.rolls_back_for.or(next.rolls_back_for);
     let before: Vec<usize> = combined.operations.iter().map(|step| step.id).collect();
     let produced_by: BTreeMap<String, usize> = combined
         .operations

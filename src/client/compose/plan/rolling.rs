@@ -86,6 +86,11 @@ pub(super) fn strategy(
     }))
 }
 
+/// Whether a failed update of the service is rolled back.
+pub(super) fn rolls_back(service: &Service) -> bool {
+    matches!(strategy(service, None, 1, false), Ok(Some(strategy)) if strategy.on_failure == FailureAction::Rollback)
+}
+
 /// Reads `update_config` or `rollback_config`, for both targets.
 pub(crate) fn policy(config: &UpdateConfig, is_rollback: bool) -> Result<UpdatePolicy> {
     let key = if is_rollback {

@@ -64,9 +64,8 @@ impl<'a> Planner<'a> {
         if replaced().any(|old| self.resources.interrupts(old)) {
             self.plan.warn(format!(
                 "service {}: all replicas are recreated at once because a network or volume it uses is recreated",
-                service.name
-            ));
-            return Ok(None);
+                service.name ));
+            (strategy.parallelism, strategy.start_first, strategy.canary) = (total, false, false);
         }
         let replicas = self.replicas.get(&service.name).copied().unwrap_or(1);
         if strategy.start_first

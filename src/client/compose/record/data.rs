@@ -20,14 +20,14 @@ const MAX_COPIES: usize = 5;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inventory {
-    /// The writable mounts of each service, as it runs or last ran.
+    /// The writable mounts of each service, as it runs or last ran. The most recently used come first.
     pub mounts: Vec<DataMount>,
     /// The anonymous volumes that each service has or last had. `down` moves them to `mounts`.
     pub anonymous: Replicas,
     /// The node on which the project last ran without a cluster.
     pub origin: Option<String>,
-    /// Where this node had each project path when the latest revision was last good.
-    pub good_paths: BTreeMap<String, PathBuf>,
+    /// The [`Self::mounted_paths`] when the latest revision was last good.
+    pub good_mounts: Vec<DataMount>,
     /// The inode number and birth time that each directory of this node had when it was last deployed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub directories: BTreeMap<PathBuf, (u64, u64)>,
@@ -51,6 +51,9 @@ pub struct DataMount {
     pub project_path: Option<String>,
     /// Empty for a volume that no longer exists.
     pub nodes: BTreeSet<String>,
+    /// The only node of a path before its service was spread over several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
     /// Its nodes are not in this daemon's cluster.
     #[serde(skip)]
     pub is_stranded: bool,
@@ -136,6 +139,14 @@ impl Inventory {
                 {
                     mount.nodes.clone_from(&known.nodes);
                 }
+                let only = known.nodes.first().filter(|_| known.nodes.len() == 1);
+                for mount in current.iter_mut().filter(|mount| {
+                    mount.source == known.source
+                        && mount.service == known.service
+                        && mount.nodes.len() > 1
+                }) {
+                    mount.home = only.or(known.home.as_ref()).cloned();
+                }
                 known.service.clear();
             }
             self.mounts.push(known);
@@ -169,18 +180,24 @@ impl Inventory {
         });
     }
 
-    /// The project paths that services mount on this node, and their sources.
-    pub fn mounted_paths(&self) -> BTreeMap<String, PathBuf> {
-        let mounts = self
-            .mounts
+    /// The mounts of project paths on this node.
+    pub fn mounted_paths(&self) -> impl Iterator<Item = &DataMount> {
+        self.mounts
             .iter()
-            .rev()
-            .filter(|mount| !mount.service.is_empty() && mount.nodes.contains(""));
-        let paths = mounts.filter_map(|mount| match &mount.source {
-            DataSource::Path(path) => Some((mount.project_path.clone()?, path.clone())),
-            _ => None,
-        });
-        paths.collect()
+            .filter(|mount| mount.local_path().is_some())
+    }
+
+    /// Where the last good revision had the project path of `mount`, if only failed releases have used that checkout.
+    pub fn good_path(&self, mount: &DataMount) -> Option<&PathBuf> {
+        let (relative, current) = mount.local_path()?;
+        let same = self
+            .good_mounts
+            .iter()
+            .filter(|good| good.project_path.as_ref() == Some(relative));
+        let (_, good) = same
+            .min_by_key(|good| good.service != mount.service)?
+            .local_path()?;
+        (good != current).then_some(good)
     }
 
     /// The most recent use of an absolute path, preferably by `service`.
@@ -201,7 +218,10 @@ impl Inventory {
     }
 
     pub fn rename_node(&mut self, old: &str, new: &str) {
-        for mount in &mut self.mounts {
+        for mount in self.mounts.iter_mut().chain(&mut self.good_mounts) {
+            if mount.home.as_deref() == Some(old) {
+                mount.home = Some(new.to_owned());
+            }
             if mount.nodes.remove(old) {
                 mount.nodes.insert(new.to_owned());
             }
@@ -271,6 +291,16 @@ impl Inventory {
 }
 
 impl DataMount {
+    /// The project path and its source, if a service mounts one on this node.
+    pub fn local_path(&self) -> Option<(&String, &PathBuf)> {
+        match &self.source {
+            DataSource::Path(path) if !self.service.is_empty() && self.nodes.contains("") => {
+                Some((self.project_path.as_ref()?, path))
+            }
+            _ => None,
+        }
+    }
+
     /// The volume, or the exact path that is mounted.
     pub fn place(&self) -> DataSource {
         match (&self.source, &self.subpath) {

@@ -54,7 +54,7 @@ impl Record {
         let Some(latest) = self
             .revisions
             .last_mut()
-            .filter(|latest| is_new && !latest.outcome.is_good())
+            .filter(|latest| is_new && !latest.outcome.is_good() && !latest.incomplete)
         else {
             return;
         };

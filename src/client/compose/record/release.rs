@@ -29,6 +29,13 @@ impl Record {
         Ok(())
     }
 
+    /// Sets [`Revision::incomplete`] in the revision of [`Self::begin`].
+    pub fn mark_incomplete(&mut self, is_incomplete: bool) {
+        if let Some(latest) = self.revisions.last_mut() {
+            latest.incomplete |= is_incomplete;
+        }
+    }
+
     /// Ends the revision of [`Self::begin`] with `outcome`. Services that have a version which no revision knows got
     /// it from this one. If it ran, and is the last good state, whose health was never checked, it is dropped: that is what a
     /// rollback has to undo.
@@ -97,8 +104,38 @@ impl Record {
                 service.link(running, observed);
             }
         }
-        self.add(revision, before);
+        if revision.outcome.is_good()
+            && !intent.waited
+            && deployed
+                .iter()
+                .any(|name| self.is_still_failing(name, before, after))
+        {
+            revision.outcome = Outcome::Degraded;
+        }
+        // On a host, hooks run only when a container starts.
+        let has_started_nothing = after.services.iter().all(|(name, new)| {
+            new.hash().is_some()
+                && before
+                    .services
+                    .get(name)
+                    .is_some_and(|old| old.container.state == new.container.state || !new.is_up)
+        });
+        if !self.revisions.last().is_some_and(|latest| {
+            latest.incomplete && has_started_nothing && revision.is_same_state(latest, before)
+        }) {
+            self.add(revision, before);
+        }
         Ok(())
+    }
+
+    /// Whether a service still has a version that only failed releases had, and that was started without becoming ready.
+    fn is_still_failing(&self, service: &str, before: &Running, after: &Running) -> bool {
+        before.services.get(service).is_some_and(|found| {
+            found.is_failing_or_unready() && !matches!(found.container.state, State::Created { .. })
+        }) && before.fingerprint(service) == after.fingerprint(service)
+            && self.version_of(service, before).is_some_and(|version| {
+                !version.outcome.is_good() && version.outcome != Outcome::Created
+            })
     }
 
     /// Adds a finished revision, unless the latest one is the same state.
@@ -210,9 +247,7 @@ impl Record {
             };
             document.import(source, name);
             combined.author = combined.author.or(version.author.clone());
-            if !version.outcome.is_good()
-                && (service.is_failing || service.is_up && !service.is_ready)
-            {
+            if !version.outcome.is_good() && service.is_failing_or_unready() {
                 combined.outcome = Outcome::Degraded;
             }
             let recorded = ServiceRevision {

@@ -39,6 +39,9 @@ pub struct Revision {
     /// It returned to the previous good revision after a failure, so the two are one state.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub repeats: bool,
+    /// It may lack something that readiness does not show, such as a `post_start` hook, so it is never `recovered`.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub incomplete: bool,
     /// The base of the project's paths in `text`. It need not exist.
     pub working_dir: PathBuf,
     /// The Compose files that the project was loaded from.
@@ -64,7 +67,7 @@ pub enum Outcome {
     Failed,
     /// The containers were not started.
     Created,
-    /// A service that the command did not deploy was failing.
+    /// A service that the command did not change was failing.
     Degraded,
 }
 
@@ -240,6 +243,7 @@ impl Revision {
             commit: None,
             outcome: Outcome::Succeeded,
             repeats: false,
+            incomplete: false,
             waited: false,
             working_dir: project.working_dir.clone(),
             files: project.files.clone(),

@@ -181,6 +181,19 @@ impl RunningService {
         })
     }
 
+    pub(super) fn is_failing_or_unready(&self) -> bool {
+        self.is_failing || self.is_up && !self.is_ready
+    }
+
+    /// Greater for the service that has used its data more recently.
+    pub fn recency(&self) -> impl Ord + use<> {
+        let ended = match &self.container.state {
+            State::Exited { exit } => Some(exit.finished_at),
+            _ => None,
+        };
+        (self.is_up, ended, self.container.created)
+    }
+
     /// `None` on a cluster.
     pub(super) fn hash(&self) -> Option<&str> {
         label(&self.container, labels::CONFIG_HASH)

@@ -140,6 +140,7 @@ impl Release<'_> {
         };
         let step = self.steps.add(Some(key), action, cause, after);
         self.stopped.insert(key.to_owned(), (step, cause));
+        self.steps.plan.has_interim_specs = true;
         step
     }
 

@@ -71,6 +71,14 @@ pub(crate) async fn check(
                 warnings.push(text);
             }
         }
+        if up.rollback && !is_scoped {
+            warnings.extend(
+                removed_volumes(context, data, service)
+                    .await?
+                    .into_iter()
+                    .map(located),
+            );
+        }
         let qualified = format!("{}_{name}", project.name);
         if !exists && !observed.inherited_volumes.contains_key(&qualified) {
             let volumes = data
@@ -100,6 +108,18 @@ pub(crate) async fn check(
                 .iter()
                 .find(|new| new.target == *target)
                 .and_then(|new| new.source.as_deref().map(Path::new));
+            if let Some(good) = data
+                .good_path(mount)
+                .filter(|good| !up.rollback && new != Some(good))
+                && inspect(context, "", good)
+                    .await
+                    .is_some_and(|state| state.kind.has_content())
+            {
+                warnings.push(located(format!(
+                    "what the last good release had at {target} is left behind in {}",
+                    good.display()
+                )));
+            }
             let is_other_checkout = new.is_some_and(|new| {
                 project.relative_binds.contains(new)
                     && mount.place() != DataSource::Path(new.to_owned())
@@ -179,6 +199,47 @@ let (Some(new), Some(node)) = (new, node) else {
         }
     }
     Error::all(errors)?;
+    Ok(warnings)
+}
+
+/// Warnings about the volumes of an earlier revision that have been removed since the service last mounted them.
+async fn removed_volumes(
+    context: &ProjectContext<'_>,
+    data: &Inventory,
+    service: &Service,
+) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for mount in service
+        .volumes
+        .iter()
+        .filter(|mount| mount.kind == "volume" && !mount.read_only)
+    {
+        let Some(volume) = mount
+            .source
+            .as_ref()
+            .and_then(|key| context.project.volumes.get(key))
+        else {
+            continue;
+        };
+        let name = &volume.name;
+        let is_known = |known: &DataMount| matches!(&known.source, DataSource::Volume(other) | DataSource::SharedVolume(other) if other == name);
+        let may_exist = volume.external
+            || !volume.driver_opts.is_empty()
+            || name.contains("{{")
+            || data.mounts.iter().any(is_known)
+            || context.host.inspect_volume(name).await.is_ok()
+            || context.target.location() == Location::Cluster
+                && cluster_volumes(context)
+                    .await?
+                    .iter()
+                    .any(|copy| copy.name == *name);
+        if !may_exist {
+            warnings.push(format!(
+                "volume {name} no longer exists, so {} starts empty",
+                mount.target
+            ));
+        }
+    }
     Ok(warnings)
 }
 

@@ -1,5 +1,6 @@
 //! Updates the inventory in a project's record from its services and from the volumes that exist.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -156,6 +157,7 @@ impl Storage {
             is_anonymous: false,
             project_path,
             nodes,
+            home: None,
             is_stranded: false,
         })
     }
@@ -210,7 +212,7 @@ pub(crate) async fn update(
     if location == Location::Host && !running.services.is_empty() {
         data.origin = Some(String::new());
     }
-    let mounts = Vec::from_iter(running.services.iter().flat_map(|(name, service)| {
+    let mut mounts = Vec::from_iter(running.services.iter().flat_map(|(name, service)| {
         service
             .container
             .spec
@@ -218,6 +220,7 @@ pub(crate) async fn update(
             .iter()
             .map(move |mount| (name, service, mount))
     }));
+    mounts.sort_by_key(|(_, service, _)| Reverse(service.recency()));
     let has_no_data = location == Location::Cluster
         && mounts.is_empty()
         && data.mounts.is_empty()
@@ -355,6 +358,7 @@ fn anonymous_mounts(
                 subpath: None,
                 is_anonymous: true,
                 nodes: storage.volume_nodes(volume),
+                home: None,
                 is_stranded: false,
             })
     })
@@ -408,8 +412,10 @@ pub(crate) async fn forget_restored(context: &ProjectContext<'_>) -> Result<()> 
         .flat_map(|service| &service.volumes)
         .filter_map(|mount| mount.source.as_deref().map(Path::new));
     let absolute = Vec::from_iter(sources.filter(|path| !project.relative_binds.contains(*path)));
-    for (relative, path) in record.data.mounted_paths() {
-        if path != files::join(&project.working_dir, &relative)
+    for (relative, path) in
+        BTreeSet::from_iter(record.data.mounts.iter().filter_map(DataMount::local_path))
+    {
+        if *path != files::join(&project.working_dir, relative)
             && !absolute.contains(&path.as_path())
         {
             orc_terminal::out::warning(&format!(
@@ -420,7 +426,7 @@ pub(crate) async fn forget_restored(context: &ProjectContext<'_>) -> Result<()> 
     }
     record.data.mounts.retain(|mount| matches!(&mount.source, DataSource::Path(path) if absolute.contains(&path.as_path())));
     record.data.anonymous.clear();
-    record.data.good_paths.clear();
+    record.data.good_mounts.clear();
     record.data.directories.clear();
     record::write(context, &mut record, &Running::default(), false).await
 }

@@ -366,6 +366,7 @@ impl ProjectContext<'_> {
         let empty = Outcome {
             result: Ok(()),
             rollbacks: Vec::new(),
+            misses_hooks: false,
             provider_outputs: ProviderOutputs::default(),
         };
         if self.options.dry_run {

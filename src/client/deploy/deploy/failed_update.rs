@@ -1,4 +1,6 @@
-//! `failure_action: rollback` on a host. A cluster rolls back by itself.
+//! `failure_action: rollback` on a host. A cluster rolls back a single service by itself.
+
+use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
 use orc_compose::plan::{Goal, Up};
@@ -9,21 +11,22 @@ use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::replay;
+use crate::deploy::rollback::with_permissions_of;
 use crate::deploy::state::RecordedState;
 
 /// Rolls back each service whose update failed, according to its `rollback_config`. Returns `failure` with
 /// the result of each rollback added, and the revision of each restored service.
-pub(crate) async fn roll_back_failed<'s>(
+pub(crate) async fn roll_back_failed(
     context: &ProjectContext<'_>,
     state: &RecordedState,
-    services: &'s [(String, Option<String>)],
+    services: &[(String, Option<String>)],
     failure: Error,
-) -> (Error, Vec<(&'s str, u64)>) {
+) -> (Error, Vec<(String, u64)>) {
     let (mut failure, mut restored) = (failure, Vec::new());
     for (service, previous_hash) in services {
         failure = match roll_back_service(context, state, service, previous_hash.as_deref()).await {
             Ok(number) => {
-                restored.push((service.as_str(), number));
+                restored.push((service.clone(), number));
                 failure.within(format!("{service} was rolled back to revision {number}"))
             }
             Err(_) if is_untouched(context, &state.observed, service).await => {
@@ -36,6 +39,61 @@ pub(crate) async fn roll_back_failed<'s>(
         };
     }
     (failure, restored)
+}
+
+/// Like [`roll_back_failed`], for all services that a release has `deployed` or removed. They return to the revision in
+/// which `service` ran.
+pub(crate) async fn roll_back_release(
+    context: &ProjectContext<'_>,
+    (before, after): (&RecordedState, &RecordedState),
+    service: &str,
+    deployed: &BTreeSet<String>,
+    failure: Error,
+) -> (Error, Vec<(String, u64)>) {
+    let rollback = async {
+        let mut revision = before
+            .record
+            .version_of(service, &before.running)
+            .ok_or_else(no_revision)?
+            .clone();
+        let mut up = Up {
+            unchanged: revision.unchanged_services(&after.running),
+            remove: deployed.clone(),
+            ..Up::default()
+        };
+        for (name, found) in &before.running.services {
+            let is_affected =
+                up.remove.remove(name) || found.is_up && !after.running.services.contains_key(name);
+            if is_affected && revision.services.contains_key(name) {
+                revision = replay::with_started(revision, name);
+                up.services.push(name.clone());
+            }
+        }
+        let restored = Vec::from_iter(
+            up.services
+                .iter()
+                .map(|name| (name.clone(), revision.number)),
+        );
+        restore(context, before, &revision, up).await?;
+        Ok::<_, Error>((revision.number, restored))
+    };
+    match rollback.await {
+        Ok((number, restored)) => (
+            failure.within(format!("the release was rolled back to revision {number}")),
+            restored,
+        ),
+        Err(error) => (
+            Error::new(
+                failure.kind(),
+                format!("{failure}\ncannot roll back the release: {error}"),
+            ),
+            Vec::new(),
+        ),
+    }
+}
+
+fn no_revision() -> Error {
+    Error::not_found("previous revision not found (see `orc compose history`)")
 }
 
 /// Whether a service still runs the same containers, as after a failed canary. If so, it needs no revision to
@@ -75,33 +133,42 @@ async fn roll_back_service(
         .into_iter()
         .chain(record.good())
         .find(has_hash);
-    let revision = revision.ok_or_else(|| {
-        Error::not_found("previous revision not found (see `orc compose history`)")
-    })?;
-    let (mut project, mut revision) = replay::load(
-        context,
-        state,
-        &replay::with_started(revision.clone(), service),
-    )
-    .await?;
+    let revision = replay::with_started(revision.ok_or_else(no_revision)?.clone(), service);
+    let up = Up {
+        services: vec![service.to_owned()],
+        ..Up::default()
+    };
+    restore(context, state, &revision, up).await?;
+    Ok(revision.number)
+}
+
+/// Adds no revision, so a `rollback` after the failed command does not go further back.
+async fn restore(
+    context: &ProjectContext<'_>,
+    state: &RecordedState,
+    revision: &Revision,
+    up: Up,
+) -> Result<()> {
+    let mut connection = None;
+    let context = &with_permissions_of(context, revision, &mut connection).await?;
+    let (mut project, mut revision) = replay::load(context, state, revision).await?;
     project
         .provider_outputs
         .clone_from(&context.project.provider_outputs);
     let context = &context.with_project(&project);
     let up = Up {
-        services: vec![service.to_owned()],
         no_deps: true,
         rollback: true,
-        ..Up::default()
+        ..up
     };
     out::note(&format!(
-        "Rolling back {service} to revision {}",
+        "Rolling back {} to revision {}",
+        up.services.join(", "),
         revision.number
     ));
     let mut observed = context.observe().await?;
-    replay::restore_data(context, state, &mut observed).await?;
+    replay::restore_data(context, state, &up, &mut observed).await?;
     let plan = context.plan_from(&Goal::Up(up.clone()), &observed).await?;
     replay::check_files(context, &mut revision, &up, &plan).await?;
-    context.execute(&plan, "rollback").await?;
-    Ok(revision.number)
+    context.execute(&plan, "rollback").await
 }

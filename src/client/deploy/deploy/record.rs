@@ -185,7 +185,7 @@ pub(crate) async fn write(
 fn encode(record: &mut Record, running: &Running, max_bytes: usize) -> Result<Value> {
     loop {
         let json = record.to_json()?;
-        if record.revisions.is_empty() || serde_json::to_vec(&json)?.len() <= max_bytes {
+        if record.revisions.is_empty() || json.to_string().len() <= max_bytes {
             return Ok(json);
         }
         if !record.drop_oldest(running, |_| true) {

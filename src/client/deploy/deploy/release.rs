@@ -11,7 +11,7 @@ use orc_compose::stack::sidecars::with_sidecars;
 use orc_compose::state::task_containers;
 
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::failed_update::roll_back_failed;
+use crate::deploy::failed_update::{roll_back_failed, roll_back_release};
 use crate::deploy::record;
 use crate::deploy::state::RecordedState;
 use crate::files::manifest;
@@ -125,10 +125,14 @@ impl RecordedState {
                 staying.services.remove(name);
             }
             self.record.begin(&intent, &deployed, &staying)?;
+            self.record.mark_incomplete(plan.has_interim_specs);
             self.save(context).await;
             let outcome = context.execute_for_outcome(plan, verb).await;
             if let Err(failure) = outcome.result {
-                return Err(self.fail(context, &outcome.rollbacks, failure).await);
+                self.record.mark_incomplete(outcome.misses_hooks);
+                return Err(self
+                    .fail(context, plan, &deployed, &outcome.rollbacks, failure)
+                    .await);
             }
             if !self.observe_again(context).await {
                 return Ok(());
@@ -147,6 +151,8 @@ impl RecordedState {
     async fn fail(
         mut self,
         context: &ProjectContext<'_>,
+        plan: &Plan,
+        deployed: &BTreeSet<String>,
         rollbacks: &[(String, Option<String>)],
         failure: Error,
     ) -> Error {
@@ -156,11 +162,16 @@ impl RecordedState {
                 .fail(Outcome::Failed, &self.running, &self.observed);
             self.save(context).await;
         }
-        let (failure, restored) = roll_back_failed(context, &before, rollbacks, failure).await;
+        let (failure, restored) = match &plan.rolls_back_for {
+            Some(service) => {
+                roll_back_release(context, (&before, &self), service, deployed, failure).await
+            }
+            None => roll_back_failed(context, &before, rollbacks, failure).await,
+        };
         if !restored.is_empty() && self.observe_again(context).await {
             for (service, number) in restored {
                 self.record
-                    .restored(service, number, &self.running, &self.observed);
+                    .restored(&service, number, &self.running, &self.observed);
             }
             self.save(context).await;
         }

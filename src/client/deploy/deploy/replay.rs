@@ -1,19 +1,20 @@
 //! Loads a revision for a rollback, with or without a checkout, and reports the files that it cannot restore.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::model::resources::FileSource;
 use orc_compose::plan::{Plan, Up};
-use orc_compose::record::data::DataSource;
+use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::record::{Location, Revision, Spec, untrusted};
 use orc_compose::stack::sources::mounted_version;
 use orc_compose::state::observe::Observed;
 use orc_host::swarm::{Service, SourceKind};
 use orc_terminal::out;
 
+use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::{inventory, paths};
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
@@ -61,6 +62,7 @@ pub(crate) async fn load(
 pub(super) async fn restore_data(
     context: &ProjectContext<'_>,
     state: &RecordedState,
+    up: &Up,
     observed: &mut Observed,
 ) -> Result<()> {
     let recorded = &state.record.data;
@@ -75,28 +77,49 @@ pub(super) async fn restore_data(
             .or_insert_with(|| replicas.clone());
     }
     let mut data = inventory::read(context, observed).await?;
-    for (relative, current) in data.mounted_paths() {
-        if let Some(good) = recorded
-            .good_paths
-            .get(&relative)
-            .filter(|good| **good != current)
+    let scope = up.scope(context.project)?;
+    let is_replaced = |mount: &DataMount| {
+        scope.contains(&mount.service) && !up.unchanged.contains(&mount.service)
+    };
+    // A plan has one source for each project path, which is that of its first mount.
+    let is_up = |mount: &DataMount| {
+        state
+            .running
+            .services
+            .get(&mount.service)
+            .is_some_and(|found| found.is_up)
+    };
+    data.mounts
+        .sort_by_key(|mount| !(is_replaced(mount) && is_up(mount)));
+    let (mut warnings, mut sources) = (BTreeSet::new(), BTreeMap::new());
+    for mount in &mut data.mounts {
+        let Some((relative, _)) = mount.local_path() else {
+            continue;
+        };
+        let relative = relative.clone();
+        if let Some(good) = recorded.good_path(mount)
             && is_on_server(context, good).await
         {
-            out::warning(&format!(
-                "{relative} returns to {}, and what the failed release wrote is left behind in {}",
-                good.display(),
-                current.display()
-            ));
-            let current = DataSource::Path(current);
-            for mount in data
-                .mounts
-                .iter_mut()
-                .filter(|mount| mount.source == current)
-            {
-                mount.source = DataSource::Path(good.clone());
+            warnings.insert(format!("{relative} returns to {}, and what the failed release wrote is left behind in {mount}", good.display()));
+            mount.source = DataSource::Path(good.clone());
+        }
+        if is_replaced(mount)
+            && is_up(mount)
+            && let DataSource::Path(path) = &mount.source
+            && is_on_server(context, path).await
+        {
+            let first = sources
+                .entry(relative.clone())
+                .or_insert_with(|| mount.clone());
+            if first.source != mount.source && !up.allow_empty_volumes {
+                return Err(Error::conflict(format!(
+                    "{relative} is {first} for service {} and {mount} for service {}: run `orc up` in the checkout that has the data, {OVERRIDE_HINT}",
+                    first.service, mount.service
+                )));
             }
         }
     }
+    out::warnings(&Vec::from_iter(warnings));
     observed.data = Some(data);
     Ok(())
 }

@@ -15,7 +15,7 @@ use crate::target::location::Location;
 
 /// Returns `context` restricted to the permissions of the revision's author. `connection` holds the
 /// restricted connection that the result borrows.
-async fn with_permissions_of<'a>(
+pub(super) async fn with_permissions_of<'a>(
     context: &ProjectContext<'a>,
     revision: &Revision,
     connection: &'a mut Option<ConfinedConnection>,
@@ -108,7 +108,7 @@ async fn apply_revision(
     let (context, goal) = (&context.with_project(&project), Goal::Up(up.clone()));
     let mut observed = state.observed.clone();
     if up.rollback {
-        replay::restore_data(context, &state, &mut observed).await?;
+        replay::restore_data(context, &state, &up, &mut observed).await?;
     }
     let mut plan = context.plan_from(&goal, &observed).await?;
     replay::check_files(context, &mut intent, &up, &plan).await?;
@@ -150,6 +150,7 @@ async fn apply_revision(
         time: context.connection.now(),
         by,
         repeats: false,
+        incomplete: false,
         ..intent
     };
     let has_definition = up.rollback && !context.options.dry_run && intent.is_deployable_file();

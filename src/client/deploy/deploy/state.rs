@@ -53,7 +53,10 @@ impl RecordedState {
             .last()
             .is_some_and(|latest| latest.outcome.is_good())
         {
-            self.record.data.good_paths = self.record.data.mounted_paths();
+            self.record.data.good_mounts = self.record.data.mounted_paths().cloned().collect();
+            if let Some(data) = &mut self.observed.data {
+                data.good_mounts.clone_from(&self.record.data.good_mounts);
+            }
         }
     }
 

@@ -216,14 +216,18 @@ impl Planner<'_> {
             (placement::needs_several_nodes(service), None);
         for path in paths {
             let used = self.data.last_use(project, &service.name, path);
-            is_spread |= used.is_some_and(|mount| mount.nodes.len() > 1);
+            // A service that is no longer spread returns to the node that it came from.
+            let home = used.and_then(|mount| mount.home.as_ref()).filter(|node| {
+                !is_spread && service.replicas() == 1 && self.can_run_on(service, node)
+            });
+            is_spread |= home.is_none() && used.is_some_and(|mount| mount.nodes.len() > 1);
             let chosen = self
                 .chosen
                 .iter()
                 .find(|(other, _)| overlaps(path, other))
                 .map(|(_, node)| node);
             let chosen = chosen.filter(|_| used.is_none_or(|mount| mount.service != service.name));
-            let Some(node) = chosen.or(used
+            let Some(node) = chosen.or(home).or(used
                 .filter(|mount| mount.nodes.len() == 1)
                 .and_then(|mount| mount.nodes.first()))
             else {
