@@ -328,9 +328,10 @@ impl Member {
                 if let Some(identity) = self.halt(reason).await {
                     let role = identity.record().role();
                     tracing::info!(%role, "node role changed");
-                    if role == Role::Worker {
-                        // A demoted node must not keep its copy of the cluster store.
-                        let _ = fs::remove_dir_all(&store_directory(&self.directory));
+                    // A demoted node must not keep its copy of the cluster store. A promoted one has a
+                    // copy if it missed its demotion, and cannot open that under its new raft ID.
+                    if let Err(error) = fs::remove_dir_all(&store_directory(&self.directory)) {
+                        tracing::warn!(%error, "remove the cluster store of the previous role");
                     }
                 }
                 self.resume().await

@@ -5,7 +5,8 @@ use crate::renewal::Outcome;
 /// An event that requires the node to stop or restart its cluster components.
 #[derive(Debug)]
 pub(crate) enum Transition {
-    /// The node was promoted or demoted, and has a certificate for its new role.
+    /// The node was promoted, demoted or both, and has a certificate for its new role. Every promotion
+    /// assigns a new raft ID.
     RoleChanged,
     Removed,
     /// Starting failed and should be retried.

@@ -32,6 +32,21 @@ fn recovers_from_last_manager() {
 }
 
 #[test]
+fn promotes_a_former_manager_that_missed_its_demotion() {
+    let cluster = Cluster::new("repromote", 2, 0);
+    cluster.host().orc_line("lab kill n2").ok();
+    cluster.kubectl("create configmap late").expect_failure();
+    cluster.run_line("orc swarm recover --force").ok();
+    let status = "{{.Status}}/{{.ManagerStatus}}";
+    cluster.wait_for_node("n1", "n2", status, "Down/");
+    cluster.run_line("orc node promote n2").ok();
+    cluster.host().orc_line("lab start n2").ok();
+    for via in ["n1", "n2"] {
+        cluster.wait_for_node(via, "n2", status, "Ready/Reachable");
+    }
+}
+
+#[test]
 fn recovers_from_backup() {
     let cluster = Cluster::new("backup", 1, 1);
     cluster.deploy_web(2);
