@@ -214,6 +214,7 @@ impl View {
             }
         }
         if replicas.ready.is_empty() && !replicas.is_idle {
+            replicas.is_terminating = !terminating.is_empty();
             replicas.ready = terminating;
         }
         replicas

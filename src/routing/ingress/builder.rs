@@ -51,6 +51,8 @@ pub struct Replicas {
     pub tls: Option<BackendTls>,
     /// A replica is about to be ready.
     pub is_starting: bool,
+    /// No replica is ready, and `ready` holds those that still serve while they terminate.
+    pub is_terminating: bool,
     /// The service may be scaled to zero, and then starts on the next request.
     pub is_idle: bool,
     /// It is known to be scaled up, so a lack of ready replicas does not mean that it is idle.
@@ -542,16 +544,23 @@ fn add_upstreams(table: &mut RouteTable, name: &str, replicas: &Replicas) {
     let is_intercepted = routes().any(
         |route| matches!(&route.matcher.listener, ListenerKind::Internal(called) if called == name),
     );
-    let has_fallback = routes().any(|route| {
-        (route.policy.fallback.is_some() || route.policy.failover)
-            && route
-                .backends
-                .iter()
-                .any(|backend| backend.upstream == name)
-    });
+    let is_user = |route: &Route| {
+        route
+            .backends
+            .iter()
+            .any(|backend| backend.upstream == name)
+    };
+    let fails_over = routes().any(|route| route.policy.failover && is_user(route));
+    let has_fallback =
+        fails_over || routes().any(|route| route.policy.fallback.is_some() && is_user(route));
     let waits = replicas.is_idle || replicas.is_starting && !has_fallback;
     let mut stable = Upstream {
-        endpoints: replicas.ready.clone(),
+        // A request that is in flight when its replica exits can fail over only if it is idempotent.
+        endpoints: if replicas.is_terminating && fails_over {
+            Vec::new()
+        } else {
+            replicas.ready.clone()
+        },
         h2c: replicas.h2c,
         tls: replicas.tls.clone(),
         wait: if waits { STARTUP_WAIT } else { Duration::ZERO },

@@ -171,6 +171,23 @@ fn requests_wait_a_minute_for_an_idle_service() {
 }
 
 #[test]
+fn failover_takes_precedence_over_terminating_replicas() {
+    let endpoints = |is_terminating: bool, failover: bool| {
+        let replicas = Replicas {
+            ready: vec![endpoint(1)],
+            is_terminating,
+            ..Replicas::default()
+        };
+        let compiled = Fixture::with_service("web", replicas)
+            .compile(&[("shop/web", json!({ "failover": failover }))]);
+        compiled.table.upstreams["shop/web:8000"].endpoints.clone()
+    };
+    assert!(endpoints(true, true).is_empty());
+    assert_eq!(endpoints(true, false), [endpoint(1)]);
+    assert_eq!(endpoints(false, true), [endpoint(1)]);
+}
+
+#[test]
 fn older_route_chooses_the_certificate_of_a_host() {
     let secret = |path, name| json!({ "path": path, "tls": { "secret": name } });
     let compiled = compile(&[
