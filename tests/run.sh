@@ -10,6 +10,7 @@ target=${CARGO_TARGET_DIR:-target}
 logs=$target/test-logs
 # A rolling update gives every node one second to stop using a pod, which an overloaded host does not grant.
 alone=e2e::cluster::promises::updates::lose_no_request
+edits=edits_match_the_model
 
 # lane NAME THREADS COMMAND...
 lane() {
@@ -47,7 +48,7 @@ wait $setup || { tail -n 40 "$logs/set-up.log"; exit 1; }
 {
     # The crates' integration tests (every test target but `orc`) compare the mount table before and after.
     # They come first, so that their mount namespace has no copy of another test's mounts.
-    lane integration "$(nproc)" unshare --mount "${cargo_test[@]}" --test '[!o]*' || status=1
+    lane integration "$(nproc)" unshare --mount "${cargo_test[@]}" --test '[!o]*' -- --skip=$edits || status=1
     lane install 1 tests/install.sh || status=1
     lane compat $((($(nproc) + 1) / 2)) "$target/debug/compat" orc tests/compat/scenarios/*.txt && exit "$status"
 } &
@@ -58,9 +59,13 @@ scenarios=$!
     lane doc 1 make --no-print-directory doc-check && exit "$status"
 } &
 unit=$!
+# These never wait, so they get the CPU time that the others leave.
+lane edits "$(nproc)" nice -n 19 "${cargo_test[@]}" --test edits -- $edits &
+sequences=$!
 lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
 wait $scenarios || status=1
 wait $unit || status=1
+wait $sequences || status=1
 lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 
 report_times
