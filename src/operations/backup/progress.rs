@@ -70,6 +70,13 @@ impl Reporter {
         self.send(Event::Warning(text));
     }
 
+    pub(crate) async fn cancelled(&self) {
+        match &self.events {
+            Some(events) => events.closed().await,
+            None => std::future::pending().await,
+        }
+    }
+
     pub(crate) fn check_cancelled(&self) -> Result<()> {
         if self
             .events

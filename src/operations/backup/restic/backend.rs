@@ -55,7 +55,13 @@ impl Backend {
                 endpoint,
                 bucket,
                 prefix,
-            } => Box::new(Bucket::new(endpoint, bucket, prefix, repository)?),
+            } => Box::new(Bucket::new(
+                endpoint,
+                bucket,
+                prefix,
+                repository,
+                reporter.clone(),
+            )?),
         };
         Ok(Self {
             store,

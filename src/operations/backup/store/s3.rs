@@ -1,12 +1,13 @@
 //! A repository in an S3 bucket.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::client::{HttpClient, HttpConnector};
+use object_store::client::{HttpClient, HttpConnector, HttpError};
 use object_store::path::Path;
 use object_store::{
     ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig,
@@ -15,6 +16,7 @@ use orc_base::{Error, Kind, Result};
 use orc_host::backup::Repository;
 use tokio::runtime::Handle;
 
+use crate::progress::Reporter;
 use crate::store::api::Store;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,10 +24,18 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_mins(10);
 /// For the first request, so that a server that accepts connections but does not respond is reported soon.
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_RETRIES: usize = 8;
+const CONFIG_RETRIES: usize = 4;
+/// A retry reuses the request's signature, which is valid for 15 minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
+/// For the requests that clean up after a cancellation.
+const CANCELLED_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Bucket {
     client: AmazonS3,
+    /// For the first request, so that a wrong address is reported soon.
+    probe: AmazonS3,
+    is_reachable: AtomicBool,
+    reporter: Reporter,
     prefix: String,
     runtime: Handle,
 }
@@ -46,6 +56,7 @@ impl Bucket {
         bucket: &str,
         prefix: &str,
         repository: &Repository,
+        reporter: Reporter,
     ) -> Result<Self> {
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(orc_tls::client(
@@ -80,14 +91,22 @@ impl Bucket {
             )
             .with_allow_http(true)
             .with_retry(RetryConfig {
-                max_retries: MAX_RETRIES,
+                max_retries: usize::MAX,
+                retry_timeout: RETRY_TIMEOUT,
                 ..RetryConfig::default()
             })
             .with_http_connector(Connector(http));
         if let Some(token) = credentials.and_then(|keys| keys.token.as_ref()) {
             builder = builder.with_token(token);
         }
+        let probe = builder.clone().with_retry(RetryConfig {
+            max_retries: CONFIG_RETRIES,
+            ..RetryConfig::default()
+        });
         Ok(Self {
+            probe: probe.build().map_err(|error| convert(&error))?,
+            is_reachable: AtomicBool::new(false),
+            reporter,
             client: builder.build().map_err(|error| convert(&error))?,
             prefix: prefix.to_owned(),
             runtime: Handle::current(),
@@ -104,29 +123,45 @@ impl Bucket {
         timeout: Duration,
         request: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T> {
-        let response = self
-            .runtime
-            .block_on(async { tokio::time::timeout(timeout, request).await });
+        let cancelled = async {
+            self.reporter.cancelled().await;
+            tokio::time::sleep(CANCELLED_TIMEOUT).await;
+        };
+        let response = self.runtime.block_on(async {
+            tokio::select! {
+                response = tokio::time::timeout(timeout, request) => Ok(response),
+                () = cancelled => Err(Error::unavailable("the client disconnected")),
+            }
+        })?;
         response
             .map_err(|_| Error::timeout(format!("no response from the server within {timeout:?}")))?
             .map_err(|error| convert(&error))
     }
 }
 
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(Some(error as &dyn std::error::Error), |error| {
+        error.source()
+    })
+}
+
 /// Keeps the innermost cause, and of an XML error only its message.
 fn convert(error: &object_store::Error) -> Error {
     use object_store::Error as S3;
 
-    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| {
-        error.source()
-    });
-    let text = causes.last().unwrap_or(error).to_string();
+    let text = causes(error).last().unwrap_or(error).to_string();
     let message = text
         .split_once("<Message>")
         .and_then(|(_, rest)| rest.split_once("</Message>"));
     let message = message.map_or(text.as_str(), |(message, _)| message);
     let message = &message[..message.floor_char_boundary(400)];
     let kind = match error {
+        _ if ["QuotaExceeded", "Insufficient Storage"]
+            .iter()
+            .any(|code| text.contains(code)) =>
+        {
+            Kind::Exhausted
+        }
         S3::NotFound { .. } => Kind::NotFound,
         S3::AlreadyExists { .. } | S3::Precondition { .. } => Kind::Conflict,
         S3::PermissionDenied { .. } | S3::Unauthenticated { .. } => {
@@ -161,12 +196,16 @@ impl Store for Bucket {
                 ..GetOptions::default()
             },
         );
-        let timeout = if path == "config" {
-            CONFIG_TIMEOUT
-        } else {
-            2 * REQUEST_TIMEOUT
-        };
-        self.run(timeout, async {
+        if !self.is_reachable.load(Ordering::Relaxed) {
+            self.run(CONFIG_TIMEOUT, async {
+                match self.probe.head(&key).await {
+                    Err(error) if causes(&error).any(|cause| cause.is::<HttpError>()) => Err(error),
+                    _ => Ok(()),
+                }
+            })?;
+            self.is_reachable.store(true, Ordering::Relaxed);
+        }
+        self.run(2 * REQUEST_TIMEOUT, async {
             self.client.get_opts(&key, options).await?.bytes().await
         })
     }
