@@ -2,3 +2,4 @@
 
 pub(crate) mod definition;
 pub mod settings;
+pub(crate) mod standby;

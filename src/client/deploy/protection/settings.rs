@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use orc_base::{Context, Error, Kind, Result, fs, os, text};
+use orc_base::{Context, Error, Result, fs, os, text};
 use orc_compose::model::Project;
 use orc_compose::model::protection::{self, BACKUP, BackupSettings, STANDBY};
 use orc_compose::output::render::{self, Format};
 use orc_compose::record::Revision;
 use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
-use orc_host::swarm::standby::StandbyRequest;
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 use orc_terminal::out;
 use serde_json::Value;
@@ -19,6 +18,7 @@ use crate::deploy::options::environment;
 use crate::deploy::record;
 use crate::deploy::state::RecordedState;
 use crate::protection::definition;
+use crate::protection::standby::Standbys;
 use crate::scoped::check::require_socket;
 use crate::target::location::Location;
 
@@ -203,7 +203,7 @@ async fn stored_policy(context: &ProjectContext<'_>) -> Result<Option<Policy>> {
 /// What `up` registers with the daemon.
 pub(crate) struct Protection {
     policy: Option<Policy>,
-    standbys: StandbyRequest,
+    standbys: Standbys,
 }
 
 impl Protection {
@@ -212,10 +212,7 @@ impl Protection {
         let project = context.project;
         let mut this = Self {
             policy: None,
-            standbys: StandbyRequest {
-                project: project.name.clone(),
-                volumes: BTreeMap::new(),
-            },
+            standbys: Standbys::prepare(context).await?,
         };
         if let Some(settings) = read(project)? {
             require_socket(context.connection, BACKUP)?;
@@ -244,12 +241,6 @@ impl Protection {
                     volume.name
                 )));
             }
-            if let Some(settings) =
-                protection::standby(&render::value(project, &["volumes", key, STANDBY]))?
-            {
-                require_socket(context.connection, STANDBY)?;
-                this.standbys.volumes.insert(volume.name.clone(), settings);
-            }
         }
         Ok(this)
     }
@@ -271,30 +262,7 @@ impl Protection {
                 .context(|| "the project is up, but its backups are not scheduled")?,
             None => unregister(context).await?,
         }
-        if context.target.location() == Location::Host {
-            for name in self.standbys.volumes.keys() {
-                out::warning(&format!(
-                    "volume {name}: {STANDBY} has no effect on a single host"
-                ));
-            }
-            return Ok(());
-        }
-        match context
-            .connection
-            .membership()
-            .await?
-            .volumes()
-            .await?
-            .set_standbys(&self.standbys)
-            .await
-        {
-            Err(error) if error.kind() == Kind::Unsupported && self.standbys.volumes.is_empty() => {
-                Ok(())
-            }
-            result => {
-                result.context(|| "the project is up, but its standby copies are not configured")
-            }
-        }
+        self.standbys.apply(context).await
     }
 }
 
