@@ -10,6 +10,7 @@ use orc_commands::cluster::find_volume;
 use orc_commands::exit::{OK, Outcome};
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::volumes::MoveEvent;
+use orc_host::volume::snapshot::Snapshots as _;
 use orc_terminal::{escape, out, terminal};
 
 use crate::session::Session;
@@ -23,6 +24,9 @@ pub(crate) struct Export {
     /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
+    /// Export this node's standby copy of the volume; needs no manager
+    #[arg(long, conflicts_with = "node")]
+    standby: bool,
     #[command(flatten)]
     volume: VolumeFlags,
 }
@@ -42,6 +46,12 @@ impl Export {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         archive::check_output(self.output.as_deref())?;
         let (name, membership) = (self.volume.name.as_str(), session.membership().await?);
+        if self.standby {
+            let tar = session.client().await?.export_standby(name).await?;
+            let saved = archive::save(tar, self.output.as_deref()).await;
+            saved.context(|| format!("export the standby copy of volume {name}"))?;
+            return Ok(OK);
+        }
         let filter = ContainerFilter {
             volumes: vec![name.to_owned()],
             ..ContainerFilter::default()

@@ -1,12 +1,13 @@
 //! The `orc volume` commands.
 
 use clap::{Args, Subcommand};
-use orc_base::{Error, Kind};
+use orc_base::{Error, Kind, Time};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::state::labels::PROJECT;
 use orc_host::storage::in_use::InUse;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
+use orc_host::volume::snapshot::{Snapshots as _, StandbyAction};
 use orc_notation::flags::{env, filter};
 use orc_terminal::format::{Column, Row};
 use orc_terminal::out;
@@ -73,6 +74,9 @@ pub(crate) struct List {
     /// List the volumes of all cluster nodes, with the node and state of each
     #[arg(long)]
     cluster: bool,
+    /// List the standby copies on this node; needs no manager
+    #[arg(long, conflicts_with_all = ["cluster", "filter"])]
+    standby: bool,
 }
 
 const CLUSTER_COLUMNS: &[Column] = &[
@@ -86,6 +90,24 @@ const CLUSTER_COLUMNS: &[Column] = &[
 ];
 
 impl List {
+    async fn list_standby_copies(self, session: &Session) -> Outcome {
+        let format = self.format.parse()?;
+        let copies = session.client().await?.standby_generations().await?;
+        if self.quiet {
+            copies.keys().for_each(|name| out::line(name));
+            return Ok(OK);
+        }
+        let rows = copies.into_iter().filter_map(|(name, generations)| {
+            let age = volume_standby::age(Time::from_nanos(*generations.last()?), session.now());
+            Some(Row::default().with("Age", age).with("Name", name))
+        });
+        format.print(
+            &[("VOLUME NAME", "Name"), ("AGE", "Age")],
+            &Vec::from_iter(rows),
+        )?;
+        Ok(OK)
+    }
+
     async fn list_cluster_volumes(self, session: &Session) -> Outcome {
         let (filters, format) = (
             filter::list_filter(&self.filter, &["name"])?,
@@ -167,6 +189,9 @@ impl List {
     }
 
     async fn run(self, session: &Session) -> Outcome {
+        if self.standby {
+            return self.list_standby_copies(session).await;
+        }
         if self.cluster {
             return self.list_cluster_volumes(session).await;
         }
@@ -247,6 +272,9 @@ pub(crate) struct Remove {
     /// Remove the volumes from all cluster nodes
     #[arg(long)]
     cluster: bool,
+    /// Remove this node's standby copies of the volumes instead
+    #[arg(long, conflicts_with = "cluster")]
+    standby: bool,
     /// Volume names
     #[arg(required = true, value_name = "VOLUME")]
     names: Vec<String>,
@@ -260,12 +288,16 @@ impl Remove {
         } else {
             None
         };
-        let cluster = cluster.as_ref();
+        let (cluster, standby) = (cluster.as_ref(), self.standby);
         for_each(&self.names, |name| async move {
             let removed = match cluster {
                 Some(cluster) => {
                     let warnings = cluster.remove_cluster_volume(&name, force).await;
                     warnings.map(|messages| out::warnings(&messages))
+                }
+                None if standby => {
+                    let all = StandbyAction::Prune { before: i64::MAX };
+                    session.client().await?.update_standby(&name, &all).await
                 }
                 None => host.remove_volume(&name, force).await,
             };

@@ -115,20 +115,32 @@ fn send_entries(
     Ok(())
 }
 
-fn send_blocks(file: &File, size: u64, mut old: FileSignature, out: &mut dyn Write) -> Result<()> {
+/// Skips blocks of zeros.
+fn for_each_block(
+    file: &File,
+    size: u64,
+    mut visit: impl FnMut(u64, &[u8]) -> Result<()>,
+) -> Result<()> {
     let mut buffer = vec![0; size.min(BLOCK) as usize];
     for offset in blocks::data_offsets(file, size)? {
         let block = &mut buffer[..(size - offset).min(BLOCK) as usize];
         blocks::read_padded(file, block, offset)?;
-        if blocks::is_zero(block) {
-            continue;
+        if !blocks::is_zero(block) {
+            visit(offset, block)?;
         }
+    }
+    Ok(())
+}
+
+fn send_blocks(file: &File, size: u64, mut old: FileSignature, out: &mut dyn Write) -> Result<()> {
+    for_each_block(file, size, |offset, block| {
         let checksum = checksum(block);
         if old.blocks.remove(&offset) != Some(checksum) {
             frames::write(out, &Message::Block(offset, checksum))?;
             out.write_all(block)?;
         }
-    }
+        Ok(())
+    })?;
     old.blocks
         .range(..size)
         .try_for_each(|(offset, _)| frames::write(out, &Message::Hole(*offset)))
@@ -140,6 +152,29 @@ pub fn retain_intact(signature: &mut Signature, directory: &Path) -> Result<()> 
     let size = |path: &[u8]| Some(open_in(&root, path).ok()?.metadata().ok()?.len());
     signature.retain(|path, file| size(path) == Some(file.size));
     Ok(())
+}
+
+/// Reads all files, and drops those that differ from their checksums. Returns their paths.
+pub fn retain_verified(signature: &mut Signature, directory: &Path) -> Result<Vec<String>> {
+    let (root, mut damaged) = (Root::open(directory)?, Vec::new());
+    signature.retain(|path, expected| {
+        let is_intact = has_content(&root, path, expected).unwrap_or(false);
+        if !is_intact {
+            damaged.push(quoted(path));
+        }
+        is_intact
+    });
+    Ok(damaged)
+}
+
+fn has_content(root: &Root, path: &[u8], expected: &FileSignature) -> Result<bool> {
+    let file = open_in(root, path)?;
+    let (size, mut found) = (file.metadata()?.len(), BTreeMap::new());
+    for_each_block(&file, size, |offset, block| {
+        found.insert(offset, checksum(block));
+        Ok(())
+    })?;
+    Ok(size == expected.size && found == expected.blocks)
 }
 
 /// The result of [`receive`].

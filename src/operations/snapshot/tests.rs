@@ -108,7 +108,9 @@ fn copies_and_archives_equal_the_source_at_the_last_scan() {
             "[ ! -f a ] || echo late | dd of=a conv=notrunc",
         );
 
-        let (copy, received) = fixture.copy(&snapshot, &base, &signature);
+        let (copy, mut received) = fixture.copy(&snapshot, &base, &signature);
+        let damaged = delta::retain_verified(&mut received.signature, &copy).unwrap();
+        assert!(damaged.is_empty(), "{change}: {damaged:?}");
         assert_eq!(
             (digest(&copy), digest(&base)),
             (expected.clone(), old),
@@ -150,6 +152,20 @@ fn sends_only_changed_blocks() {
         digest(&fixture.copy(&snapshot(), &copy, &second.signature).0),
         digest(&fixture.source)
     );
+}
+
+#[test]
+fn finds_and_repairs_damage_of_the_same_size() {
+    let fixture = Fixture::new("head -c 1M /dev/urandom | tee a b >intact; truncate -s 1M sparse");
+    let snapshot = fixture.begin(None).finish();
+    let (copy, mut first) = fixture.copy(&snapshot, &fixture.empty(), &Signature::new());
+    sh(&copy, "dd if=/dev/zero of=a bs=4K count=1 conv=notrunc");
+    sh(&copy, "dd if=/dev/zero of=b bs=64K count=1 conv=notrunc");
+    sh(&copy, "echo x | dd of=sparse conv=notrunc");
+    let damaged = delta::retain_verified(&mut first.signature, &copy).unwrap();
+    assert_eq!(damaged.len(), 3, "{damaged:?}");
+    let (repaired, _) = fixture.copy(&snapshot, &copy, &first.signature);
+    assert_eq!(digest(&repaired), digest(&fixture.source));
 }
 
 /// The page is dirty before the capture begins, so without the flush the later write would leave no timestamp.

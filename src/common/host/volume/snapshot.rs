@@ -1,5 +1,6 @@
 //! Point-in-time snapshots of a node's data, and the replicas and standby copies that are made from them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -115,11 +116,17 @@ pub enum StandbyAction {
     },
     /// Removes the generations before this one.
     Prune { before: i64 },
+    /// `Conflict` if what `Promote` would use differs from its checksums. `Invalid` on release 0.3.0.
+    Verify { generation: i64 },
     /// Turns a generation, or else the next newer one, into the volume `name`. Idempotent.
     Promote { generation: i64, name: String },
     /// Renames the node's volume, so that no service finds it. Idempotent.
     SetAside { name: String },
 }
+
+/// The generations on one node, by volume. The number is the time of the snapshot in nanoseconds, unless the
+/// leader's clock went back, and volumes that were copied together share it.
+pub type Generations = BTreeMap<String, BTreeSet<i64>>;
 
 /// Implemented by the engine and by the API client. `source` is an index into the request's sources, and
 /// replicas are those of [`VolumeData::create_replica`].
@@ -164,6 +171,12 @@ pub trait Snapshots: Send + Sync {
     async fn install_replica(&self, replica: &str, destination: &Destination) -> Result<()>;
 
     async fn update_standby(&self, volume: &str, action: &StandbyAction) -> Result<()>;
+
+    /// The standby copies on this node. Needs no cluster.
+    async fn standby_generations(&self) -> Result<Generations>;
+
+    /// The newest generation of a standby copy as a tar archive, unverified.
+    async fn export_standby(&self, volume: &str) -> Result<Stream<Bytes>>;
 }
 
 /// The API of a node's daemon.

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use orc_base::Result;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::snapshot::{
-    Destination, SnapshotInfo, SnapshotRequest, Snapshots, StandbyAction,
+    Destination, Generations, SnapshotInfo, SnapshotRequest, Snapshots, StandbyAction,
 };
 
 use crate::client::Client;
@@ -103,6 +103,20 @@ impl Snapshots for Client {
             replica,
         ));
         request.json(destination)?.execute(&self.connections).await
+    }
+
+    async fn standby_generations(&self) -> Result<Generations> {
+        ApiRequest::get(RequestUri::new("/orc/v1/standbys"))
+            .read(&self.connections)
+            .await
+            .map_err(map_unknown_route)
+    }
+
+    async fn export_standby(&self, volume: &str) -> Result<Stream<Bytes>> {
+        ApiRequest::get(RequestUri::with_name("/orc/v1/standbys/{}/archive", volume))
+            .bytes(&self.connections)
+            .await
+            .map_err(map_unknown_route)
     }
 
     async fn update_standby(&self, volume: &str, action: &StandbyAction) -> Result<()> {

@@ -170,6 +170,8 @@ pub(crate) static ROUTES: &[Route] = &table! {
     PUT "/orc/v1/replicas/{}/archive" snapshots::fill;
     POST "/orc/v1/replicas/{}/install" snapshots::install;
     POST "/orc/v1/volumes/{}/standby" snapshots::standby;
+    GET "/orc/v1/standbys" snapshots::standby_generations;
+    GET "/orc/v1/standbys/{}/archive" snapshots::export_standby;
     GET "/orc/v1/backups/policies" backups::policies;
     GET "/orc/v1/backups/policies/{..}" backups::policy;
     POST "/orc/v1/backups/policies" backups::set_policy;

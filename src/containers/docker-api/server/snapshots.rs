@@ -124,3 +124,18 @@ pub(crate) async fn standby(mut call: Call) -> Result<Reply> {
     daemon.update_standby(&name, &call.json().await?).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
 }
+
+/// `GET /orc/v1/standbys`
+pub(crate) async fn standby_generations(mut call: Call) -> Result<Reply> {
+    let (daemon, _) = daemon(&mut call).await?;
+    reply::ok(&daemon.standby_generations().await?)
+}
+
+/// `GET /orc/v1/standbys/{name}/archive`
+pub(crate) async fn export_standby(mut call: Call) -> Result<Reply> {
+    let (daemon, name) = daemon(&mut call).await?;
+    Ok(reply::stream(
+        "application/x-tar",
+        daemon.export_standby(&name).await?,
+    ))
+}

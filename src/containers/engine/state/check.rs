@@ -29,6 +29,11 @@ pub(crate) async fn check(core: &Arc<Core>, options: CheckOptions) -> Result<Che
         report
             .findings
             .extend(check_network_and_volume_records(&core, options)?);
+        if !options.quick {
+            report
+                .findings
+                .extend(crate::volume::standby::check(&core)?);
+        }
         report.containers = core.containers.all().len() as u64;
         Ok(report)
     })

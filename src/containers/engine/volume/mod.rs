@@ -19,6 +19,6 @@ pub(crate) mod replica;
 mod rpc;
 mod snapshot;
 mod snapshot_api;
-mod standby;
+pub(crate) mod standby;
 pub(crate) mod volume_data;
 pub(crate) mod volumes;

@@ -13,7 +13,7 @@ use orc_base::{Context, Error, Result, fs};
 use orc_host::progress::Silent;
 use orc_host::stream::{Bytes, Stream, lease};
 use orc_host::volume::snapshot::{
-    Destination, SnapshotInfo, SnapshotRequest, Snapshots, Source, StandbyAction,
+    Destination, Generations, SnapshotInfo, SnapshotRequest, Snapshots, Source, StandbyAction,
 };
 use orc_host::volume::{LOCAL, Volume};
 use orc_image::archive::volume;
@@ -24,7 +24,7 @@ use crate::engine::Engine;
 use crate::volume::in_place;
 use crate::volume::replica::{Base, HeldSnapshot, Replica};
 use crate::volume::snapshot;
-use crate::volume::standby::StandbyCopy;
+use crate::volume::standby::{self, StandbyCopy};
 use crate::volume::volume_data::{check_import, log_error, reader};
 
 impl Engine {
@@ -40,17 +40,13 @@ impl Engine {
             .ok_or_else(|| Error::not_found("the snapshot no longer exists"))
     }
 
-    async fn with_standby(
+    async fn with_standby<T: Send + 'static>(
         &self,
         volume: &str,
-        work: impl FnOnce(StandbyCopy<'_>) -> Result<()> + Send + 'static,
-    ) -> Result<()> {
+        work: impl FnOnce(StandbyCopy<'_>) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let (core, volume) = (self.core.clone(), volume.to_owned());
-        blocking(move || {
-            let _guard = core.volumes.names.lock(&format!("standby/{volume}"));
-            work(StandbyCopy::new(&core, &volume)?)
-        })
-        .await
+        blocking(move || standby::locked(&core, &volume, work)).await
     }
 }
 
@@ -211,6 +207,26 @@ impl Snapshots for Engine {
         blocking(move || in_place::install(&core, &replica.data(), &destination)).await
     }
 
+    async fn standby_generations(&self) -> Result<Generations> {
+        let core = self.core.clone();
+        blocking(move || standby::list(&core)).await
+    }
+
+    async fn export_standby(&self, name: &str) -> Result<Stream<Bytes>> {
+        let path = self.with_standby(name, |copy| copy.newest_data()).await?;
+        let directory = File::open(&path)?;
+        Ok(pipe::tar_stream(|out| async move {
+            log_error(volume::export(directory, out).await)?;
+            // A generation is renamed before any of its files is removed.
+            if !path.exists() {
+                return log_error(Err(Error::conflict(
+                    "the standby copy was updated meanwhile",
+                )));
+            }
+            Ok(())
+        }))
+    }
+
     async fn update_standby(&self, volume: &str, action: &StandbyAction) -> Result<()> {
         match action.clone() {
             StandbyAction::Seed { replica } => {
@@ -229,6 +245,10 @@ impl Snapshots for Engine {
             }
             StandbyAction::Prune { before } => {
                 self.with_standby(volume, move |copy| copy.prune(before))
+                    .await
+            }
+            StandbyAction::Verify { generation } => {
+                self.with_standby(volume, move |copy| copy.verify(generation))
                     .await
             }
             StandbyAction::Promote { generation, name } => {

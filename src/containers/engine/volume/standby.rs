@@ -7,11 +7,15 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Instant;
 
 use orc_base::failpoint::failpoint;
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
-use orc_base::{Context, Error, Name, Result};
+use orc_base::{Context, Error, Kind, Name, Result};
+use orc_host::storage::CheckFinding;
+use orc_host::volume::snapshot::Generations;
 use orc_host::volume::{LOCAL, VolumeSpec};
 use orc_snapshot::{delta, frames};
 
@@ -27,6 +31,58 @@ const MAX_RECORD_BYTES: u64 = 16 << 20;
 const RECORD_FILE: &str = "standby.json";
 const SIGNATURE_FILE: &str = "signature";
 const DATA_DIR: &str = "_data";
+/// An update verifies the copy again after this many times the duration of the last verification.
+const VERIFY_PAUSE_FACTOR: u32 = 100;
+
+pub(crate) fn list(core: &Core) -> Result<Generations> {
+    let mut copies = Generations::new();
+    for path in fs::list(&core.store.dirs().volumes().join(STANDBY_DIR))? {
+        let volume = path.file_name().unwrap_or_default().to_string_lossy();
+        if path.is_dir()
+            && let Ok(copy) = StandbyCopy::new(core, &volume)
+        {
+            for number in copy.generations()?.into_keys() {
+                copies.entry(volume.to_string()).or_default().insert(number);
+            }
+        }
+    }
+    Ok(copies)
+}
+
+/// Runs `work` while nothing else changes the copy.
+pub(crate) fn locked<T>(
+    core: &Core,
+    volume: &str,
+    work: impl FnOnce(StandbyCopy<'_>) -> Result<T>,
+) -> Result<T> {
+    let _guard = core.volumes.names.lock(&format!("standby/{volume}"));
+    work(StandbyCopy::new(core, volume)?)
+}
+
+/// For `system check`.
+pub(crate) fn check(core: &Core) -> Result<Vec<CheckFinding>> {
+    let mut findings = Vec::new();
+    for volume in list(core)?.into_keys() {
+        if let Err(error) = locked(core, &volume, |copy| copy.verify(i64::MIN))
+            && error.kind() != Kind::NotFound
+        {
+            let note = "the next update of the copy repairs it";
+            findings.push(CheckFinding::new(
+                "standby",
+                volume,
+                error.to_string(),
+                note,
+            ));
+        }
+    }
+    Ok(findings)
+}
+
+fn read_signature(generation: &Path) -> Result<delta::Signature> {
+    frames::read_list(&mut BufReader::new(File::open(
+        generation.join(SIGNATURE_FILE),
+    )?))
+}
 
 /// All methods block.
 pub(crate) struct StandbyCopy<'a> {
@@ -36,7 +92,7 @@ pub(crate) struct StandbyCopy<'a> {
 }
 
 impl<'a> StandbyCopy<'a> {
-    pub(crate) fn new(core: &'a Core, volume: &str) -> Result<Self> {
+    fn new(core: &'a Core, volume: &str) -> Result<Self> {
         let volume: Name = volume.parse()?;
         let directory = core
             .store
@@ -58,17 +114,75 @@ impl<'a> StandbyCopy<'a> {
             .collect())
     }
 
+    fn missing(&self) -> Error {
+        Error::not_found(format!(
+            "the standby copy of volume {} is missing",
+            self.volume
+        ))
+    }
+
+    pub(crate) fn newest_data(&self) -> Result<PathBuf> {
+        let (_, newest) = self
+            .generations()?
+            .pop_last()
+            .ok_or_else(|| self.missing())?;
+        Ok(newest.join(DATA_DIR))
+    }
+
+    fn verified_until(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        self.core
+            .volumes
+            .verified_until
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Drops the damaged files from `signature`, and fails if there are any.
+    fn scrub(&self, signature: &mut delta::Signature, data: &Path) -> Result<()> {
+        let started = Instant::now();
+        self.verified_until().remove(self.volume.as_str());
+        if let Some(path) = delta::retain_verified(signature, data)?.first() {
+            return Err(Error::conflict(format!(
+                "{path} does not match its checksums"
+            )));
+        }
+        let until = started + started.elapsed() * VERIFY_PAUSE_FACTOR;
+        self.verified_until().insert(self.volume.to_string(), until);
+        Ok(())
+    }
+
+    pub(crate) fn verify(&self, generation: i64) -> Result<()> {
+        let generations = self.generations()?;
+        let (_, directory) = generations
+            .range(generation..)
+            .next()
+            .ok_or_else(|| self.missing())?;
+        let data = directory.join(DATA_DIR);
+        if !data.try_exists()? && self.core.volumes.get(self.volume.as_str()).is_ok() {
+            // It has been promoted.
+            return Ok(());
+        }
+        read_signature(directory)
+            .and_then(|mut signature| self.scrub(&mut signature, &data))
+            .map_err(|error| error.with_kind(Kind::Conflict))
+            .context(|| format!("the standby copy of volume {} is damaged", self.volume))
+    }
+
     /// A damaged generation only means that more is sent.
     pub(crate) fn seed(&self, replica: &Replica) -> Result<()> {
         let Some((_, generation)) = self.generations()?.pop_last() else {
             return Ok(());
         };
         let read = || -> Result<Base> {
-            let mut signature = frames::read_list(&mut BufReader::new(File::open(
-                generation.join(SIGNATURE_FILE),
-            )?))?;
+            let mut signature = read_signature(&generation)?;
             let directory = generation.join(DATA_DIR);
             delta::retain_intact(&mut signature, &directory)?;
+            let until = self.verified_until().get(self.volume.as_str()).copied();
+            if until.is_none_or(|until| until <= Instant::now())
+                && let Err(error) = self.scrub(&mut signature, &directory)
+            {
+                tracing::warn!(%error, "repairing the standby copy of volume {}", self.volume);
+            }
             Ok(Base {
                 directory,
                 signature,
@@ -117,12 +231,7 @@ impl<'a> StandbyCopy<'a> {
     /// The generation's record stays, which shows a repeated call that the work is done.
     pub(crate) fn promote(&self, generation: i64, name: &str) -> Result<()> {
         let generations = self.generations()?;
-        let missing = || {
-            Error::not_found(format!(
-                "the standby copy of volume {} is missing",
-                self.volume
-            ))
-        };
+        let missing = || self.missing();
         let (number, directory) = generations.range(generation..).next().ok_or_else(missing)?;
         let mut spec: VolumeSpec = FORMAT
             .read(&directory.join(RECORD_FILE), MAX_RECORD_BYTES)?

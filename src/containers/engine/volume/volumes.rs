@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use orc_base::{Context, Error, Id, Kind, Name, Result, Time, fs};
 use orc_host::volume::{LOCAL, Volume, VolumeContent, VolumeSpec, csi};
@@ -27,6 +28,8 @@ pub(crate) struct Volumes {
     pub(crate) csi: CsiVolumes,
     /// Serializes the changes to a name, whichever driver has it.
     pub(crate) names: Arc<NameLocks>,
+    /// Until when each standby copy counts as intact.
+    pub(super) verified_until: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Volumes {
@@ -43,6 +46,7 @@ impl Volumes {
             csi: CsiVolumes::new(store, take(csi::DRIVER)),
             plugins: PluginVolumes::new(Records::new(store, records), names.clone(), host_root),
             names,
+            verified_until: Mutex::default(),
         })
     }
 
