@@ -1,22 +1,15 @@
 //! `volume standby` and `volume failover`.
 
 use clap::Args;
-use orc_base::units::format_duration;
-use orc_base::{Error, Name, Time};
+use orc_base::{Error, Name};
 use orc_commands::exit::{OK, Outcome};
+use orc_deploy::protection::loss;
 use orc_host::ingress::settings::PositiveDuration;
 use orc_host::swarm::standby::{StandbyRequest, StandbySettings};
 use orc_terminal::{out, prompt, terminal};
 
 use crate::session::Session;
 use crate::volume_data::Move;
-
-/// Rounded up to seconds, because it bounds what a failover loses.
-pub(crate) fn age(time: Time, now: Time) -> String {
-    format_duration(std::time::Duration::from_secs(
-        now.since(time).as_secs() + 1,
-    ))
-}
 
 /// Keep asynchronous copies of a volume on other cluster nodes
 #[derive(Debug, Args)]
@@ -33,6 +26,9 @@ pub(crate) struct Standby {
     /// Fail over automatically once the volume's node has been down this long
     #[arg(long, value_name = "DURATION")]
     failover_after: Option<PositiveDuration>,
+    /// Do not fail over automatically to a copy that was older than this when the node was lost [default: three intervals and 5m]
+    #[arg(long, value_name = "DURATION")]
+    failover_max_age: Option<PositiveDuration>,
     /// Maximum time to freeze containers for a snapshot
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     freeze_timeout: PositiveDuration,
@@ -47,6 +43,7 @@ impl Standby {
             copies,
             interval,
             failover_after,
+            failover_max_age,
             freeze_timeout,
             name,
         } = self;
@@ -54,6 +51,7 @@ impl Standby {
             copies,
             interval: interval.0,
             failover_after: failover_after.map(|time| time.0),
+            failover_max_age: failover_max_age.map(|time| time.0),
             freeze_timeout: freeze_timeout.0,
         };
         let request = StandbyRequest {
@@ -99,21 +97,13 @@ impl Failover {
             self.name.as_str(),
         );
         let mut plan = cluster.fail_over(name, self.to.as_deref(), false).await?;
-        let loss = plan.loses_after.map_or("nothing".to_owned(), |time| {
-            format!(
-                "the writes after {} ({} ago)",
-                orc_kube::format_time(time),
-                age(time, session.now())
-            )
-        });
-        let summary = format!(
-            "Switching {} to node {} loses {loss}.",
-            plan.volumes.join(", "),
-            plan.to
-        );
+        let summary = loss::of_failover(&plan, session.now());
         if self.dry_run {
             out::line(&summary);
             return Ok(OK);
+        }
+        if plan.at_most_one.is_some() && !self.force && !terminal::stdin_is_terminal() {
+            return Err(Error::conflict(format!("{summary} Then use `--force`.")).into());
         }
         if self.force || plan.loses_after.is_none() || !terminal::stdin_is_terminal() {
             out::note(&summary);

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Time};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::state::labels::PROJECT;
+use orc_deploy::protection::loss;
 use orc_host::storage::in_use::InUse;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
@@ -98,7 +99,7 @@ impl List {
             return Ok(OK);
         }
         let rows = copies.into_iter().filter_map(|(name, generations)| {
-            let age = volume_standby::age(Time::from_nanos(*generations.last()?), session.now());
+            let age = loss::age(Time::from_nanos(*generations.last()?), session.now());
             Some(Row::default().with("Age", age).with("Name", name))
         });
         format.print(
@@ -164,7 +165,7 @@ impl List {
                 .with(
                     "Age",
                     standby
-                        .map(|copy| volume_standby::age(copy.time, session.now()))
+                        .map(|copy| loss::age(copy.time, session.now()))
                         .unwrap_or_default(),
                 )
                 .with("Claim", copy.claim)

@@ -182,3 +182,12 @@ pub fn target_node(pod: &Pod) -> Option<&str> {
     let field = fields.iter().find(|field| field.key == "metadata.name")?;
     field.values.as_ref()?.first().map(String::as_str)
 }
+
+/// Whether its replacement must wait until it is known to have stopped.
+pub fn is_at_most_one(pod: &Pod) -> bool {
+    // In doubt, no second pod starts.
+    !matches!(
+        orc_swarm::keys::AT_MOST_ONE.get(pod),
+        Ok(None | Some(false))
+    )
+}

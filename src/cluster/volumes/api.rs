@@ -22,6 +22,7 @@ use orc_reconcile::volume::mounts::{self, service_name};
 use orc_reconcile::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
 use orc_reconcile::volume::{claims, service_claims};
 
+use crate::failover::Trigger;
 use crate::remote::{
     ClusterClient, Connect, PLACEMENT_KINDS, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS, USER_KINDS,
 };
@@ -268,7 +269,12 @@ impl ClusterVolumes for Volumes {
     }
 
     async fn fail_over(&self, name: &str, node: Option<&str>, confirmed: bool) -> Result<Failover> {
-        let plan = failover::request(&self.cluster, name, node, confirmed).await?;
+        let trigger = if confirmed {
+            Trigger::User
+        } else {
+            Trigger::DryRun
+        };
+        let plan = failover::request(&self.cluster, name, node, trigger).await?;
         if confirmed && plan.loses_after.is_some() {
             failover::wait(&self.cluster, name, &plan.to).await?;
         }

@@ -1,7 +1,7 @@
 //! Switches volumes to their standby copies.
 //!
 //! ```text
-//! record the chosen node ─▶ promote its copies ─▶ bind them, release the old ones, delete the old pods
+//! record the chosen node ─▶ verify and promote its copies ─▶ bind them, release the old ones, delete the old pods
 //! ```
 //!
 //! Any manager records the choice. The leader does the rest, and repeats it after an interruption.
@@ -10,20 +10,23 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use orc_base::failpoint::failpoint;
-use orc_base::{Context, Error, Kind, Result, Time};
+use orc_base::units::format_duration;
+use orc_base::{Error, Kind, Result, Time};
 use orc_host::swarm::standby::Failover;
 use orc_host::swarm::volumes::VolumeState;
+use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
+use orc_reconcile::pods;
 use orc_reconcile::reference::Ref;
 use orc_reconcile::volume::mounts;
 use orc_reconcile::volume::record::{self, NodeStatus, VolumeRecord};
 
 use crate::moving::{check_fit, co_mounted_volumes};
 use crate::remote::{ClusterClient, POLL_INTERVAL, TASK_KINDS};
-use crate::standby_record::{StandbyRecords, aside_name, has_data, node_status, primary};
+use crate::standby_record::{StandbyRecord, StandbyRecords, has_data, node_status, primary};
 
 /// How long a client waits for the leader.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -47,6 +50,16 @@ pub(super) fn plan(
     let from = source.map_or("", |copy| copy.node);
     let (mounted, users) = co_mounted_volumes(cache, volume, from)?;
     let is_lost = !source.is_some_and(|copy| has_data(cache, copy));
+    let is_unreachable = source.is_some_and(|copy| copy.node_status(cache) == NodeStatus::Down);
+    // Unlike `users`, this includes the pods that have been told to stop.
+    let at_most_one = cache.pods_on(from).find(|pod| {
+        is_unreachable
+            && pods::is_at_most_one(pod)
+            && record
+                .group
+                .iter()
+                .any(|name| mounts::uses_volume(cache, pod, name))
+    });
     let check = |node: &str| {
         let status = node_status(cache, node);
         if status != NodeStatus::Ready {
@@ -93,6 +106,7 @@ pub(super) fn plan(
                     from: from.to_owned(),
                     to: node.clone(),
                     loses_after: is_lost.then_some(generation.time),
+                    at_most_one: at_most_one.map(|pod| mounts::service_name(pod).to_owned()),
                 });
             }
             Err(error) => errors.push(error),
@@ -105,18 +119,61 @@ pub(super) fn plan(
     )))
 }
 
-/// Plans a failover. Records it if it is `confirmed` and needed.
+/// Refuses what only a person may decide. The volume has been unavailable since `lost`.
+pub(super) fn check_automatic(records: &StandbyRecords, plan: &Failover, lost: Time) -> Result<()> {
+    let Failover { from, to, .. } = plan;
+    if let Some(service) = &plan.at_most_one {
+        return Err(Error::conflict(format!(
+            "service {service} has orc.dev/at-most-one, and may still be running on node {from}"
+        )));
+    }
+    let group = || plan.volumes.iter().filter_map(|name| records.get(name));
+    let settings = || group().filter_map(|record| record.settings);
+    let limit = settings()
+        .filter_map(|settings| settings.failover_max_age)
+        .min()
+        .or_else(|| settings().map(|settings| settings.late_after()).min());
+    match plan.loses_after.zip(limit) {
+        Some((copied, limit)) if lost.since(copied) > limit => Err(Error::conflict(format!(
+            "the copy on node {to} is from {}, and failover_max_age is {}",
+            orc_kube::format_time(copied),
+            format_duration(limit)
+        ))),
+        _ => Ok(()),
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trigger {
+    DryRun,
+    User,
+    /// `failover_after` has passed since the volume became unavailable.
+    Timer {
+        lost: Time,
+    },
+}
+
+/// Plans a failover, and records it if it is needed.
 pub(super) async fn request(
     cluster: &ClusterClient,
     volume: &str,
     node: Option<&str>,
-    confirmed: bool,
+    trigger: Trigger,
 ) -> Result<Failover> {
     cluster
         .transact_standbys(TASK_KINDS, |cache, records, _| {
             let plan = plan(cache, records, volume, node)?;
+            if plan.loses_after.is_none() {
+                // "Loses nothing" must not be said of a move that would be refused.
+                let (_, users) = co_mounted_volumes(cache, volume, &plan.from)?;
+                check_fit(cache, &users, &plan.to)?;
+                return Ok((Vec::new(), plan));
+            }
+            if let Trigger::Timer { lost } = trigger {
+                check_automatic(records, &plan, lost)?;
+            }
             for (name, record) in records {
-                if confirmed && plan.loses_after.is_some() && plan.volumes.contains(name) {
+                if trigger != Trigger::DryRun && plan.volumes.contains(name) {
                     (record.failover, record.error) = (Some(plan.to.clone()), None);
                 }
             }
@@ -158,32 +215,37 @@ pub(super) async fn wait(cluster: &ClusterClient, volume: &str, to: &str) -> Res
 /// Executes the recorded failover of `volumes` to the node `to`.
 pub(super) async fn execute(cluster: &ClusterClient, volumes: &[String], to: &str) -> Result<()> {
     failpoint("failover", "recorded");
-    let records = cluster.standby_records().await?;
+    let (records, daemon) = (cluster.standby_records().await?, (cluster.connect)(to));
+    let (mut checks, mut promotions) = (Vec::new(), Vec::new());
     for volume in volumes {
         let generation = records
             .get(volume)
             .and_then(|record| record.copies.get(to))
             .map_or(i64::MAX, |copy| copy.number);
-        let promoted = (cluster.connect)(to)
-            .update_standby(
-                volume,
-                &StandbyAction::Promote {
-                    generation,
-                    name: volume.clone(),
-                },
-            )
-            .await;
-        if let Err(error) = &promoted
-            && error.kind() == Kind::NotFound
-        {
-            cluster
-                .update_standbys(volumes, &|record| {
-                    record.copies.remove(to);
-                    (record.failover, record.error) = (None, Some(format!("node {to}: {error}")));
-                })
-                .await?;
+        checks.push((volume, StandbyAction::Verify { generation }));
+        let name = volume.clone();
+        promotions.push((volume, StandbyAction::Promote { generation, name }));
+    }
+    for (volume, action) in [checks, promotions].concat() {
+        let Err(error) = daemon.update_standby(volume, &action).await else {
+            continue;
+        };
+        let error = error.within(format!("node {to}"));
+        match (&action, error.kind()) {
+            (StandbyAction::Verify { .. }, Kind::Invalid) => {
+                tracing::warn!(%error, "an older orc cannot verify its copy of volume {volume}");
+            }
+            (StandbyAction::Verify { .. }, Kind::Conflict) | (_, Kind::NotFound) => {
+                // What is left of the copy may be all that there is.
+                let cancel = |record: &mut StandbyRecord| {
+                    record.set_copy_aside(to, Aside::Damaged);
+                    (record.failover, record.error) = (None, Some(error.to_string()));
+                };
+                cluster.update_standbys(volumes, &cancel).await?;
+                return Err(error);
+            }
+            _ => return Err(error),
         }
-        promoted.context(|| format!("node {to}"))?;
     }
     failpoint("failover", "promoted");
     cluster
@@ -223,7 +285,7 @@ fn switch(
                 record.cleanup.push((
                     old.node.to_owned(),
                     StandbyAction::SetAside {
-                        name: aside_name(volume, "diverged", now),
+                        name: Aside::Diverged.name(volume, now),
                     },
                 ));
             }
@@ -235,11 +297,18 @@ fn switch(
                 VolumeState::Bound,
             )),
         }
+        record.failed_over = record.copies.get(to).map(|copy| {
+            let copied = orc_kube::format_time(copy.time);
+            (
+                now,
+                format!("switched to node {to}, without the writes after {copied}"),
+            )
+        });
         record.switched_to(to);
     }
     // Their node cannot confirm that they have stopped, and a StatefulSet would wait for that.
     for pod in cache.pods.all() {
-        if orc_reconcile::pods::node(pod).is_some_and(|node| node != to)
+        if pods::node(pod).is_some_and(|node| node != to)
             && volumes
                 .iter()
                 .any(|volume| mounts::uses_volume(cache, pod, volume))

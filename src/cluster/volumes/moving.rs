@@ -25,6 +25,7 @@ use orc_reconcile::commit::commit;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::Action;
 use orc_reconcile::pods;
+use orc_reconcile::predicates::matches_node_affinity;
 use orc_reconcile::volume::inventory::{is_outdated, predates_0_3};
 use orc_reconcile::volume::mounts::{self, Sharing, service_name};
 use orc_reconcile::volume::record::{
@@ -318,6 +319,15 @@ fn with_current_placement(cache: &Cache, pod: &Pod) -> Pod {
         spec.affinity.clone_from(&template.affinity);
     }
     next
+}
+
+/// Whether the placement constraints of all these tasks allow the node.
+pub(super) fn meets_constraints(cache: &Cache, users: &[&Pod], node: &Node) -> bool {
+    users.iter().all(|pod| {
+        let mut spec = with_current_placement(cache, pod).spec.unwrap_or_default();
+        spec.node_name = None;
+        matches_node_affinity(&spec, node)
+    })
 }
 
 /// Uses the scheduler to check that all these tasks fit on the target node.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use orc_base::{Error, Kind, Result, Time};
+use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::swarm::standby::{Standby, StandbyCopy, StandbyRequest};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::volume::snapshot::StandbyAction;
@@ -16,6 +16,7 @@ use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::failover::Trigger;
 use crate::remote::{ClusterClient, RECORD_KINDS, TASK_KINDS};
 use crate::standby_record::{
     StandbyRecord, StandbyRecords, effective_settings, has_data, node_status, primary,
@@ -28,13 +29,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(3);
 /// Failovers do not count.
 const MAX_CONCURRENT_SYNCS: usize = 4;
-/// A copy is reported as late when it is this much older than three intervals.
-const LATE_AFTER: Duration = Duration::from_mins(5);
+/// A failover is reported for this long, and until the old node has set its data aside.
+const REPORT_FAILOVER_FOR: Duration = Duration::from_hours(1);
 
 enum Job {
     /// Executes the failover to this node.
     Failover(String),
-    RequestFailover,
+    /// The volume has been unavailable since then.
+    RequestFailover(Time),
     /// Runs the pending actions of these nodes.
     Cleanup(Vec<String>),
     Retire,
@@ -45,7 +47,7 @@ enum Job {
 #[derive(Default)]
 struct Scheduler {
     busy: BTreeSet<String>,
-    down_since: BTreeMap<String, Instant>,
+    down_since: BTreeMap<String, (Instant, Time)>,
     cleaned: BTreeMap<String, Instant>,
 }
 
@@ -96,7 +98,7 @@ impl Scheduler {
             if self.busy.contains(name) {
                 continue;
             }
-            let mut next = self.urgent_job(&cache, &records, name);
+            let mut next = self.urgent_job(&cache, &records, name, now);
             let source = primary(&cache, name)
                 .filter(|copy| has_data(&cache, *copy) && copy.is_reported() && !copy.is_moving());
             // Listing all pods is costly, so it is done only if a sync or a drain may be due.
@@ -129,6 +131,7 @@ impl Scheduler {
         cache: &Cache,
         records: &StandbyRecords,
         name: &str,
+        now: Time,
     ) -> Option<(Vec<String>, Job)> {
         let record = &records[name];
         if let Some(node) = &record.failover {
@@ -147,12 +150,12 @@ impl Scheduler {
             Job::Cleanup(nodes)
         } else {
             primary(cache, name).filter(|copy| !has_data(cache, *copy))?;
-            let down_for = self
+            let (since, lost) = *self
                 .down_since
                 .entry(name.to_owned())
-                .or_insert_with(Instant::now)
-                .elapsed();
-            (down_for >= record.settings?.failover_after?).then_some(Job::RequestFailover)?
+                .or_insert_with(|| (Instant::now(), now));
+            (since.elapsed() >= record.settings?.failover_after?)
+                .then_some(Job::RequestFailover(lost))?
         };
         Some((vec![name.to_owned()], job))
     }
@@ -255,9 +258,12 @@ async fn execute(cluster: &ClusterClient, volumes: &[String], job: &Job) -> Resu
     };
     match job {
         Job::Failover(node) => failover::execute(cluster, volumes, node).await,
-        Job::RequestFailover => failover::request(cluster, volume, None, true)
-            .await
-            .map(drop),
+        Job::RequestFailover(lost) => {
+            failover::request(cluster, volume, None, Trigger::Timer { lost: *lost })
+                .await
+                .map(drop)
+                .context(|| "no automatic failover")
+        }
         Job::Retire => {
             cluster
                 .update_standbys(volumes, &StandbyRecord::retire)
@@ -378,14 +384,21 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
     );
     let status = |(name, record): (&String, &StandbyRecord)| {
         let settings = effective_settings(&records, name)?;
-        let limit = settings
-            .interval
-            .saturating_mul(3)
-            .saturating_add(LATE_AFTER);
+        let limit = settings.late_after();
+        let is_diverging = record
+            .cleanup
+            .iter()
+            .any(|(_, action)| matches!(action, StandbyAction::SetAside { .. }));
+        let failed_over = record
+            .failed_over
+            .clone()
+            .filter(|(time, _)| is_diverging || now.since(*time) < REPORT_FAILOVER_FOR);
+        let cause = record.error.as_ref().map(|error| format!(" ({error})"));
         let problem = match primary(&cache, name) {
             Some(copy) if !has_data(&cache, copy) && !record.copies.is_empty() => Some(format!(
-                "its data on node {} is unavailable: run `orc volume failover {name}`",
-                copy.node
+                "its data on node {} is unavailable{}: run `orc volume failover {name}`",
+                copy.node,
+                cause.unwrap_or_default()
             )),
             None if !VolumeRecord::copies_of(&cache, name).is_empty() => {
                 Some("no single node has its current data".to_owned())
@@ -409,6 +422,7 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
             settings,
             copies: copies.collect(),
             error: problem,
+            failed_over: failed_over.map(|(_, text)| text),
         })
     };
     Ok(records.iter().filter_map(status).collect())

@@ -1,6 +1,6 @@
 //! The cluster's record of a volume's standby copies: a ConfigMap in `kube-system`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -8,6 +8,7 @@ use orc_base::format::Format;
 use orc_base::{Context, Result, Time};
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::swarm::volumes::VolumeState;
+use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_kube::kinds::CONFIG_MAP;
 use orc_kube::{LabelSelector, ListOptions, ObjectKind, Scope};
@@ -55,6 +56,12 @@ pub(super) struct StandbyRecord {
     pub(super) failover: Option<String>,
     /// What each node must do, in order, when it is reachable.
     pub(super) cleanup: Vec<(String, StandbyAction)>,
+    /// The nodes that met the constraints of the volume's tasks, when it last had any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) allowed: Option<BTreeSet<String>>,
+    /// The time of the last failover, and what it lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failed_over: Option<(Time, String)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,6 +78,18 @@ impl StandbyRecord {
         if self.copies.remove(node).is_some() {
             self.cleanup.push((node.to_owned(), PRUNE_ALL));
         }
+    }
+
+    /// Turns the copy on `node` into a volume of its own.
+    pub(super) fn set_copy_aside(&mut self, node: &str, reason: Aside) {
+        if let Some(copy) = self.copies.get(node) {
+            let keep = StandbyAction::Promote {
+                generation: copy.number,
+                name: reason.name(&self.volume, copy.time),
+            };
+            self.cleanup.push((node.to_owned(), keep));
+        }
+        self.remove_copy(node);
     }
 
     /// Removes the settings and the copies. The record goes once the nodes have cleaned up.
@@ -129,19 +148,6 @@ pub(super) fn node_status(cache: &Cache, node: &str) -> NodeStatus {
         .nodes
         .get("", node)
         .map_or(NodeStatus::Removed, |node| NodeStatus::from_node(node))
-}
-
-/// The name under which data that services no longer use is kept, such as `shop_db.diverged-20270101T120000`.
-pub(super) fn aside_name(volume: &str, reason: &str, time: Time) -> String {
-    let stamp: String = time
-        .to_string()
-        .chars()
-        .take(19)
-        .filter(char::is_ascii_alphanumeric)
-        .collect();
-    // These marks would make it a project's directory.
-    let volume = volume.replace("_.", "_");
-    format!("{volume:.200}.{reason}-{stamp}")
 }
 
 fn decode(object: &ConfigMap) -> Result<(String, StandbyRecord)> {

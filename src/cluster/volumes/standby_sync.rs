@@ -3,20 +3,21 @@
 //! A node stores a new generation of each volume beside the old one. One transaction then records them all, and
 //! only afterwards are the old ones removed, so the recorded generations always exist and match.
 
+use std::collections::BTreeSet;
+
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result};
 use orc_host::swarm::standby::StandbySettings;
+use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::volume::inventory::predates_0_3;
 use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 
-use crate::moving::{check_fit, co_mounted_volumes};
+use crate::moving::{check_fit, co_mounted_volumes, meets_constraints};
 use crate::remote::{ClusterClient, RECORD_KINDS};
-use crate::standby_record::{
-    Generation, PRUNE_ALL, StandbyRecords, aside_name, node_status, primary,
-};
+use crate::standby_record::{Generation, StandbyRecords, node_status, primary};
 use crate::transfer::{self, Transfer};
 
 #[derive(Debug)]
@@ -24,6 +25,8 @@ pub(super) struct SyncPlan {
     pub(super) volumes: Vec<String>,
     pub(super) from: String,
     pub(super) targets: Vec<String>,
+    /// The nodes that may hold the data. `None` if no task is known.
+    allowed: Option<BTreeSet<String>>,
     /// The strictest settings in the group.
     settings: StandbySettings,
 }
@@ -56,7 +59,18 @@ pub(super) fn plan(
             .all(|volume| VolumeRecord::find(cache, volume, node).is_none())
             && group().all(|record| record.cleanup.iter().all(|(busy, _)| busy != node))
     }));
-    // A copy on a node where the tasks cannot run still saves the data.
+    // A constraint may be there to keep the data off a node, so it outlasts the tasks.
+    let allowed = if users.is_empty() {
+        record.allowed.clone()
+    } else {
+        let nodes = cache
+            .nodes
+            .all()
+            .filter(|node| meets_constraints(cache, &users, node));
+        Some(nodes.map(|node| node.name().to_owned()).collect())
+    };
+    targets.retain(|node| allowed.as_ref().is_none_or(|nodes| nodes.contains(node)));
+    // A copy on a node that has no room for the tasks still saves the data.
     targets.sort_by_cached_key(|node| {
         (
             check_fit(cache, &users, node).is_err(),
@@ -72,6 +86,7 @@ pub(super) fn plan(
         volumes,
         from: source.node.to_owned(),
         targets,
+        allowed,
         settings,
     })
 }
@@ -91,7 +106,7 @@ impl SyncPlan {
         Error::all(errors)?;
         if self.targets.len() < self.settings.copies.into() {
             return Err(Error::unavailable(format!(
-                "only {} of {} copies can be updated: no other node is available",
+                "only {} of {} copies can be updated: no other node is ready, meets the constraints of its services, and has no volume of that name",
                 self.targets.len(),
                 self.settings.copies
             )));
@@ -133,6 +148,7 @@ impl SyncPlan {
                     else {
                         continue;
                     };
+                    record.allowed.clone_from(&self.allowed);
                     if record
                         .origin
                         .replace(origin.clone())
@@ -140,14 +156,8 @@ impl SyncPlan {
                     {
                         continue;
                     }
-                    for (node, copy) in std::mem::take(&mut record.copies) {
-                        let keep = StandbyAction::Promote {
-                            generation: copy.number,
-                            name: aside_name(name, "standby", copy.time),
-                        };
-                        record
-                            .cleanup
-                            .extend([(node.clone(), keep), (node, PRUNE_ALL)]);
+                    for node in record.copies.clone().keys() {
+                        record.set_copy_aside(node, Aside::Standby);
                         is_replaced = true;
                     }
                 }

@@ -1,5 +1,6 @@
 //! Data that outlives containers.
 
+pub mod aside;
 pub mod csi;
 pub(crate) mod driver;
 pub mod project_files;

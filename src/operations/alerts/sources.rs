@@ -11,10 +11,10 @@ use orc_host::backup::Backups;
 use orc_host::container::ContainerFilter;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
-use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, POD, STATEFUL_SET};
+use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD, STATEFUL_SET};
 use orc_kube::{ListOptions, Objects, Scope, Target};
 
-use crate::{cluster, data, host, problem};
+use crate::{cluster, data, failover, host, problem};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -141,6 +141,17 @@ impl Sources {
             tokio::time::timeout(TIMEOUT, self.membership.volumes().await?.standbys()).await
         {
             problems.extend(standbys.iter().filter_map(data::standby_problem));
+            problems.extend(standbys.iter().filter_map(failover::failover_problem));
+            // Describing the volumes reads all pods again, and is rarely needed.
+            let records = objects
+                .list(&Scope::all(&PERSISTENT_VOLUME), &options)
+                .await?;
+            if records.items.iter().any(failover::is_set_aside)
+                && let Ok(Ok(volumes)) =
+                    tokio::time::timeout(TIMEOUT, self.membership.volume_copies()).await
+            {
+                problems.extend(volumes.iter().filter_map(failover::aside_problem));
+            }
         }
         Ok(problems)
     }

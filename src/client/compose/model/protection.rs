@@ -156,6 +156,7 @@ pub fn standby(value: &Value) -> Result<Option<StandbySettings>> {
         copies: Option<Scalar<u8>>,
         interval: Option<Scalar<PositiveDuration>>,
         failover_after: Option<Scalar<PositiveDuration>>,
+        failover_max_age: Option<Scalar<PositiveDuration>>,
         freeze_timeout: Option<Scalar<PositiveDuration>>,
     }
 
@@ -163,6 +164,7 @@ pub fn standby(value: &Value) -> Result<Option<StandbySettings>> {
         copies,
         interval,
         failover_after,
+        failover_max_age,
         freeze_timeout,
     }) = parse(value, "{copies: 1, interval: 1m}")?
     else {
@@ -173,6 +175,7 @@ pub fn standby(value: &Value) -> Result<Option<StandbySettings>> {
         copies: copies.map_or(default.copies, |count| count.0),
         interval: interval.map_or(default.interval, |time| time.0.0),
         failover_after: failover_after.map(|time| time.0.0),
+        failover_max_age: failover_max_age.map(|time| time.0.0),
         freeze_timeout: freeze_timeout.map_or(default.freeze_timeout, |time| time.0.0),
     };
     settings.check().map(|()| Some(settings))

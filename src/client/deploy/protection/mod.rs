@@ -1,5 +1,6 @@
 //! Registers a project's backups and standby copies with the daemon.
 
 pub(crate) mod definition;
+pub mod loss;
 pub mod settings;
 pub(crate) mod standby;

@@ -9,18 +9,14 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::is_at_most_one;
 use orc_reconcile::{pods, slots};
 use orc_scheduler::volume::placement::pod_info_with_volumes;
 use orc_scheduler::{Assignments, PodInfo, decide};
-use orc_swarm::keys::{AT_MOST_ONE, DRAINED};
+use orc_swarm::keys::DRAINED;
 
 pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-
-fn is_at_most_one(pod: &Pod) -> bool {
-    // In doubt, no second pod starts.
-    !matches!(AT_MOST_ONE.get(pod), Ok(None | Some(false)))
-}
 
 /// The UIDs of the candidates whose replacements could all be scheduled together.
 pub(super) fn movable_pods(cache: &Cache, candidates: &[&Pod]) -> BTreeSet<String> {

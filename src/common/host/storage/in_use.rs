@@ -18,6 +18,7 @@ use crate::network::Network;
 use crate::network::cluster::POD_UID;
 use crate::storage::unused::PREDEFINED_NETWORKS;
 use crate::volume::Volume;
+use crate::volume::aside::Aside;
 use crate::volume::project_files::is_project_volume;
 
 /// How many revisions keep their images and volumes in use: the current one and the default rollback target.
@@ -174,6 +175,7 @@ impl InUse {
     pub fn has_volume(&self, volume: &Volume) -> bool {
         self.lookup_error.is_some()
             || is_project_volume(&volume.name)
+            || Aside::of(&volume.name).is_some()
             || volume.labels.contains_key(POD_UID)
             || self.references.volumes.contains(&volume.name)
     }

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 const MAX_COPIES: u8 = 8;
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// A copy is late when it is this much older than three intervals.
+const LATE_AFTER: Duration = Duration::from_mins(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbySettings {
@@ -16,6 +18,9 @@ pub struct StandbySettings {
     pub interval: Duration,
     /// How long the volume's node must be down before the cluster fails over by itself.
     pub failover_after: Option<Duration>,
+    /// The most that an automatic failover may lose. Defaults to [`Self::late_after`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover_max_age: Option<Duration>,
     pub freeze_timeout: Duration,
 }
 
@@ -25,12 +30,18 @@ impl Default for StandbySettings {
             copies: 1,
             interval: Duration::from_mins(1),
             failover_after: None,
+            failover_max_age: None,
             freeze_timeout: crate::volume::snapshot::FREEZE_TIMEOUT,
         }
     }
 }
 
 impl StandbySettings {
+    /// The age at which a copy is reported as late.
+    pub fn late_after(&self) -> Duration {
+        self.interval.saturating_mul(3).saturating_add(LATE_AFTER)
+    }
+
     pub fn check(&self) -> Result<()> {
         if self.copies > MAX_COPIES {
             return Err(Error::invalid(format!(
@@ -41,6 +52,14 @@ impl StandbySettings {
             return Err(Error::invalid(format!(
                 "interval: must be at least {MIN_INTERVAL:?}"
             )));
+        }
+        if self
+            .failover_max_age
+            .is_some_and(|age| age <= self.interval)
+        {
+            return Err(Error::invalid(
+                "failover_max_age: must be more than the interval",
+            ));
         }
         Ok(())
     }
@@ -61,6 +80,9 @@ pub struct Standby {
     pub copies: Vec<StandbyCopy>,
     /// Why copies are missing or out of date.
     pub error: Option<String>,
+    /// What a failover has lost, while that is recent or its old node has not returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_over: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,4 +103,7 @@ pub struct Failover {
     pub to: String,
     /// Writes after this time are lost. `None` if the data is still available, so that a move loses nothing.
     pub loses_after: Option<Time>,
+    /// A service with `orc.dev/at-most-one` whose task may still be running on `from`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_most_one: Option<String>,
 }
