@@ -361,6 +361,9 @@ pub(super) async fn configure(cluster: &ClusterClient, request: &StandbyRequest)
                 let record = records.entry(name.clone()).or_default();
                 record.project.clone_from(&request.project);
                 record.settings = Some(*settings).filter(|settings| settings.copies > 0);
+                if record.settings.is_none() {
+                    record.project.clear();
+                }
                 if record.copies.len() != usize::from(settings.copies) {
                     record.attempted = None;
                 }

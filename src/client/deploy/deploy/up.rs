@@ -13,6 +13,7 @@ use crate::deploy::release::check_member;
 use crate::deploy::state::RecordedState;
 use crate::handover::journal;
 use crate::protection::settings::{self, Protection};
+use crate::protection::standby::Standbys;
 use crate::routes;
 
 /// [`run_detached`], with a rollback of canaries after Ctrl-C. A second Ctrl-C leaves that to the daemon.
@@ -133,10 +134,12 @@ pub async fn preview(
     let (options, observed) = context.confirm_volume_recreation(options, yes).await?;
     let state = RecordedState::open(context, observed).await?;
     check_member(context, &state.record)?;
-    let plan = context
+    let mut plan = context
         .target
         .preview(context, &options, &state.observed)
         .await?;
+    plan.warnings
+        .extend(Standbys::prepare(context).await?.warnings);
     let intent = Revision::describe(
         context.project,
         &state.observed,

@@ -2,18 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use orc_base::{Context, Kind, Result};
+use orc_base::{Context, Result};
 use orc_compose::model::protection::{self, STANDBY};
 use orc_compose::output::render;
-use orc_host::swarm::standby::StandbyRequest;
+use orc_host::swarm::standby::{StandbyRequest, StandbySettings};
 use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
+use crate::deploy::record::{ignore_unsupported, optional};
 use crate::scoped::check::require_socket;
-use crate::target::location::Location;
+use crate::target::location::{self, Location};
+
+/// By volume.
+type Settings = BTreeMap<String, StandbySettings>;
 
 pub(crate) struct Standbys {
-    request: StandbyRequest,
+    /// `None` if there is nothing to tell the cluster.
+    volumes: Option<Settings>,
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Standbys {
@@ -28,37 +34,130 @@ impl Standbys {
                 volumes.insert(volume.name.clone(), settings);
             }
         }
-        let request = StandbyRequest {
-            project: project.name.clone(),
+        Ok(Self::decide(
             volumes,
-        };
-        Ok(Self { request })
+            current(context).await?,
+            context.target.location(),
+        ))
     }
 
-    pub(crate) async fn apply(self, context: &ProjectContext<'_>) -> Result<()> {
-        if context.target.location() == Location::Host {
-            for name in self.request.volumes.keys() {
-                out::warning(&format!(
+    /// A setting that is merely absent stays, because a forgotten override file must not delete copies.
+    fn decide(mut wanted: Settings, current: Settings, location: Location) -> Self {
+        let (mut warnings, had_any) = (Vec::new(), !current.is_empty());
+        if location == Location::Host {
+            for name in std::mem::take(&mut wanted).into_keys() {
+                warnings.push(format!(
                     "volume {name}: {STANDBY} has no effect on a single host"
                 ));
             }
-            return Ok(());
         }
-        match context
-            .connection
+        for (name, settings) in current {
+            let copies = wanted.get(&name).map(|new| new.copies);
+            if location == Location::Host || copies == Some(0) {
+                warnings.push(format!("volume {name}: its standby copies are removed"));
+            } else if copies.is_none() {
+                warnings.push(format!("volume {name} has no {STANDBY} any more, but is still copied: end that with `orc volume standby --copies 0 {name}`"));
+                wanted.insert(name, settings);
+            }
+        }
+        let volumes = (had_any || !wanted.is_empty()).then_some(wanted);
+        Self { volumes, warnings }
+    }
+
+    pub(crate) async fn apply(self, context: &ProjectContext<'_>) -> Result<()> {
+        out::warnings(&self.warnings);
+        if let Some(volumes) = self.volumes {
+            register(context, volumes)
+                .await
+                .context(|| "the project is up, but its standby copies are not configured")?;
+        }
+        Ok(())
+    }
+}
+
+/// What the project has registered.
+async fn current(context: &ProjectContext<'_>) -> Result<Settings> {
+    let connection = context.connection;
+    if connection.is_scoped() || !location::is_manager(connection).await? {
+        return Ok(Settings::new());
+    }
+    let list = async {
+        connection
             .membership()
             .await?
             .volumes()
             .await?
-            .set_standbys(&self.request)
+            .standbys()
             .await
-        {
-            Err(error) if error.kind() == Kind::Unsupported && self.request.volumes.is_empty() => {
-                Ok(())
-            }
-            result => {
-                result.context(|| "the project is up, but its standby copies are not configured")
-            }
+    };
+    let all = match context.target.location() {
+        // A project on the host must not depend on the cluster's quorum.
+        Location::Host => optional(list).await.unwrap_or_default(),
+        Location::Cluster => ignore_unsupported(list.await)?,
+    };
+    Ok(all
+        .into_iter()
+        .filter(|standby| standby.project == context.project.name)
+        .map(|standby| (standby.volume, standby.settings))
+        .collect())
+}
+
+async fn register(context: &ProjectContext<'_>, volumes: Settings) -> Result<()> {
+    let project = context.project.name.clone();
+    let cluster = context.connection.membership().await?.volumes().await?;
+    cluster
+        .set_standbys(&StandbyRequest { project, volumes })
+        .await
+}
+
+/// Removes the copies of the volumes that `down -v` has removed from the host, without the cluster's help.
+pub(crate) async fn forget_removed(context: &ProjectContext<'_>) -> Result<()> {
+    let mut volumes = current(context).await?;
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let node = location::active_node(context.connection).await?.name;
+    let local = context.host.list_known_volumes().await?;
+    let all = context
+        .connection
+        .membership()
+        .await?
+        .volume_copies()
+        .await?;
+    volumes.retain(|name, _| {
+        local.iter().any(|volume| volume.name == *name)
+            || all
+                .iter()
+                .any(|copy| copy.name == *name && copy.node != node)
+    });
+    register(context, volumes).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copies_end_only_on_request_and_with_a_warning() {
+        let settings = |copies: Option<u8>| {
+            Settings::from_iter(copies.map(|copies| {
+                (
+                    "db".to_owned(),
+                    StandbySettings {
+                        copies,
+                        ..StandbySettings::default()
+                    },
+                )
+            }))
+        };
+        for (wanted, location, sent, warning) in [
+            (None, Location::Cluster, Some(1), "is still copied"),
+            (Some(0), Location::Cluster, Some(0), "are removed"),
+            (Some(1), Location::Host, None, "are removed"),
+        ] {
+            let decided = Standbys::decide(settings(wanted), settings(Some(1)), location);
+            assert_eq!(decided.volumes, Some(settings(sent)));
+            assert!(decided.warnings.concat().contains(warning), "{warning}");
         }
     }
 }

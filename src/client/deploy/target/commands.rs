@@ -14,7 +14,7 @@ use crate::deploy::lock::ProjectLock;
 use crate::deploy::state::RecordedState;
 use crate::deploy::{record, up};
 use crate::handover::journal;
-use crate::protection::settings;
+use crate::protection::{settings, standby};
 use crate::scoped::check::require_socket;
 use crate::target::attached::AttachOptions;
 use crate::target::location::{self, Deployment, Location};
@@ -262,6 +262,7 @@ pub async fn down(
     }
     let _lock = context.lock().await?;
     let named = options.services.clone();
+    let removes_host_volumes = options.volumes && context.target.location() == Location::Host;
     let observed = context.observe().await?;
     // Only the services know where their data is. But nothing must keep the user from removing them.
     let remembered = async {
@@ -283,6 +284,9 @@ pub async fn down(
                 || named.is_empty() && !context.project.disabled.contains_key(service)
         };
         journal::remove_entries(context.connection, &context.project.name, is_down).await?;
+        if removes_host_volumes {
+            standby::forget_removed(&context).await?;
+        }
         if named.is_empty() {
             settings::unregister(&context).await?;
         }
