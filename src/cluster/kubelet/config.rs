@@ -68,6 +68,8 @@ pub struct Settings {
     pub limits: NodeLimits,
     /// The file that lists the cluster-managed images. Without one, the list is lost on restart.
     pub image_ledger: Option<PathBuf>,
+    /// The volumes on which no container may start, each with the reason. `None` until that is known.
+    pub held_volumes: watch::Receiver<Option<BTreeMap<String, String>>>,
 }
 
 impl Default for Settings {
@@ -81,6 +83,7 @@ impl Default for Settings {
             max_concurrent_creates: 16,
             limits: NodeLimits::default(),
             image_ledger: None,
+            held_volumes: watch::channel(Some(BTreeMap::new())).1,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Starts and stops the components of an active node: the cluster port, the agent and, on a manager, the
 //! store and the API server.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use orc_base::task::Tasks;
 use orc_base::{Context as _, Result};
 use orc_controllers::network::NodeAddressing;
 use orc_engine::Engine;
+use orc_host::Containers as _;
+use orc_host::container::ContainerFilter;
 use orc_host::network::cluster::Ipv6Prefix;
 use orc_kube::Objects;
 use orc_kube::pki::identity::Role;
@@ -24,6 +27,7 @@ use orc_kube::pki::trust::allow_all_peers;
 use orc_kube::remote::RemoteObjects;
 use orc_kubelet::Agent;
 use orc_telemetry::logs::Archive;
+use orc_volumes::Volumes;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -123,11 +127,22 @@ impl RunningNode {
         };
         let resolver = Arc::new(NodeResolver(objects.clone(), identity.clone()));
         let node_client = NodeClient::new(record.cluster(), identity.client_tls()?, resolver);
-        let settings = orc_kubelet::Settings {
+        let mut settings = orc_kubelet::Settings {
             limits: options.limits,
             image_ledger: Some(directory.with_file_name(FETCHED_IMAGES_FILE)),
             ..orc_kubelet::Settings::default()
         };
+        let tasks = Tasks::default();
+        // After `swarm recover`, the record still lists the lost managers.
+        if let (Some(manager), StartMode::Restart, 1) = (&manager, &mode, identity.managers().len())
+        {
+            let context = ManagerContext {
+                manager: manager.clone(),
+                identity: identity.clone(),
+                node_client: node_client.clone(),
+            };
+            settings.held_volumes = spawn_fence(&tasks, &context, engine).await?;
+        }
         let addressing = NodeAddressing {
             node: record.node.clone(),
             pod_cidr: networks.pod_cidr(),
@@ -176,7 +191,6 @@ impl RunningNode {
             handlers.push(announcement_handler(&identity, &api)?);
         }
         let stop = watch::Sender::new(false);
-        let tasks = Tasks::default();
         if let Some(manager) = manager
             .as_ref()
             .filter(|_| !record.listen.ip().is_unspecified())
@@ -320,6 +334,30 @@ impl RunningNode {
         let _ = self.port_server.await;
         handed_over
     }
+}
+
+/// See [`Volumes::fence`].
+async fn spawn_fence(
+    tasks: &Tasks,
+    context: &ManagerContext,
+    host: &Engine,
+) -> Result<watch::Receiver<Option<BTreeMap<String, String>>>> {
+    let containers = host.list_containers(&ContainerFilter::default()).await?;
+    let mounts = containers
+        .into_iter()
+        .flat_map(|container| container.mounts);
+    let running = mounts.filter_map(|mount| mount.name).collect();
+    let volumes = Volumes::new(
+        context.manager.objects.clone(),
+        context.identity.clock(),
+        context.daemon_connector(),
+        context.identity.record().node,
+    );
+    let (sender, held) = watch::channel(None);
+    tasks.spawn("standby fence", async move {
+        volumes.fence(running, &sender).await;
+    });
+    Ok(held)
 }
 
 /// The handler on which a worker receives its managers' new addresses.

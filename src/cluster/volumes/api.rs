@@ -21,13 +21,14 @@ use orc_reconcile::reference::Ref;
 use orc_reconcile::volume::mounts::{self, service_name};
 use orc_reconcile::volume::record::{self, NodeStatus, PROJECT, VolumeRecord};
 use orc_reconcile::volume::{claims, service_claims};
+use tokio::sync::watch;
 
 use crate::failover::Trigger;
 use crate::remote::{
     ClusterClient, Connect, PLACEMENT_KINDS, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS, USER_KINDS,
 };
 use crate::standby_record::StandbyRecord;
-use crate::{adopt, failover, moving, prepare, standby};
+use crate::{adopt, failover, fence, moving, prepare, standby};
 
 /// The cluster volume API.
 pub struct Volumes {
@@ -57,6 +58,16 @@ impl Volumes {
     /// Keeps standby copies up to date, and executes failovers. Only the leader runs this.
     pub async fn run_standbys(&self) -> Result<()> {
         standby::run(&self.cluster).await
+    }
+
+    /// For the only manager after a restart: publishes the volumes that a worker may have taken over, each with
+    /// the reason, until there are none. `running` are those that containers use already.
+    pub async fn fence(
+        &self,
+        running: BTreeSet<String>,
+        held: &watch::Sender<Option<BTreeMap<String, String>>>,
+    ) {
+        fence::run(&self.cluster, &self.local_node, running, held).await;
     }
 
     /// Binds the copy on `node`, unless another is bound that is neither lost nor, with `replaces_down`, down.

@@ -128,6 +128,9 @@ pub(super) fn check_automatic(records: &StandbyRecords, plan: &Failover, lost: T
         )));
     }
     let group = || plan.volumes.iter().filter_map(|name| records.get(name));
+    if let Some(doubt) = group().find_map(StandbyRecord::doubt) {
+        return Err(Error::conflict(doubt));
+    }
     let settings = || group().filter_map(|record| record.settings);
     let limit = settings()
         .filter_map(|settings| settings.failover_max_age)

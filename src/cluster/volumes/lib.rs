@@ -7,6 +7,7 @@
 pub mod adopt;
 mod api;
 mod failover;
+mod fence;
 pub mod images;
 pub mod in_use;
 mod moving;
@@ -16,6 +17,8 @@ mod restore;
 mod standby;
 mod standby_record;
 mod standby_sync;
+#[cfg(test)]
+mod tests;
 mod transfer;
 
 pub use api::Volumes;

@@ -424,7 +424,7 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
             project: record.project.clone(),
             settings,
             copies: copies.collect(),
-            error: problem,
+            error: record.doubt().or(problem),
             failed_over: failed_over.map(|(_, text)| text),
         })
     };

@@ -62,6 +62,9 @@ pub(super) struct StandbyRecord {
     /// The time of the last failover, and what it lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failed_over: Option<(Time, String)>,
+    /// The nodes that have not answered since the only manager restarted: see `fence.rs`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) unconfirmed: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -105,7 +108,16 @@ impl StandbyRecord {
     /// Records that the volume's data is now on `node`.
     pub(super) fn switched_to(&mut self, node: &str) {
         self.remove_copy(node);
+        self.unconfirmed.clear();
         (self.origin, self.attempted, self.error, self.failover) = (None, None, None, None);
+    }
+
+    /// Why this cluster's data may be outdated.
+    pub(super) fn doubt(&self) -> Option<String> {
+        let node = self.unconfirmed.first()?;
+        Some(format!(
+            "node {node} has not answered since the manager restarted, and may have taken over: if it has, run `orc swarm leave --force` here; if it is lost, run `orc node rm --force {node}`"
+        ))
     }
 
     fn is_empty(&self) -> bool {

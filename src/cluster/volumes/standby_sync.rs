@@ -235,6 +235,9 @@ impl SyncPlan {
                             Error::conflict(format!("volume {name} was moved or removed meanwhile"))
                         })?
                         .is_provisioned;
+                    record
+                        .unconfirmed
+                        .retain(|other| other != node && *other != self.from);
                     record.group.clone_from(&self.volumes);
                     record.copies.insert(
                         node.to_owned(),

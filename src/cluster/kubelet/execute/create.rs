@@ -185,6 +185,7 @@ async fn create_and_start(
 /// replacing lost data.
 async fn check_volumes(ctx: &OperationContext, spec: &ContainerSpec) -> Result<()> {
     let deps = &ctx.shared.deps;
+    crate::execute::held::check(&deps.settings, spec).await?;
     if !ctx
         .desired_pod()
         .is_some_and(|desired| may_have_volumes(&desired.pod))

@@ -13,6 +13,7 @@ pub(crate) mod context;
 pub(crate) mod create;
 mod csi;
 mod drain;
+mod held;
 mod hooks;
 mod identity;
 mod image;
