@@ -17,6 +17,7 @@ use orc_host::backup::Backups;
 use orc_host::image::Credentials;
 use orc_host::swarm::{LocalState, Membership};
 use orc_host::volume::VolumeData;
+use orc_host::volume::snapshot::Snapshots;
 use tokio::sync::OnceCell;
 
 use crate::connect;
@@ -120,6 +121,11 @@ impl Connection for Session {
 
     async fn backups(&self) -> Result<Arc<dyn Backups>> {
         Ok(self.client().await?.backups())
+    }
+
+    async fn snapshots(&self) -> Result<Arc<dyn Snapshots>> {
+        let client = self.client().await?;
+        Ok(client)
     }
 
     async fn credentials(&self, image: &str) -> Option<Credentials> {

@@ -1,7 +1,7 @@
 //! `volume standby` and `volume failover`.
 
 use clap::Args;
-use orc_base::{Error, Name};
+use orc_base::{Error, Kind, Name};
 use orc_commands::exit::{OK, Outcome};
 use orc_deploy::protection::loss;
 use orc_host::ingress::settings::PositiveDuration;
@@ -96,7 +96,14 @@ impl Failover {
             session.membership().await?.volumes().await?,
             self.name.as_str(),
         );
-        let mut plan = cluster.fail_over(name, self.to.as_deref(), false).await?;
+        let planned = cluster.fail_over(name, self.to.as_deref(), false).await;
+        if planned
+            .as_ref()
+            .is_err_and(|error| error.kind() == Kind::Unavailable)
+        {
+            out::note("If a manager is lost, run `orc up --failover` in the project's directory.");
+        }
+        let mut plan = planned?;
         let summary = loss::of_failover(&plan, session.now());
         if self.dry_run {
             out::line(&summary);

@@ -9,6 +9,7 @@ use orc_host::Host;
 use orc_host::backup::Backups;
 use orc_host::image::Credentials;
 use orc_host::swarm::Membership;
+use orc_host::volume::snapshot::Snapshots;
 
 /// A user's connection to a daemon. It may be opened lazily, by the first call that needs it.
 #[async_trait(?Send)]
@@ -24,6 +25,13 @@ pub trait Connection {
 
     async fn backups(&self) -> Result<Arc<dyn Backups>> {
         Err(orc_base::Error::denied("backups need the daemon's socket"))
+    }
+
+    /// The daemon's own standby copies.
+    async fn snapshots(&self) -> Result<Arc<dyn Snapshots>> {
+        Err(orc_base::Error::denied(
+            "standby copies need the daemon's socket",
+        ))
     }
 
     /// The user's credentials for the registry of `image`.

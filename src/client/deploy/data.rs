@@ -4,3 +4,4 @@ pub(crate) mod guard;
 pub mod inventory;
 pub mod outdated;
 pub(crate) mod paths;
+pub(crate) mod standby;

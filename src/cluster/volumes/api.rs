@@ -27,7 +27,7 @@ use crate::failover::Trigger;
 use crate::remote::{
     ClusterClient, Connect, PLACEMENT_KINDS, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS, USER_KINDS,
 };
-use crate::standby_record::StandbyRecord;
+use crate::standby_record::{PRUNE_ALL, StandbyRecord};
 use crate::{adopt, failover, fence, moving, prepare, standby};
 
 /// The cluster volume API.
@@ -236,6 +236,10 @@ impl ClusterVolumes for Volumes {
         Error::all(errors)?;
         self.cluster
             .update_standbys(&[name.to_owned()], &StandbyRecord::retire)
+            .await?;
+        // The leader would do this shortly, but until then `up` here would refuse to start beside the copy.
+        (self.cluster.connect)(&self.local_node)
+            .update_standby(name, &PRUNE_ALL)
             .await?;
         Ok(warnings)
     }

@@ -10,6 +10,7 @@ use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
 use orc_deploy::attach::follow::ServiceSelection;
 use orc_deploy::attach::foreground;
+use orc_deploy::protection::takeover::Takeover;
 use orc_deploy::target::{AttachOptions, commands};
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::Watch;
@@ -206,6 +207,9 @@ pub(crate) struct Up {
     /// Recreate containers with new anonymous volumes
     #[arg(short = 'V', long)]
     renew_anon_volumes: bool,
+    /// After the loss of a server, continue on the standby copies; works without a quorum, and on a worker
+    #[arg(long)]
+    failover: bool,
     /// Show timestamps
     #[arg(long)]
     timestamps: bool,
@@ -344,6 +348,9 @@ impl Up {
             rebuilds: self.rebuild_options(),
         };
         let detached = self.detach || self.wait || self.no_start || flags.dry_run;
+        if self.failover {
+            self.take_over(session, &project, &mut flags).await?;
+        }
         let context = flags.open_for_change(session, &project).await?;
         context.copy_group_images(&request).await?;
         commands::up(
@@ -354,6 +361,29 @@ impl Up {
             (!detached).then_some(attachment),
         )
         .await
+    }
+
+    async fn take_over(
+        &self,
+        session: &Session,
+        project: &Project,
+        flags: &mut ProjectFlags,
+    ) -> Result<()> {
+        if flags.dry_run || flags.no_cluster || session.member.is_some() {
+            return Err(Error::invalid(
+                "`--failover` cannot be combined with `--dry-run`, `--no-cluster` or a context group",
+            ));
+        }
+        flags.cluster = true;
+        let client = session.client().await?;
+        let takeover = Takeover {
+            connection: session,
+            health: &*client,
+            project,
+            yes: self.converge.yes,
+            allow_empty_volumes: self.converge.allow_empty_volumes,
+        };
+        takeover.run().await
     }
 
     /// With `--watch`, starts watching files now, so that no change during startup is missed.

@@ -19,6 +19,7 @@ use orc_terminal::out;
 
 use crate::data::outdated::{self, OVERRIDE_HINT};
 use crate::data::paths::{self, inspect};
+use crate::data::standby;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::record::{ignore_unsupported, optional};
 use crate::files::server::shares_directory;
@@ -34,6 +35,9 @@ pub(crate) async fn check(
     let (project, mut warnings, mut errors) = (context.project, Vec::new(), Vec::new());
     outdated::check_new_project(context, up, data).await?;
     let is_scoped = context.connection.is_scoped();
+    if !is_scoped && data.existing.is_empty() && !up.allow_empty_volumes {
+        standby::check(context).await?;
+    }
     if is_scoped && data.existing.is_empty() {
         warnings = unrecorded_volumes(context, data).await?;
     }

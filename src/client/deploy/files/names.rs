@@ -57,7 +57,7 @@ pub(super) fn is_version_of(project: &Project, path: &Path, volume: &str) -> boo
         .is_some_and(|fingerprint| !fingerprint.contains('.'))
 }
 
-pub(super) fn is_project_volume(project: &Project, volume: &str) -> bool {
+pub(crate) fn is_project_volume(project: &Project, volume: &str) -> bool {
     let rest = volume.strip_prefix(&project.name).unwrap_or_default();
     rest.starts_with(BIND_VOLUME) || rest.starts_with(FILE_VOLUME)
 }

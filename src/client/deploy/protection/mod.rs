@@ -4,3 +4,4 @@ pub(crate) mod definition;
 pub mod loss;
 pub mod settings;
 pub(crate) mod standby;
+pub mod takeover;

@@ -1,0 +1,229 @@
+//! `up --failover`: makes a project's data available on the server that has survived.
+//!
+//! ```text
+//! manager: recover the quorum, if it is lost ─▶ fail over
+//! worker:  verify its copies ─▶ leave ─▶ promote them ─▶ start a new cluster
+//! ```
+//!
+//! Each step follows from the daemon's state, so running the command again resumes it. A worker leaves before it
+//! promotes, because its silence is what keeps the returning manager from serving the old data.
+
+use std::time::Duration;
+
+use orc_apply::connect::ensure_cluster;
+use orc_base::{Error, Kind, Result, Time};
+use orc_compose::model::Project;
+use orc_docker_api::health::Health;
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
+use orc_host::swarm::{LocalNode, LocalState, Membership};
+use orc_host::volume::snapshot::StandbyAction;
+use orc_terminal::{out, prompt};
+
+use crate::connection::Connection;
+use crate::data::outdated::OVERRIDE_HINT;
+use crate::data::standby::{belongs_to, stranded};
+use crate::protection::loss;
+use crate::scoped::check::require_socket;
+
+/// How long the cluster may take to notice a lost node or a new volume.
+const TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const LEAVING: &str = "This node stops all its tasks and starts a new cluster, without the old one's settings, \
+    secrets and other projects. Data that only the manager has is left behind. Make sure that the manager is off.";
+
+pub struct Takeover<'a> {
+    pub connection: &'a dyn Connection,
+    pub health: &'a dyn Health,
+    pub project: &'a Project,
+    /// Confirms all prompts.
+    pub yes: bool,
+    pub allow_empty_volumes: bool,
+}
+
+impl Takeover<'_> {
+    /// Afterwards the daemon is a manager with a quorum.
+    pub async fn run(&self) -> Result<()> {
+        require_socket(self.connection, "`--failover`")?;
+        let membership = self.connection.membership().await?;
+        match membership.state().await? {
+            LocalState::Active(node) if node.is_manager => {
+                self.recover(&*membership).await?;
+                self.fail_over(&*membership).await?;
+                if stranded(self.connection, self.project).await?.is_empty() {
+                    return Ok(());
+                }
+                self.promote(&*membership, None).await
+            }
+            // It may be a manager, whose store must not be discarded.
+            LocalState::Error { node, error } if node.is_manager || node.name.is_empty() => {
+                Err(Error::unavailable(error))
+            }
+            LocalState::Active(node) | LocalState::Error { node, .. } => {
+                self.check_abandoned(&node).await?;
+                self.promote(&*membership, Some(&node)).await
+            }
+            LocalState::Inactive => self.promote(&*membership, None).await,
+        }
+    }
+
+    async fn confirm(&self, text: String) -> Result<()> {
+        if self.yes {
+            out::note(&text);
+        } else if !prompt::confirm_async(text).await? {
+            return Err(Error::invalid(
+                "the failover was cancelled: `--yes` confirms it",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn recover(&self, membership: &dyn Membership) -> Result<()> {
+        let mut report = match membership.recover(false).await {
+            // It has a quorum.
+            Err(error) if error.kind() == Kind::Conflict => return Ok(()),
+            report => report?,
+        };
+        self.confirm(format!(
+            "This node becomes the only manager. Make sure that the others are off. {}",
+            report.summary
+        ))
+        .await?;
+        membership.recover(true).await?;
+        report.managers.retain(|(_, position)| position.is_none());
+        let is_lost =
+            |copy: &ClusterVolume| report.managers.iter().any(|(node, _)| *node == copy.node);
+        wait(membership, "the lost node to be marked as down", |copies| {
+            !copies
+                .iter()
+                .any(|copy| is_lost(copy) && copy.is_available())
+        })
+        .await
+    }
+
+    async fn fail_over(&self, membership: &dyn Membership) -> Result<()> {
+        let cluster = membership.volumes().await?;
+        for standby in cluster.standbys().await? {
+            let name = standby.volume.as_str();
+            if standby.copies.is_empty()
+                || !belongs_to(self.project, name)
+                || is_served(membership, name).await?
+            {
+                continue;
+            }
+            let switch = async {
+                let plan = cluster.fail_over(name, None, false).await?;
+                self.confirm(loss::of_failover(&plan, self.connection.now()))
+                    .await?;
+                cluster.fail_over(name, Some(&plan.to), true).await
+            };
+            // An automatic failover may have been quicker.
+            if let Err(error) = switch.await
+                && !is_served(membership, name).await?
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the worker has lost its only manager.
+    async fn check_abandoned(&self, node: &LocalNode) -> Result<()> {
+        if node.managers.len() > 1 {
+            return Err(Error::conflict(
+                "the cluster has several managers: run the command on one of them, or `orc swarm leave` here first if all are lost",
+            ));
+        }
+        let problems = self.health.attention().await?;
+        if !problems
+            .iter()
+            .any(|problem| problem.name == node.name && problem.status == "Disconnected")
+        {
+            return Err(Error::conflict(
+                "the manager is reachable: run the command there",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Turns the node's own copies into volumes. A `worker` leaves its cluster first.
+    async fn promote(&self, membership: &dyn Membership, worker: Option<&LocalNode>) -> Result<()> {
+        let (connection, project) = (self.connection, self.project);
+        let (daemon, copies) = (
+            connection.snapshots().await?,
+            stranded(connection, project).await?,
+        );
+        let mut local = connection.host().await?.list_volumes().await?;
+        let has = |name: &str| {
+            copies.contains_key(name) || local.iter().any(|volume| volume.name == name)
+        };
+        if !self.allow_empty_volumes
+            && let Some(volume) = project.volumes.values().find(|volume| !has(&volume.name))
+        {
+            return Err(Error::not_found(format!(
+                "this node has neither volume {} nor a standby copy of it: restore it with `orc volume import`, {OVERRIDE_HINT}",
+                volume.name
+            )));
+        }
+        let mut effects = Vec::new();
+        for (name, &generation) in &copies {
+            daemon
+                .update_standby(name, &StandbyAction::Verify { generation })
+                .await?;
+            let lost = loss::writes_after(Time::from_nanos(generation), connection.now());
+            effects.push(format!("Volume {name} loses {lost}."));
+        }
+        effects.extend(worker.map(|_| LEAVING.to_owned()));
+        if !effects.is_empty() {
+            self.confirm(effects.join("\n")).await?;
+        }
+        if let Some(node) = worker {
+            // The verification and the prompt can take any time.
+            self.check_abandoned(node).await?;
+            membership.leave(false).await?;
+        }
+        for (volume, &generation) in &copies {
+            let name = volume.clone();
+            daemon
+                .update_standby(volume, &StandbyAction::Promote { generation, name })
+                .await?;
+        }
+        // Only now, so that a second run would select the same generations.
+        for name in copies.keys() {
+            daemon
+                .update_standby(name, &StandbyAction::Prune { before: i64::MAX })
+                .await?;
+        }
+        ensure_cluster(membership).await?;
+        local.retain(|volume| volume.owns_data() && belongs_to(project, &volume.name));
+        wait(membership, "the node to report its volumes", |known| {
+            let mut names = local.iter().map(|volume| &volume.name).chain(copies.keys());
+            names.all(|name| known.iter().any(|copy| copy.name == *name))
+        })
+        .await
+    }
+}
+
+async fn is_served(membership: &dyn Membership, name: &str) -> Result<bool> {
+    let copies = membership.volume_copies().await?;
+    let current = copies
+        .iter()
+        .filter(|copy| copy.name == name)
+        .min_by_key(|copy| copy.state);
+    Ok(current.is_some_and(|copy| copy.state <= VolumeState::Available && copy.is_available()))
+}
+
+async fn wait(
+    membership: &dyn Membership,
+    event: &str,
+    is_done: impl Fn(&[ClusterVolume]) -> bool,
+) -> Result<()> {
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
+    loop {
+        match membership.volume_copies().await {
+            Ok(copies) if is_done(&copies) => return Ok(()),
+            _ if tokio::time::Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+            Ok(_) => return Err(Error::timeout(format!("timed out waiting for {event}"))),
+            Err(error) => return Err(error),
+        }
+    }
+}
