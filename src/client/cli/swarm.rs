@@ -20,7 +20,7 @@ use orc_host::swarm::{
 };
 use orc_notation::flags::env;
 use orc_terminal::out;
-use orc_terminal::views::info::lost_address_warning;
+use orc_terminal::views::info::{TWO_MANAGERS, lost_address_warning};
 
 use crate::session::Session;
 
@@ -347,12 +347,18 @@ impl Join {
         };
         let membership = session.membership().await?;
         membership.join(&spec).await?;
-        let is_manager = match membership.state().await? {
-            LocalState::Active(node) | LocalState::Error { node, .. } => node.is_manager,
-            LocalState::Inactive => false,
+        let (is_manager, other_managers) = match membership.state().await? {
+            LocalState::Active(node) | LocalState::Error { node, .. } => {
+                let others = node.managers.iter().filter(|(id, _)| *id != node.id);
+                (node.is_manager, others.count())
+            }
+            LocalState::Inactive => (false, 0),
         };
         let role_name = if is_manager { "manager" } else { "worker" };
         out::line(&format!("This node joined a swarm as a {role_name}."));
+        if is_manager && other_managers == 1 {
+            out::warning(TWO_MANAGERS);
+        }
         Ok(OK)
     }
 }

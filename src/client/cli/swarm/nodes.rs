@@ -178,6 +178,9 @@ pub(crate) struct SetRole {
 
 async fn set_role(session: &Session, names: &[String], is_manager: bool) -> Outcome {
     let membership = session.membership().await?;
+    // Counted here, because the list shows a new role only later.
+    let nodes = membership.nodes().await?;
+    let mut managers = nodes.iter().filter(|node| node.spec.is_manager).count();
     for node in find_nodes(&*membership, names).await? {
         let node = node?;
         let name = &node.name;
@@ -193,8 +196,12 @@ async fn set_role(session: &Session, names: &[String], is_manager: bool) -> Outc
                 ..node.spec.clone()
             };
             membership.update_node(&node.id, &spec).await?;
+            managers += usize::from(is_manager);
         }
         out::line(&message);
+    }
+    if is_manager && managers == 2 {
+        out::warning(views::info::TWO_MANAGERS);
     }
     Ok(OK)
 }

@@ -5,10 +5,12 @@ use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::exit::{Failure, OK, Outcome};
 use orc_commands::ufw;
+use orc_deploy::protection::loss;
 use orc_docker_api::health::Health as _;
 use orc_host::swarm::LocalState;
 use orc_host::system::doctor::{Check, Status};
-use orc_terminal::views::info::lost_address_warning;
+use orc_host::volume::snapshot::Snapshots as _;
+use orc_terminal::views::info::{lost_address_warning, two_managers_warning};
 use orc_terminal::{escape, out};
 
 use crate::session::Session;
@@ -69,8 +71,30 @@ async fn daemon_checks(session: &Session) -> Result<Vec<Check>> {
         detail,
     }));
     checks.extend(attention_checks(session).await?);
+    checks.extend(redundancy_checks(session, &state).await?);
     if state == LocalState::Inactive && session.endpoint.remote()?.is_none() {
         checks.extend(session.endpoint.local.check_cluster_ports());
+    }
+    Ok(checks)
+}
+
+async fn redundancy_checks(session: &Session, state: &LocalState) -> Result<Vec<Check>> {
+    let mut warnings = loss::of_each_node(session, |_| true).await;
+    warnings.extend(two_managers_warning(state).map(str::to_owned));
+    let mut checks = Vec::from_iter(warnings.into_iter().map(|detail| Check {
+        name: "redundancy".into(),
+        status: Status::Warning,
+        detail,
+    }));
+    // An older daemon cannot list them.
+    let copies = session.client().await?.standby_generations().await;
+    if copies.is_ok_and(|copies| !copies.is_empty()) {
+        let detail = "`orc volume ls --standby` lists them, and `orc up --failover` uses them";
+        checks.push(Check {
+            name: "standby copies".into(),
+            status: Status::Ok,
+            detail: detail.into(),
+        });
     }
     Ok(checks)
 }

@@ -8,8 +8,10 @@ use orc_compose::output::render;
 use orc_host::swarm::standby::{StandbyRequest, StandbySettings};
 use orc_terminal::out;
 
+use crate::data::standby::belongs_to;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::record::{ignore_unsupported, optional};
+use crate::protection::loss;
 use crate::scoped::check::require_socket;
 use crate::target::location::{self, Location};
 
@@ -70,6 +72,10 @@ impl Standbys {
             register(context, volumes)
                 .await
                 .context(|| "the project is up, but its standby copies are not configured")?;
+            if context.target.location() == Location::Cluster {
+                let is_own = |name: &str| belongs_to(context.project, name);
+                out::warnings(&loss::of_each_node(context.connection, is_own).await);
+            }
         }
         Ok(())
     }

@@ -93,6 +93,16 @@ pub fn print(info: Info, state: &LocalState, endpoint: &str) {
         out::line(&format!("{name}: {}", escape::line(&value)));
     }
     out::warnings(&info.warnings);
+    if let Some(warning) = two_managers_warning(state) {
+        out::warning(warning);
+    }
+}
+
+pub const TWO_MANAGERS: &str = "the cluster has two managers, so the loss of either stops it until you run `orc swarm recover` on the other: three managers tolerate the loss of one";
+
+pub fn two_managers_warning(state: &LocalState) -> Option<&'static str> {
+    matches!(state, LocalState::Active(node) if node.is_manager && node.managers.len() == 2)
+        .then_some(TWO_MANAGERS)
 }
 
 /// The warning to show if the host no longer has its advertised address.

@@ -643,7 +643,7 @@ impl LeaderClient {
         let text = match voters {
             0 => "this store member has not joined a cluster yet".to_owned(),
             _ => format!(
-                "the cluster has had no leader for {seconds:.1}s: more than half of its {voters} managers must be running and able to reach each other"
+                "the cluster has had no leader for {seconds:.1}s: more than half of its {voters} managers must be running and able to reach each other; if they are lost, run `orc swarm recover`"
             ),
         };
         let error = match last_error {
