@@ -253,7 +253,7 @@ transcripts! {
 
 /// Faults that could lose data. `make backups` sets `LONG`, which adds failpoints, backups and an S3 server.
 mod data_loss {
-    use super::{Cluster, Lab, cluster, host, script_on};
+    use super::{Cluster, Lab, cluster, host, run_transcript, script_on};
 
     const DATABASES: &str = "tests/e2e/project/databases.sh";
 
@@ -265,6 +265,41 @@ mod data_loss {
     #[test]
     fn standby_faults() {
         cluster("standby_faults");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn standby_damage() {
+        cluster("standby_damage");
+    }
+
+    fn two_servers(managers: usize, name: &str) {
+        let cluster = Cluster::new("project", managers, 2 - managers);
+        run_transcript(cluster.host(), "cluster", name);
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn standby_lost_manager() {
+        two_servers(1, "standby_lost_manager");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn standby_left_worker() {
+        two_servers(1, "standby_left_worker");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn standby_lost_worker() {
+        two_servers(1, "standby_lost_worker");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn standby_lost_quorum() {
+        two_servers(2, "standby_lost_quorum");
     }
 
     #[test]
