@@ -223,8 +223,9 @@ async fn serve(
             Box::pin(async move { records.history(&project).await })
         }),
         clock: Arc::new(orc_base::clock::SystemClock),
+        data_root: dirs.data().to_owned(),
     };
-    let backups = orc_backup::Service::new(daemon, dirs.data());
+    let backups = orc_backup::Service::new(daemon);
     tasks.spawn("backup schedules", backups.clone().run_schedules());
     let backups = Arc::new(backups);
     let health = health::start(

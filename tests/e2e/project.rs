@@ -208,6 +208,8 @@ transcripts! {
     standby: cluster;
     protection_settings: host;
     stored_backups: host;
+    partial_backups: host;
+    repository: host;
     attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;

@@ -126,7 +126,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         "orc.dev/allowed-networks orc.dev/allowed-ports orc.dev/empty-since orc.dev/made-for orc.dev/proxy-ports",
     ),
     // Backup policies and standby records in kube-system.
-    (Setter::Administrator, Impact::Cluster, "orc.dev/backup-policy orc.dev/standby"),
+    (Setter::Administrator, Impact::Cluster, "orc.dev/backup-deployment orc.dev/backup-policy orc.dev/standby"),
     // PersistentVolumes.
     (
         Setter::Administrator,

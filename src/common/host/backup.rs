@@ -3,48 +3,32 @@
 //! A restore and a clone are the same steps: [`Backups::open`] a backup or the live data, [`Backups::stage`]
 //! each item beside the volumes, and only then [`Backups::install`] them.
 
+mod deployment;
 mod manifest;
 mod policy;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orc_base::{Result, Time};
+use orc_base::Result;
 use serde::{Deserialize, Serialize};
 
+pub use crate::backup::deployment::{Backup, Deployment, PendingRestore, Series};
 pub use crate::backup::manifest::{
     Hook, Item, ItemKind, Manifest, ProjectDefinition, ProjectFile, ProjectPath, Scope,
 };
-pub use crate::backup::policy::{Keep, Location, Policy, PolicyStatus, Repository, S3Credentials};
+pub use crate::backup::policy::{
+    Keep, Location, Policy, PolicyStatus, Repository, Retention, S3Credentials,
+};
 use crate::stream::{Bytes, Stream};
 use crate::volume::snapshot::Destination;
 
 /// The size limit of a policy or manifest as JSON.
 pub const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
-/// A snapshot in a repository.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Backup {
-    pub id: String,
-    pub time: Time,
-    /// See [`Scope::subject`].
-    pub subject: String,
-    pub host: String,
-    pub bytes: u64,
-    /// What it added to the repository, after deduplication and compression.
-    pub added_bytes: u64,
-}
-
 /// The [`Backup::host`] of the backups that a cluster makes.
 pub fn cluster_origin(cluster_id: &str) -> String {
     format!("cluster-{cluster_id:.12}")
-}
-
-impl Backup {
-    /// The ID as restic shows it.
-    pub fn short_id(&self) -> &str {
-        self.id.get(..8).unwrap_or(&self.id)
-    }
 }
 
 /// The progress of an operation. `Done` or `Failed` is the last event.
@@ -74,6 +58,22 @@ pub enum Origin {
     Live {
         scope: Scope,
         freeze_timeout: Duration,
+        /// Includes all writable absolute paths that are not excluded.
+        #[serde(default)]
+        host_paths: bool,
+    },
+}
+
+/// What [`Backups::prune`] removes before it frees the unused space.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Removal {
+    /// By their full IDs.
+    Backups(Vec<String>),
+    /// What the retention of this subject's own series does not keep.
+    Expired {
+        subject: String,
+        retention: Retention,
     },
 }
 
@@ -83,12 +83,22 @@ pub trait Backups: Send + Sync {
     /// The policies of this host and, on a manager, of the cluster.
     async fn policies(&self) -> Result<Vec<PolicyStatus>>;
 
+    /// Its password and files are references, which the other methods accept. It has no credentials.
     async fn policy(&self, subject: &str) -> Result<Option<Policy>>;
 
     async fn set_policy(&self, policy: Policy) -> Result<()>;
 
     /// Succeeds if there is none.
     async fn remove_policy(&self, subject: &str) -> Result<()>;
+
+    /// Tries the repository of a policy, unless it is the stored one. Returns warnings.
+    async fn probe(&self, policy: Policy) -> Result<Vec<String>>;
+
+    async fn deployment(&self, subject: &str) -> Result<Deployment>;
+
+    async fn set_deployment(&self, deployment: Deployment) -> Result<()>;
+
+    async fn prune(&self, repository: Repository, removal: Removal) -> Result<Stream<Event>>;
 
     /// Makes a backup, and applies the retention. Dropping the stream cancels it.
     async fn create(&self, policy: Policy) -> Result<Stream<Event>>;

@@ -8,7 +8,11 @@ use crate::problem;
 
 pub(crate) fn backup_problem(policy: &PolicyStatus) -> Option<Problem> {
     let (status, reason) = match (&policy.error, policy.last_success) {
+        _ if policy.paused.is_some() => ("Paused", policy.paused.clone()?),
         (Some(error), _) => ("Failed", error.clone()),
+        (None, _) if !policy.is_overdue && !policy.missing.is_empty() => {
+            ("Partial", policy.missing.join("; "))
+        }
         (None, _) if !policy.is_overdue => return None,
         (None, Some(time)) => (
             "Overdue",

@@ -25,12 +25,15 @@ pub(crate) fn failover_problem(standby: &Standby) -> Option<Problem> {
 
 pub(crate) fn is_set_aside(persistent_volume: &Object) -> bool {
     let name = persistent_volume.get(&["spec", "csi", "volumeHandle"]);
-    name.as_str().and_then(Aside::of).is_some()
+    name.as_str()
+        .and_then(Aside::of)
+        .is_some_and(|reason| reason != Aside::Replaced)
 }
 
 pub(crate) fn aside_problem(volume: &ClusterVolume) -> Option<Problem> {
     let ClusterVolume { name, node, .. } = volume;
     let (status, content) = match Aside::of(name)? {
+        Aside::Replaced => return None,
         Aside::Diverged => ("Diverged", "the writes that a failover lost"),
         Aside::Standby => ("Set aside", "the last copy of a replaced volume"),
         Aside::Damaged => ("Damaged", "a copy that a failover could not use"),

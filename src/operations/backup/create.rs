@@ -1,7 +1,7 @@
 //! Makes one backup.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use orc_archive::pipe;
 use orc_base::task::blocking;
 use orc_base::units::format_bytes;
 use orc_base::{Context, Error, Id, Kind, Result, fs, os};
-use orc_host::backup::{Backup, ItemKind, Location, MAX_DOCUMENT_BYTES, Policy};
+use orc_host::backup::{Backup, Deployment, ItemKind, Keep, Location, MAX_DOCUMENT_BYTES, Policy};
 use orc_host::progress::Silent;
 use orc_host::stream::Stream;
 use orc_host::volume::snapshot::{Source, copy_windows};
@@ -24,8 +24,11 @@ use tokio_util::io::StreamReader;
 use crate::daemon::Daemon;
 use crate::live::{LiveData, MANIFEST_FILE, SnapshotSource};
 use crate::progress::Reporter;
+use crate::records::Records;
+use crate::restic::lock::STALE_AGE;
 use crate::restic::repository::Repository;
-use crate::restic::writer::{Input, Writer};
+use crate::restic::writer::{Author, Input, Writer};
+use crate::secrets;
 
 /// For one part of a file from another node.
 const READ_TIMEOUT: Duration = Duration::from_mins(2);
@@ -33,83 +36,139 @@ const PART_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Creation<'a> {
     pub(crate) daemon: &'a Daemon,
+    pub(crate) deployments: &'a Records<Deployment>,
     pub(crate) policy: &'a Policy,
     pub(crate) reporter: &'a Reporter,
-    /// For temporary files.
-    pub(crate) directory: &'a Path,
+    pub(crate) author: Author,
 }
 
 impl Creation<'_> {
-    pub(crate) async fn run(&self, may_create: bool) -> Result<Backup> {
+    /// Returns the backup and what it lacks.
+    pub(crate) async fn run(&self, may_create: bool) -> Result<(Backup, Vec<String>)> {
         let Self {
             daemon,
             policy,
             reporter,
             ..
         } = *self;
-        // Any manager may make the backups of a cluster, and they form one series.
-        let host = if policy.scope.is_on_cluster() {
-            orc_host::backup::cluster_origin(&daemon.manager().await?.cluster)
-        } else {
-            daemon.host.info().await?.name
-        };
-        let mut data = LiveData::find(daemon, &policy.scope, reporter).await?;
+        let mut data = LiveData::find(daemon, &policy.scope, false, reporter).await?;
+        if let Some(warning) =
+            secrets::remove_other_password(&mut data.manifest.scope, &policy.repository)
+        {
+            reporter.warn(warning);
+        }
         for item in &data.manifest.items {
             if let Some(source) = item.source() {
                 check_outside(daemon, &policy.repository.location, &source).await?;
             }
         }
-        let (settings, progress) = (policy.repository.clone(), reporter.clone());
-        let repository =
-            blocking(move || Repository::open(&settings, may_create, progress)).await?;
-        let mut attempt = 0;
-        let backup = loop {
-            match self.attempt(&repository, &mut data, &host, attempt).await {
-                Err(error)
-                    if error.kind() == Kind::Expired && attempt + 1 < copy_windows(None).len() =>
-                {
-                    reporter.step(format!("Starting again: {error}"));
-                }
-                result => break result?,
+        let (settings, holder, progress) = (
+            policy.repository.clone(),
+            daemon.holder().await?,
+            reporter.clone(),
+        );
+        let repository = blocking(move || Repository::open(&settings, may_create, holder, progress)).await.map_err(|error| match error.kind() {
+            Kind::NotFound if !may_create => Error::not_found(format!("{error}: mount its disk, or start a new one with `orc backup unschedule` and `orc up`")),
+            _ => error,
+        })?;
+        let (backup, lost) = match self.write(&repository, &mut data).await {
+            Err(error) if error.kind() == Kind::Exhausted => {
+                reporter.step(format!("Freeing space: {error}"));
+                self.expire(&repository, true)
+                    .await
+                    .context(|| error.to_string())?;
+                self.write(&repository, &mut data).await?
             }
-            attempt += 1;
+            result => result?,
         };
+        let missing = std::mem::take(&mut data.manifest.missing);
         drop(data);
+        let id = backup.short_id();
         reporter.step(format!(
-            "Saved backup {}: {}, {} added",
-            backup.short_id(),
+            "Saved {}backup {id}: {}, {} added",
+            if backup.is_partial { "partial " } else { "" },
             format_bytes(backup.bytes),
             format_bytes(backup.added_bytes)
         ));
-        let (newest, keep) = (backup.clone(), policy.keep);
-        let removed = blocking(move || repository.forget(&newest, keep)).await;
-        match removed.context(|| {
-            format!(
-                "backup {} is saved, but removing old backups failed",
-                backup.short_id()
-            )
-        })? {
-            0 => {}
-            count => reporter.step(format!("Removed old backups: {count}")),
+        if lost > 0 {
+            return Err(Error::internal(format!(
+                "backup {id} is saved, but the repository had lost {lost} of its packs, so earlier backups may be damaged: see `orc backup check`"
+            )));
         }
-        Ok(backup)
+        if policy.keep != Keep::default() {
+            self.expire(&repository, false)
+                .await
+                .context(|| format!("backup {id} is saved, but removing old backups failed"))?;
+        }
+        Ok((backup, missing))
+    }
+
+    /// Unless the repository `is_full`, a later prune frees the space if another host is using it.
+    async fn expire(&self, repository: &Repository, is_full: bool) -> Result<()> {
+        let (repository, deployment, retention, now) = (
+            repository.clone(),
+            self.deployments.register(&self.policy.scope).await?,
+            self.policy.retention(),
+            self.daemon.clock.now(),
+        );
+        blocking(move || {
+            if !repository.expire(&deployment, retention, now)? && !is_full {
+                return Ok(());
+            }
+            match repository.prune(if is_full { STALE_AGE } else { Duration::ZERO }) {
+                Err(error) if error.kind() == Kind::Conflict && !is_full => Ok(()),
+                result => result,
+            }
+        })
+        .await
+    }
+
+    /// Also returns the number of lost packs, whose data it has stored again.
+    async fn write(&self, repository: &Repository, data: &mut LiveData) -> Result<(Backup, usize)> {
+        let locked = repository.clone();
+        let (lock, lost) = blocking(move || {
+            let (mut lock, lost) = (locked.lock(false, STALE_AGE)?, locked.lost_packs()?);
+            if lost > 0 {
+                lock.release();
+                locked.repair_index()?;
+                lock = locked.lock(false, STALE_AGE)?;
+            }
+            Ok((lock, lost))
+        })
+        .await?;
+        let mut attempt = 0;
+        let result = loop {
+            match self.attempt(repository, data, attempt).await {
+                Err(error)
+                    if error.kind() == Kind::Expired && attempt + 1 < copy_windows(None).len() =>
+                {
+                    self.reporter.step(format!("Starting again: {error}"));
+                }
+                result => break result,
+            }
+            attempt += 1;
+        };
+        blocking(move || {
+            lock.release();
+            Ok((result?, lost))
+        })
+        .await
     }
 
     async fn attempt(
         &self,
         repository: &Repository,
         data: &mut LiveData,
-        host: &str,
         attempt: usize,
     ) -> Result<Backup> {
-        let (repository, subject, host) = (
+        let (repository, author, is_partial) = (
             repository.clone(),
-            self.policy.scope.subject(),
-            host.to_owned(),
+            self.author.clone(),
+            !data.manifest.missing.is_empty(),
         );
         let items = data.manifest.items.clone();
         let (writer, stored_sizes) = blocking(move || {
-            let writer = Writer::new(&repository, &subject, &host)?;
+            let writer = Writer::new(&repository, &author, is_partial)?;
             let sizes = items.iter().map(|item| {
                 (attempt == 0 && matches!(item.kind, ItemKind::Image { .. }))
                     .then(|| writer.size_in_parent(&item.path))?
@@ -128,6 +187,11 @@ impl Creation<'_> {
             self.reporter,
         )
         .await?;
+        // A restore may have begun since the backup did.
+        self.deployments
+            .read(&self.policy.scope.subject())
+            .await?
+            .check_restored()?;
         let mut inputs = BTreeMap::new();
         for (index, item) in data.manifest.items.iter().enumerate() {
             let input = match (data.snapshots.get(&index), stored_sizes[index]) {
@@ -176,8 +240,11 @@ impl Creation<'_> {
 
     /// A file's size must be known before it is stored.
     async fn spool(&self, mut content: Stream<Bytes>, is_immutable: bool) -> Result<Input> {
-        fs::create_dir_all(self.directory, 0o700)?;
-        let path = self.directory.join(format!("{}.tmp", Id::random().short()));
+        fs::create_dir_all(&self.daemon.directory(), 0o700)?;
+        let path = self
+            .daemon
+            .directory()
+            .join(format!("{}.tmp", Id::random().short()));
         let mut file = tokio::fs::File::from_std(
             os::private_file_options()
                 .read(true)
@@ -262,4 +329,18 @@ pub(crate) async fn check_outside(
         )));
     }
     Ok(())
+}
+
+/// A warning if losing one disk would lose both the data and its backups.
+pub(crate) async fn same_disk_warning(daemon: &Daemon, location: &Location) -> Option<String> {
+    let Location::Directory(repository) = location else {
+        return None;
+    };
+    let device = |path: &Path| {
+        path.ancestors()
+            .find_map(|path| path.metadata().ok())
+            .map(|found| found.dev())
+    };
+    let host = daemon.holder().await.ok()?.hostname;
+    (device(repository) == device(&daemon.data_root)).then(|| format!("repository {location} is a directory on host {host}, on the same disk as its volumes: use another disk, or s3:URL"))
 }

@@ -1,12 +1,16 @@
 //! The parts of the daemon that backups use.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use orc_base::{Clock, Error, Name, Result};
+use orc_compose::record::Record;
 use orc_host::Host;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
 use orc_kube::Objects;
+
+use crate::restic::lock::Holder;
 
 type ClusterObjects = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn Objects>>> + Send + Sync>;
 
@@ -20,9 +24,54 @@ pub struct Daemon {
     /// Returns this host's stored record of a project.
     pub history: History,
     pub clock: Arc<dyn Clock>,
+    pub data_root: PathBuf,
 }
 
 impl Daemon {
+    /// For records and temporary files.
+    pub(crate) fn directory(&self) -> PathBuf {
+        self.data_root.join("backups")
+    }
+
+    pub(crate) async fn holder(&self) -> Result<Holder> {
+        let info = self.host.info().await?;
+        Ok(Holder {
+            hostname: info.name,
+            engine: info.id,
+        })
+    }
+
+    /// In its inventory, this node has the empty name.
+    pub(crate) async fn project_record(&self, project: &str, on_cluster: bool) -> Result<Record> {
+        let (stored, local) = if on_cluster {
+            (
+                self.membership
+                    .services()
+                    .await?
+                    .shared_history(project)
+                    .await?,
+                Some(self.manager().await?.name),
+            )
+        } else {
+            ((self.history)(project.parse()?).await?, None)
+        };
+        let mut record = Record::from_json(stored)?;
+        record
+            .data
+            .rename_node(local.as_ref().unwrap_or(&record.node), "");
+        Ok(record)
+    }
+
+    /// The engine that has a container or task.
+    pub(crate) async fn host_of(&self, container: &str, on_cluster: bool) -> Result<Arc<dyn Host>> {
+        let other = if on_cluster {
+            self.membership.host_running(container).await?
+        } else {
+            None
+        };
+        Ok(other.unwrap_or_else(|| self.host.clone()))
+    }
+
     /// Fails unless this node is a running manager.
     pub(crate) async fn manager(&self) -> Result<LocalNode> {
         match self.membership.state().await? {

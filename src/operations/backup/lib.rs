@@ -4,17 +4,22 @@
 //! reads the changed files from there into the repository (`restic`). Workers therefore never see its credentials.
 //!
 //! ```ignore
-//! let service = Service::new(Daemon { host, membership, objects, history, clock }, data_root);
+//! let service = Service::new(Daemon { host, membership, objects, history, clock, data_root });
 //! tokio::spawn(service.clone().run_schedules());
 //! ```
 
 mod create;
 mod daemon;
+mod deployments;
+mod hooks;
 mod inventory;
 mod live;
 mod policies;
 mod progress;
+mod records;
 mod restic;
+mod schedules;
+mod secrets;
 mod service;
 mod store;
 

@@ -7,20 +7,16 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use orc_base::failpoint::failpoint;
 use orc_base::format::Format;
-use orc_base::units::format_duration;
-use orc_base::{Context, Error, Id, Result};
-use orc_compose::converge::hook;
-use orc_compose::plan::HookPhase;
-use orc_compose::state::labels;
-use orc_host::backup::{Hook, Item, ItemKind, Manifest, Scope};
+use orc_base::{Error, Id, Result};
+use orc_host::backup::{Item, ItemKind, Manifest, Scope};
 use orc_host::container::Container;
-use orc_host::exec::ExecSpec;
 use orc_host::stream::{Bytes, Lease, Stream};
 use orc_host::volume::snapshot::{NodeDaemon, SnapshotInfo, SnapshotRequest};
 
 use crate::daemon::Daemon;
-use crate::inventory::namespace;
+use crate::hooks::Hooks;
 use crate::inventory::project::ProjectState;
+use crate::inventory::{coverage, namespace};
 use crate::progress::Reporter;
 
 pub(crate) const FORMAT: Format = Format {
@@ -45,7 +41,13 @@ pub(crate) struct SnapshotSource {
 }
 
 impl LiveData {
-    pub(crate) async fn find(daemon: &Daemon, scope: &Scope, reporter: &Reporter) -> Result<Self> {
+    /// With `host_paths`, absolute paths are included by default.
+    pub(crate) async fn find(
+        daemon: &Daemon,
+        scope: &Scope,
+        host_paths: bool,
+        reporter: &Reporter,
+    ) -> Result<Self> {
         let mut manifest = Manifest {
             format: FORMAT.version,
             scope: scope.clone(),
@@ -53,16 +55,18 @@ impl LiveData {
             replicas: serde_json::Value::Null,
             digests: BTreeMap::new(),
             objects: Vec::new(),
+            missing: Vec::new(),
         };
         let mut containers = Vec::new();
         match scope {
             Scope::Project(project) => {
-                let state = ProjectState::read(daemon, project).await?;
-                state.describe(&mut manifest, reporter).await?;
+                let mut state = ProjectState::read(daemon, project).await?;
+                state.describe(&mut manifest).await?;
+                coverage::complete(&state, &mut manifest, host_paths, reporter).await?;
                 containers = state.containers;
             }
             Scope::Namespace(name) => {
-                namespace::describe(daemon, name, &mut manifest, reporter).await?;
+                namespace::describe(daemon, name, &mut manifest).await?;
             }
             Scope::ClusterState => manifest.items.push(Item {
                 path: "cluster.backup".into(),
@@ -72,6 +76,10 @@ impl LiveData {
                 },
             }),
         }
+        manifest
+            .missing
+            .iter()
+            .for_each(|text| reporter.warn(text.clone()));
         Ok(Self {
             manifest,
             containers,
@@ -79,7 +87,7 @@ impl LiveData {
         })
     }
 
-    /// Replaces any earlier snapshot. The `after` hooks run even if something failed.
+    /// Replaces any earlier snapshot.
     pub(crate) async fn capture(
         &mut self,
         daemon: &Daemon,
@@ -88,24 +96,16 @@ impl LiveData {
         reporter: &Reporter,
     ) -> Result<()> {
         self.snapshots.clear();
-        let hooks = match &self.manifest.scope {
-            Scope::Project(project) => project.hooks.clone(),
-            Scope::Namespace(_) | Scope::ClusterState => Vec::new(),
-        };
-        let captured = async {
-            for hook in hooks.iter().filter(|hook| !hook.after) {
-                self.run_hook(daemon, hook, reporter).await?;
-            }
-            reporter.check_cancelled()?;
-            self.snapshot_nodes(daemon, copy_within, freeze_timeout, reporter)
-                .await
-        };
-        let mut errors = Vec::from_iter(captured.await.err());
-        for hook in hooks.iter().filter(|hook| hook.after) {
-            errors.extend(self.run_hook(daemon, hook, reporter).await.err());
-        }
+        let hooks = Hooks::find(&self.manifest.scope, &self.containers, reporter);
+        let result = hooks
+            .around(
+                daemon,
+                reporter,
+                self.snapshot_nodes(daemon, copy_within, freeze_timeout, reporter),
+            )
+            .await;
         failpoint("backup", "captured");
-        Error::all(errors)
+        result
     }
 
     async fn snapshot_nodes(
@@ -158,7 +158,9 @@ impl LiveData {
         for (node, snapshot, items) in try_join_all(requests).await? {
             frozen = frozen.max(snapshot.value.frozen);
             for (index, item) in items.into_iter().enumerate() {
-                if let ItemKind::ProjectPath { is_file, .. } = &mut self.manifest.items[item].kind {
+                if let ItemKind::ProjectPath { is_file, .. } | ItemKind::HostPath { is_file, .. } =
+                    &mut self.manifest.items[item].kind
+                {
                     *is_file = snapshot.value.is_file.get(index) == Some(&true);
                 }
                 self.snapshots.insert(
@@ -180,46 +182,6 @@ impl LiveData {
         Ok(())
     }
 
-    async fn run_hook(&self, daemon: &Daemon, hook: &Hook, reporter: &Reporter) -> Result<()> {
-        let (service, phase) = (&hook.service, if hook.after { "after" } else { "before" });
-        let running = Vec::from_iter(self.containers.iter().filter(|container| {
-            container.labels.get(labels::SERVICE) == Some(service) && container.state.is_active()
-        }));
-        if running.is_empty() {
-            reporter.warn(format!(
-                "service {service} is not running, so its `{phase}` hook is skipped"
-            ));
-        }
-        for container in running {
-            reporter.step(format!("Running the `{phase}` hook in {}", container.name));
-            let mut host = daemon.host.clone();
-            if self.manifest.scope.is_on_cluster() {
-                host = daemon
-                    .membership
-                    .host_running(&container.id)
-                    .await?
-                    .unwrap_or(host);
-            }
-            let process = ExecSpec {
-                timeout: Some(hook.timeout),
-                ..hook.process.clone()
-            };
-            let ran = tokio::time::timeout(
-                hook.timeout,
-                hook::run(&*host, &container.id, HookPhase::PostStart, &process, &drop),
-            )
-            .await;
-            ran.unwrap_or_else(|_| {
-                Err(Error::timeout(format!(
-                    "timed out after {}",
-                    format_duration(hook.timeout)
-                )))
-            })
-            .context(|| format!("`{phase}` hook of service {service}"))?;
-        }
-        Ok(())
-    }
-
     /// See [`orc_host::backup::Backups::read`].
     pub(crate) async fn read(&self, daemon: &Daemon, index: usize) -> Result<Stream<Bytes>> {
         let item = &self.manifest.items[index];
@@ -233,7 +195,7 @@ impl LiveData {
                     .await
             }
             ItemKind::ClusterState { key } => daemon.membership.back_up(key).await,
-            ItemKind::Volume { .. } | ItemKind::ProjectPath { .. } => {
+            ItemKind::Volume { .. } | ItemKind::ProjectPath { .. } | ItemKind::HostPath { .. } => {
                 let source = &self.snapshots[&index];
                 source
                     .node

@@ -1,7 +1,6 @@
-//! Implements [`Backups`], and runs the schedules.
+//! Implements [`Backups`].
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,37 +9,39 @@ use futures_util::{StreamExt, TryStreamExt};
 use orc_archive::pipe;
 use orc_base::schedule::Schedule;
 use orc_base::task::blocking;
-use orc_base::{Context, Error, Id, Result};
+use orc_base::{Context, Error, Id, Kind, Result};
 use orc_host::backup::{
-    self, Backup, Backups, Event, Item, Location, Manifest, Origin, Policy, PolicyStatus, Scope,
+    self, Backup, Backups, Deployment, Event, Item, Location, Manifest, Origin, Policy,
+    PolicyStatus, Removal, Scope,
 };
 use orc_host::stream::{Bytes, Lease, Stream};
 use orc_host::volume::snapshot::Destination;
 use parking_lot::Mutex;
 use rustic_core::RusticProgress as _;
-use tokio::sync::Notify;
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::{Notify, OnceCell};
 
-use crate::create::{Creation, check_outside};
+use crate::create::{Creation, check_outside, same_disk_warning};
 use crate::daemon::Daemon;
 use crate::inventory::project::ProjectState;
 use crate::live::{FORMAT, LiveData, MANIFEST_FILE};
-use crate::policies::{Policies, Record};
+use crate::policies::Record;
 use crate::progress::{self, Reporter};
+use crate::records::Records;
+use crate::restic::lock::STALE_AGE;
 use crate::restic::reader::Reader;
 use crate::restic::repository::Repository;
+use crate::restic::writer::Author;
+use crate::{hooks, secrets};
 
-/// The longest sleep. Timers ignore suspension and clock steps, and other managers change policies too.
-const POLL_INTERVAL: Duration = Duration::from_secs(10);
-const MIN_SLEEP: Duration = Duration::from_secs(1);
-/// After a backup whose start could not be recorded, and which is therefore still due.
-const UNRECORDED_DELAY: Duration = Duration::from_mins(15);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone)]
 pub struct Service {
-    daemon: Arc<Daemon>,
-    policies: Arc<Policies>,
-    changed: Arc<Notify>,
+    pub(crate) daemon: Arc<Daemon>,
+    pub(crate) policies: Arc<Records<Record>>,
+    deployments: Arc<Records<Deployment>>,
+    pub(crate) changed: Arc<Notify>,
+    hooks_finished: Arc<OnceCell<()>>,
     sessions: Arc<Mutex<BTreeMap<String, Weak<Session>>>>,
     /// Backups and checks of one repository take turns.
     locks: Arc<Mutex<BTreeMap<Location, Arc<tokio::sync::Mutex<()>>>>>,
@@ -59,118 +60,61 @@ impl Session {
     }
 }
 
-async fn with_repository<T: Send + 'static>(
-    settings: backup::Repository,
-    reporter: Reporter,
-    work: impl FnOnce(Repository) -> Result<T> + Send + 'static,
-) -> Result<T> {
-    blocking(move || {
-        Repository::open(&settings, false, reporter)
-            .and_then(work)
-            .context(|| format!("repository {}", settings.location))
-    })
-    .await
-}
-
 impl Service {
-    pub fn new(daemon: Daemon, data_root: &Path) -> Self {
+    pub fn new(daemon: Daemon) -> Self {
         let daemon = Arc::new(daemon);
-        let policies = Policies {
-            daemon: daemon.clone(),
-            directory: data_root.join("backups"),
-            file_lock: tokio::sync::Mutex::default(),
-        };
         Self {
+            policies: Arc::new(Records::new(daemon.clone())),
+            deployments: Arc::new(Records::new(daemon.clone())),
             daemon,
-            policies: Arc::new(policies),
             changed: Arc::default(),
+            hooks_finished: Arc::default(),
             sessions: Arc::default(),
             locks: Arc::default(),
         }
     }
 
-    /// Starts each backup that is due, unless the previous one still runs.
-    pub async fn run_schedules(self) {
-        let mut running: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
-        loop {
-            running.retain(|_, task| !task.is_finished());
-            let (now, mut sleep) = (self.daemon.clock.now(), POLL_INTERVAL);
-            // Records that cannot be read are reported by `policies`.
-            for record in self
-                .policies
-                .list()
-                .await
-                .unwrap_or_default()
-                .into_iter()
-                .filter_map(Result::ok)
-                .collect::<Vec<_>>()
-            {
-                let (subject, Some(next)) = (record.policy.scope.subject(), record.next(now))
-                else {
-                    continue;
-                };
-                sleep = sleep.min(next.since(now));
-                if next <= now
-                    && !running.contains_key(&subject)
-                    && !self.is_being_restored(&subject)
-                    && self.is_responsible(&record).await.unwrap_or(false)
-                {
-                    running.insert(
-                        subject,
-                        AbortOnDropHandle::new(tokio::spawn(self.clone().run_scheduled(record))),
-                    );
-                }
-            }
-            let _ = tokio::time::timeout(sleep.max(MIN_SLEEP), self.changed.notified()).await;
-        }
+    async fn with_repository<T: Send + 'static>(
+        &self,
+        mut settings: backup::Repository,
+        reporter: Reporter,
+        work: impl FnOnce(Repository) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        self.policies.complete_repository(&mut settings).await?;
+        let holder = self.daemon.holder().await?;
+        blocking(move || {
+            Repository::open(&settings, false, holder, reporter)
+                .and_then(work)
+                .context(|| format!("repository {}", settings.location))
+        })
+        .await
     }
 
-    async fn run_scheduled(self, record: Record) {
-        // A repository that has disappeared, as with an unmounted disk, is an error and not a new start.
-        if let Err(error) = self
-            .back_up(
-                &record.policy,
-                record.succeeded.is_none(),
-                &Reporter::default(),
-            )
-            .await
-        {
-            tracing::error!("{error}");
-        }
-        if self
-            .policies
+    /// Comes before the first snapshot.
+    pub(crate) async fn finish_pending_hooks(&self) {
+        self.hooks_finished
+            .get_or_init(|| hooks::finish_pending(&self.daemon))
+            .await;
+    }
+
+    pub(crate) async fn pause_reason(&self, record: &Record) -> Option<String> {
+        let deployment = self
+            .deployments
             .get(&record.policy.scope.subject())
             .await
-            .is_ok_and(|stored| stored.as_ref() == Some(&record))
-        {
-            tokio::time::sleep(UNRECORDED_DELAY).await;
-        }
+            .ok()??;
+        Some(
+            deployment
+                .check_writable(&record.policy.repository.location, &[])
+                .err()?
+                .to_string(),
+        )
     }
 
     /// A backup would then hold a mix of old and new data, and its retention could remove the one being read.
-    fn is_being_restored(&self, subject: &str) -> bool {
+    pub(crate) fn is_being_restored(&self, subject: &str) -> bool {
         let sessions = self.sessions.lock();
         sessions.values().filter_map(Weak::upgrade).any(|session| matches!(&*session, Session::Backup(manifest, ..) if manifest.scope.subject() == subject))
-    }
-
-    async fn is_responsible(&self, record: &Record) -> Result<bool> {
-        if !record.policy.scope.is_on_cluster() {
-            return Ok(true);
-        }
-        let local = self.daemon.manager().await?.name;
-        if let Some(node) = &record.node {
-            return Ok(*node == local);
-        }
-        let nodes = tokio::time::timeout(POLL_INTERVAL, self.daemon.membership.nodes())
-            .await
-            .unwrap_or(Ok(Vec::new()))?;
-        Ok(nodes.iter().any(|node| {
-            node.name == local
-                && node
-                    .manager
-                    .as_ref()
-                    .is_some_and(|manager| manager.is_leader)
-        }))
     }
 
     async fn lock(
@@ -189,34 +133,72 @@ impl Service {
         lock.lock_owned().await
     }
 
-    async fn back_up(
+    pub(crate) async fn back_up(
         &self,
         policy: &Policy,
-        may_create: bool,
+        is_manual: bool,
         reporter: &Reporter,
     ) -> Result<Backup> {
-        let location = &policy.repository.location;
+        let (daemon, location, subject) = (
+            &*self.daemon,
+            &policy.repository.location,
+            policy.scope.subject(),
+        );
+        self.finish_pending_hooks().await;
         let (_guard, started) = (
             self.lock(location, reporter).await,
-            Some(self.daemon.clock.now()),
+            Some(daemon.clock.now()),
         );
+        let deployment = self.deployments.register(&policy.scope).await?;
+        deployment.check_writable(location, &[])?;
+        // Any manager may make the backups of a cluster.
+        let host = if policy.scope.is_on_cluster() {
+            backup::cluster_origin(&daemon.manager().await?.cluster)
+        } else {
+            daemon.holder().await?.hostname
+        };
+        // A repository that has disappeared, as with an unmounted disk, is an error and not a new start.
+        let stored = self
+            .policies
+            .get(&subject)
+            .await?
+            .filter(|stored| stored.policy.repository.location == *location);
+        let may_create = stored
+            .as_ref()
+            .is_none_or(|stored| stored.succeeded.is_none());
+        if stored.is_none()
+            && let Some(warning) = same_disk_warning(daemon, location).await
+        {
+            reporter.warn(warning);
+        }
         self.record(policy, &|record| record.attempted = started)
             .await;
+        let author = Author {
+            deployment,
+            host,
+            location: location.clone(),
+            is_manual,
+        };
         let result = Creation {
-            daemon: &self.daemon,
+            daemon,
+            deployments: &self.deployments,
             policy,
             reporter,
-            directory: &self.policies.directory,
+            author,
         }
         .run(may_create)
         .await;
         self.record(policy, &|record| match &result {
-            Ok(_) => (record.succeeded, record.error) = (started, None),
+            Ok((_, missing)) => {
+                (record.succeeded, record.error, record.missing) = (started, None, missing.clone())
+            }
             Err(_) if reporter.check_cancelled().is_err() => {}
             Err(error) => record.error = Some(error.to_string()),
         })
         .await;
-        result.context(|| format!("back up {} to {location}", policy.scope.subject()))
+        Ok(result
+            .context(|| format!("back up {subject} to {location}"))?
+            .0)
     }
 
     /// Updates the stored policy, if it has the same repository. A full disk must not prevent the backup.
@@ -247,25 +229,6 @@ impl Service {
         {
             tracing::warn!(%error, "cannot record the status of the backup of {subject}");
         }
-    }
-
-    /// Adds the stored credentials for the location, so that they are needed only once.
-    async fn complete(&self, repository: &mut backup::Repository) -> Result<()> {
-        for Record {
-            policy: Policy {
-                repository: stored, ..
-            },
-            ..
-        } in self.policies.list().await?.into_iter().flatten()
-        {
-            if stored.location == repository.location && repository.credentials.is_none() {
-                (repository.credentials, repository.region) = (
-                    stored.credentials,
-                    repository.region.take().or(stored.region),
-                );
-            }
-        }
-        Ok(())
     }
 
     /// For a cluster's repository in a directory: the manager that has it, as long as that is a manager.
@@ -302,20 +265,22 @@ impl Service {
     async fn open_session(&self, origin: Origin, reporter: Reporter) -> Result<Session> {
         match origin {
             Origin::Live {
-                scope,
+                mut scope,
                 freeze_timeout,
+                host_paths,
             } => {
-                let mut data = LiveData::find(&self.daemon, &scope, &reporter)
+                self.policies.complete_scope(&mut scope).await?;
+                self.finish_pending_hooks().await;
+                let mut data = LiveData::find(&self.daemon, &scope, host_paths, &reporter)
                     .await
                     .context(|| scope.subject())?;
                 data.capture(&self.daemon, None, freeze_timeout, &reporter)
                     .await?;
                 Ok(Session::Live(data))
             }
-            Origin::Backup { mut repository, id } => {
-                self.complete(&mut repository).await?;
+            Origin::Backup { repository, id } => {
                 let location = repository.location.clone();
-                with_repository(repository, reporter, move |repository| {
+                self.with_repository(repository, reporter, move |repository| {
                     let (reader, mut json) = (Reader::open(&repository, &id)?, Vec::new());
                     reader.read(MANIFEST_FILE, &mut json)?;
                     let manifest: serde_json::Value = serde_json::from_slice(&json)?;
@@ -356,10 +321,28 @@ impl Backups for Service {
             error: Some(error.to_string()),
             ..PolicyStatus::default()
         };
-        let records = self.policies.list().await?.into_iter();
-        let mut all = Vec::from_iter(records.map(|record| {
-            record.map_or_else(unreadable, |record| record.status(self.daemon.clock.now()))
-        }));
+        let mut all = Vec::from_iter(
+            self.deployments
+                .list()
+                .await?
+                .into_iter()
+                .filter_map(Result::err)
+                .map(unreadable),
+        );
+        for record in self.policies.list().await? {
+            all.push(match record {
+                Ok(record) => {
+                    let status = record.status(self.daemon.clock.now());
+                    let paused = self.pause_reason(&record).await;
+                    PolicyStatus {
+                        next: status.next.filter(|_| paused.is_none()),
+                        paused,
+                        ..status
+                    }
+                }
+                Err(error) => unreadable(error),
+            });
+        }
         all.sort_by(|a, b| a.subject.cmp(&b.subject));
         Ok(all)
     }
@@ -369,7 +352,7 @@ impl Backups for Service {
             .policies
             .get(subject)
             .await?
-            .map(|record| record.policy))
+            .map(|record| secrets::redact(record.policy)))
     }
 
     async fn set_policy(&self, mut policy: Policy) -> Result<()> {
@@ -379,13 +362,15 @@ impl Backups for Service {
             .map(str::parse::<Schedule>)
             .transpose()
             .context(|| "invalid schedule")?;
-        self.complete(&mut policy.repository).await?;
+        self.policies.complete(&mut policy).await?;
         let (subject, on_cluster, node, now) = (
             policy.scope.subject(),
             policy.scope.is_on_cluster(),
             self.owner(&policy).await?,
             self.daemon.clock.now(),
         );
+        policy.keeps_exactly = false;
+        self.deployments.register(&policy.scope).await?;
         // A project keeps its status when it moves between the host and the cluster.
         let moved = self.policies.get(&subject).await?;
         self.policies
@@ -397,6 +382,7 @@ impl Backups for Service {
                     attempted: None,
                     succeeded: None,
                     error: None,
+                    missing: Vec::new(),
                 };
                 Some(
                     match stored
@@ -409,6 +395,10 @@ impl Backups for Service {
                             } else {
                                 now
                             },
+                            // New settings are tried at once.
+                            attempted: old
+                                .attempted
+                                .filter(|_| old.policy.repository == policy.repository),
                             policy: new.policy,
                             node: new.node,
                             ..old
@@ -427,8 +417,79 @@ impl Backups for Service {
         self.policies.remove(subject, true).await
     }
 
+    async fn probe(&self, mut policy: Policy) -> Result<Vec<String>> {
+        self.policies.complete(&mut policy).await?;
+        let subject = policy.scope.subject();
+        if self
+            .policies
+            .get(&subject)
+            .await?
+            .is_some_and(|stored| stored.policy.repository == policy.repository)
+        {
+            return Ok(Vec::new());
+        }
+        let location = policy.repository.location.clone();
+        let mut warnings = Vec::from_iter(same_disk_warning(&self.daemon, &location).await);
+        match tokio::time::timeout(
+            PROBE_TIMEOUT,
+            self.with_repository(policy.repository, Reporter::default(), |_| Ok(())),
+        )
+        .await
+        {
+            // Anything else may pass, as when the project has the S3 server.
+            Ok(Err(error)) if error.kind() == Kind::Denied && !self.is_being_restored(&subject) => {
+                return Err(error);
+            }
+            Ok(Err(error)) if error.kind() != Kind::NotFound => {
+                warnings.push(format!("backups will fail: {error}"))
+            }
+            Err(_) => warnings.push(format!(
+                "backups will fail: repository {location} did not respond within {PROBE_TIMEOUT:?}"
+            )),
+            Ok(_) => {}
+        }
+        Ok(warnings)
+    }
+
+    async fn deployment(&self, subject: &str) -> Result<Deployment> {
+        self.deployments.read(subject).await
+    }
+
+    async fn set_deployment(&self, deployment: Deployment) -> Result<()> {
+        self.deployments.write(&deployment).await?;
+        self.changed.notify_one();
+        Ok(())
+    }
+
+    async fn prune(
+        &self,
+        repository: backup::Repository,
+        removal: Removal,
+    ) -> Result<Stream<Event>> {
+        let this = self.clone();
+        Ok(progress::spawn(|reporter| async move {
+            let _guard = this.lock(&repository.location, &reporter).await;
+            let deployment = match &removal {
+                Removal::Expired { subject, .. } => this.deployments.read(subject).await?,
+                Removal::Backups(_) => Deployment::default(),
+            };
+            let (location, now) = (repository.location.clone(), this.daemon.clock.now());
+            this.with_repository(repository, reporter, move |repository| {
+                match removal {
+                    Removal::Backups(ids) => repository.remove(&ids)?,
+                    Removal::Expired { retention, .. } => {
+                        deployment.check_writable(&location, &repository.list()?)?;
+                        repository.expire(&deployment, retention, now)?;
+                    }
+                }
+                repository.prune(STALE_AGE).map(|()| (String::new(), ()))
+            })
+            .await
+        }))
+    }
+
     async fn create(&self, mut policy: Policy) -> Result<Stream<Event>> {
-        self.complete(&mut policy.repository).await?;
+        self.policies.complete(&mut policy).await?;
         if let Some(owner) = self.owner(&policy).await?
             && owner != self.daemon.manager().await?.name
         {
@@ -443,9 +504,8 @@ impl Backups for Service {
         }))
     }
 
-    async fn list(&self, mut repository: backup::Repository) -> Result<Vec<Backup>> {
-        self.complete(&mut repository).await?;
-        with_repository(repository, Reporter::default(), |repository| {
+    async fn list(&self, repository: backup::Repository) -> Result<Vec<Backup>> {
+        self.with_repository(repository, Reporter::default(), |repository| {
             repository.list()
         })
         .await
@@ -453,15 +513,18 @@ impl Backups for Service {
 
     async fn check(
         &self,
-        mut repository: backup::Repository,
+        repository: backup::Repository,
         read_data: bool,
     ) -> Result<Stream<Event>> {
-        self.complete(&mut repository).await?;
         let this = self.clone();
         Ok(progress::spawn(|reporter| async move {
             let _guard = this.lock(&repository.location, &reporter).await;
-            with_repository(repository, reporter, move |repository| {
-                repository.check(read_data)
+            this.with_repository(repository, reporter, move |repository| {
+                let (lock, result) = (repository.lock_for_reading(), repository.check(read_data));
+                if let Some(lock) = lock {
+                    lock.release();
+                }
+                result
             })
             .await?;
             Ok((String::new(), ()))

@@ -51,10 +51,47 @@ impl CloneFlags {
         let origin = Origin::Live {
             scope,
             freeze_timeout: self.freeze_timeout.map_or(FREEZE_TIMEOUT, |time| time.0),
+            host_paths: true,
         };
         let receiver = Some(target.backups().await?).filter(|_| self.to_context.is_some());
         session::Session::open(source.backups().await?, origin, receiver).await
     }
+}
+
+/// Fails if `directory` has anything but an earlier clone of this name.
+pub(super) fn prepare(
+    target: &Session,
+    flags: &ProjectFlags,
+    name: &str,
+    directory: PathBuf,
+    force: bool,
+) -> Result<Restore> {
+    let host = target
+        .endpoint
+        .context_endpoint(&target.endpoint.context_name())?
+        .host;
+    let restore = Restore {
+        directory,
+        files: Vec::new(),
+        location: flags.location(),
+        force,
+        clone_id: Some(format!("{name} {host}\n")),
+        withheld: None,
+        journal: None,
+        keeps_replaced: false,
+        start: true,
+        options: flags.run_options(),
+    };
+    restore.check_directory().map(|()| restore)
+}
+
+/// Prints how the clone differs, and returns [`Restore::withheld`].
+pub(super) fn rewrite(source: &mut session::Session, name: &str) -> Result<Option<String>> {
+    let (notes, withheld) = clone::rewrite(&mut source.manifest, name)?;
+    for note in notes {
+        out::note(&escape::line(&format!("In the clone, {note}")));
+    }
+    Ok(withheld)
 }
 
 /// Copy a running project with its data
@@ -98,28 +135,11 @@ impl CloneProject {
             Some(directory) => join(&current, &os::to_slash(directory)),
             None => project.working_dir.parent().unwrap_or(&current).join(&name),
         };
-        let clone_id = Some(format!(
-            "{name} {}\n",
-            target
-                .endpoint
-                .context_endpoint(&target.endpoint.context_name())?
-                .host
-        ));
-        let restore = Restore {
-            directory,
-            files: Vec::new(),
-            location: flags.location(),
-            force: self.force,
-            clone_id,
-            options: flags.run_options(),
-        };
-        restore.check_directory()?;
+        let mut restore = prepare(&target, &flags, &name, directory, self.force)?;
         let original = select::open(session, flags.run_options(), &project, None).await?;
         let scope = settings::deployed_scope(&original).await?;
         let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
-        for note in clone::rewrite(&mut snapshot.manifest, &name)? {
-            out::note(&escape::line(&format!("In the clone, {note}")));
-        }
+        restore.withheld = rewrite(&mut snapshot, &name)?;
         if original.host.info().await?.id == target.host().await?.info().await?.id {
             clone::check_separate(
                 &snapshot.manifest,
@@ -166,6 +186,7 @@ impl CloneNamespace {
                 namespace: &self.name,
                 is_clone: true,
                 force: false,
+                journal: None,
             }
             .run(&target, &snapshot)
             .await?;

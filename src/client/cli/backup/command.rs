@@ -4,15 +4,16 @@ use clap::{Args, Subcommand};
 use orc_base::units::{format_bytes, human_duration};
 use orc_base::{Error, Result};
 use orc_commands::exit::{OK, Outcome, or_interrupted};
+use orc_deploy::backup::series;
 use orc_deploy::backup::session::follow;
 use orc_deploy::connection::Connection as _;
-use orc_host::backup::{Keep, Policy, Scope};
+use orc_host::backup::{Keep, Policy, Removal, Retention, Scope};
 use orc_host::ingress::settings::PositiveDuration;
 use orc_terminal::format::{Column, Row};
 use orc_terminal::out;
 use orc_terminal::views::describe::ago;
 
-use crate::backup::restore::Restore;
+use crate::backup::restore::{PARTIAL, Restore};
 use crate::backup::selection::{Selection, SelectionFlags};
 use crate::format_flags::FormatFlags;
 use crate::session::Session;
@@ -32,7 +33,7 @@ pub(crate) struct Backup {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a backup now, and create the repository if needed
+    /// Make a backup now, and create the repository if needed; exits with 3 if it is partial
     Create(PolicyFlags),
     /// List the backups in a repository
     #[command(visible_alias = "list")]
@@ -47,6 +48,21 @@ enum Command {
         read_data: bool,
     },
     Restore(Restore),
+    /// Remove backups, and free their space
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Backup IDs or prefixes of them
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+    /// Remove this deployment's expired backups, and free unused space
+    Prune {
+        /// Keep only these, such as last=2, and no other manual or recent ones [default: the configured rules]
+        #[arg(long, value_name = "RULES")]
+        keep: Option<Keep>,
+    },
+    /// Let a restored copy continue its original's backups, and make one now
+    TakeOver,
     /// Schedule backups of a namespace or of the cluster's state
     Schedule {
         /// Cron expression, such as "0 3 * * *", "@every 1h" or "CRON_TZ=Europe/Berlin 0 3 * * *"
@@ -74,6 +90,7 @@ impl PolicyFlags {
     fn apply(&self, policy: Policy) -> Policy {
         Policy {
             keep: self.keep.unwrap_or(policy.keep),
+            keeps_exactly: self.keep.is_some(),
             freeze_timeout: self
                 .freeze_timeout
                 .map_or(policy.freeze_timeout, |time| time.0),
@@ -101,6 +118,8 @@ const LIST_COLUMNS: &[Column] = &[
     ("HOST", "Host"),
     ("SIZE", "Size"),
     ("ADDED", "Added"),
+    ("SERIES", "Series"),
+    ("STATUS", "Status"),
 ];
 const STATUS_COLUMNS: &[Column] = &[
     ("SUBJECT", "Subject"),
@@ -113,10 +132,14 @@ const STATUS_COLUMNS: &[Column] = &[
 
 impl Backup {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        or_interrupted(async { Ok(self.dispatch(session).await.map(|()| OK)?) }).await
+        // A restore reports its own interruption.
+        if matches!(self.command, Command::Restore(_)) {
+            return self.dispatch(session).await;
+        }
+        or_interrupted(self.dispatch(session)).await
     }
 
-    async fn dispatch(self, session: &Session) -> Result<()> {
+    async fn dispatch(self, session: &Session) -> Outcome {
         let (selection, backups) = (
             Selection::resolve(self.selection, session),
             session.backups().await?,
@@ -124,10 +147,48 @@ impl Backup {
         match self.command {
             Command::Create(flags) => {
                 let policy = flags.apply(selection.await?.policy(session).await?);
-                out::line(&format!(
-                    "{:.8}",
-                    follow(backups.create(policy).await?).await?.id
-                ));
+                return create(session, policy).await;
+            }
+            Command::TakeOver => {
+                let policy = selection.await?.policy(session).await?;
+                let all = backups.list(policy.repository.clone()).await?;
+                series::update(session, &policy.scope.subject(), |own| own.take_over(&all)).await?;
+                return create(session, policy).await;
+            }
+            Command::Rm { ids } => {
+                let selection = selection.await?;
+                let mut all = backups.list(selection.repository()?).await?;
+                all.retain(|backup| selection.includes(backup));
+                let full = ids
+                    .iter()
+                    .map(|id| Ok(series::find(&all, id)?.id.clone()))
+                    .collect::<Result<_>>()?;
+                follow(
+                    backups
+                        .prune(selection.repository()?, Removal::Backups(full))
+                        .await?,
+                )
+                .await?;
+                ids.iter().for_each(|id| out::line(id));
+            }
+            Command::Prune { keep } => {
+                let selection = selection.await?;
+                let removal = match (keep, selection.subject()) {
+                    (Some(keep), _) => Removal::Expired {
+                        subject: selection.required_subject()?,
+                        retention: Retention {
+                            keep,
+                            is_exact: true,
+                            is_scheduled: false,
+                        },
+                    },
+                    (None, Some(subject)) => Removal::Expired {
+                        subject,
+                        retention: selection.policy(session).await?.retention(),
+                    },
+                    (None, None) => Removal::Backups(Vec::new()),
+                };
+                follow(backups.prune(selection.repository()?, removal).await?).await?;
             }
             Command::Ls(list) => list.run(session, &selection.await?).await?,
             Command::Check { quick, .. } => {
@@ -139,7 +200,7 @@ impl Backup {
                 .await?;
                 out::line("No errors were found");
             }
-            Command::Restore(restore) => restore.run(session, &selection.await?).await?,
+            Command::Restore(restore) => return restore.run(session, &selection.await?).await,
             Command::Schedule { schedule, policy } => {
                 let selection = selection.await?;
                 let subject = selection.scope.as_ref().map(Scope::subject).ok_or_else(|| {
@@ -154,9 +215,7 @@ impl Backup {
                 out::line(&subject);
             }
             Command::Unschedule => {
-                let subject = selection.await?.subject().ok_or_else(|| {
-                    Error::invalid("select --project-name, --namespace or --cluster-state")
-                })?;
+                let subject = selection.await?.required_subject()?;
                 backups
                     .policy(&subject)
                     .await?
@@ -166,8 +225,21 @@ impl Backup {
             }
             Command::Status(format) => status(session, &format).await?,
         }
-        Ok(())
+        Ok(OK)
     }
+}
+
+async fn create(session: &Session, policy: Policy) -> Outcome {
+    let (backups, repository) = (session.backups().await?, policy.repository.clone());
+    let created = follow(backups.create(policy).await?).await?;
+    out::line(&format!("{:.8}", created.id));
+    let is_partial = created.has_warned
+        && backups
+            .list(repository)
+            .await?
+            .iter()
+            .any(|backup| backup.id == created.id && backup.is_partial);
+    Ok(if is_partial { PARTIAL } else { OK })
 }
 
 impl List {
@@ -190,6 +262,9 @@ impl List {
                 .with("Added", format_bytes(backup.added_bytes))
                 .with("CreatedAt", orc_kube::format_time(backup.time))
                 .with("ID", backup.short_id())
+                .with("Series", backup.series_id().unwrap_or_default())
+                .with("Status", if backup.is_partial { "partial" } else { "ok" })
+                .with("Manual", backup.is_manual.to_string())
                 .with("Host", backup.host)
                 .with("Size", format_bytes(backup.bytes))
                 .with("Subject", backup.subject)
@@ -208,8 +283,14 @@ async fn status(session: &Session, format: &FormatFlags) -> Result<()> {
         .into_iter()
         .map(|policy| {
             let status = match policy.error {
+                _ if policy.paused.is_some() => {
+                    format!("paused: {}", policy.paused.unwrap_or_default())
+                }
                 Some(error) => format!("failed: {error}"),
                 None if policy.is_overdue => "overdue".to_owned(),
+                None if !policy.missing.is_empty() => {
+                    format!("partial: {}", policy.missing.join("; "))
+                }
                 None if policy.last_success.is_none() => "pending".to_owned(),
                 None => "ok".to_owned(),
             };

@@ -5,19 +5,25 @@ use std::path::PathBuf;
 
 use clap::Args;
 use orc_base::{Error, Name, Result, fs, os};
+use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_commands::input;
 use orc_compose::model::protection::BACKUP;
 use orc_deploy::backup::namespace::NamespaceRestore;
+use orc_deploy::backup::series::{self, RestoreJournal};
 use orc_deploy::backup::{restore, session};
 use orc_deploy::connection::Connection as _;
 use orc_deploy::target::location::Location;
-use orc_host::backup::{self, Backup, ItemKind, Origin, Scope};
+use orc_host::backup::{self, Backup, ItemKind, Origin, Repository, Scope};
 use orc_host::swarm::InitSpec;
 use orc_terminal::{escape, out};
 
+use crate::backup::clone;
 use crate::backup::selection::Selection;
 use crate::session::Session;
 use crate::swarm::parse_advertise_addr;
+
+/// The exit code for a partial backup, as in restic.
+pub(super) const PARTIAL: u8 = 3;
 
 /// Restore a backup and start what it holds
 #[derive(Debug, Args)]
@@ -25,9 +31,24 @@ use crate::swarm::parse_advertise_addr;
     after_help = "A project needs no files: without a Compose file, they are written to the current directory if it is empty, and otherwise to a new one."
 )]
 pub(super) struct Restore {
-    /// Replace existing data
+    /// Replace existing data; a project's is kept in volumes named NAME.replaced-TIME
     #[arg(long)]
     force: bool,
+    /// Delete the data that is replaced
+    #[arg(long, requires = "force")]
+    discard_replaced: bool,
+    /// Restore only this volume or bind source, and keep the containers and files
+    #[arg(long, value_name = "NAME|PATH")]
+    volume: Vec<String>,
+    /// Restore --volume as a new volume, and change nothing else
+    #[arg(long = "as", value_name = "NAME", requires = "volume")]
+    new_name: Option<Name>,
+    /// Do not start the project
+    #[arg(long)]
+    no_start: bool,
+    /// Continue the backups of the deployment that made this one
+    #[arg(long, conflicts_with = "volume")]
+    take_over: bool,
     /// Restore a project on the cluster, and initialize a swarm if needed [default: where the project runs or ran]
     #[arg(long)]
     cluster: bool,
@@ -40,37 +61,156 @@ pub(super) struct Restore {
     /// For the cluster's state: name of this node [default: the hostname]
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
-    /// Backup ID or a prefix of it [default: the latest of this host or cluster]
+    /// Backup ID or a prefix of it [default: the latest of this deployment]
     id: Option<String>,
 }
 
 impl Restore {
-    pub(super) async fn run(self, session: &Session, selection: &Selection) -> Result<()> {
-        let (backups, repository) = (session.backups().await?, selection.repository()?);
-        let mut origins = vec![session.host().await?.info().await?.name];
-        if let Ok(orc_host::swarm::LocalState::Active(node)) =
-            session.membership().await?.state().await
+    pub(super) async fn run(mut self, session: &Session, selection: &Selection) -> Outcome {
+        let repository = selection.repository()?;
+        let mut all = session.backups().await?.list(repository.clone()).await?;
+        let id = self.id.as_deref().filter(|id| *id != "latest");
+        let named = id.map(|id| series::find(&all, id).cloned()).transpose()?;
+        let subject = match &named {
+            Some(backup) => backup.subject.clone(),
+            None => only_subject(&all, selection)?,
+        };
+        all.retain(|backup| backup.subject == subject);
+        let own = series::owner(session, &subject).await?;
+        let backup = match &named {
+            Some(backup) => backup,
+            None => series::latest(
+                &all,
+                &own,
+                self.force && selection.project_flags.member.is_some(),
+            )?,
+        };
+        let others = series::other_origins(&all, &own);
+        if let Some(pending) = own
+            .restore
+            .as_ref()
+            .filter(|pending| named.is_none() && pending.backup == backup.id)
         {
-            origins.push(backup::cluster_origin(&node.cluster));
+            out::note("Resuming an unfinished restore");
+            if self.volume.is_empty() && pending.is_replacing {
+                self.volume.clone_from(&pending.only);
+            }
+        } else if named.is_none() && own.owns(backup) && !others.is_empty() {
+            out::warning(&format!(
+                "the repository also has backups of {}: see `orc backup ls`",
+                others.join(", ")
+            ));
         }
-        let backup = self.choose(backups.list(repository.clone()).await?, selection, &origins)?;
+        let is_in_place = selection.includes(backup) && self.new_name.is_none();
+        let journal = is_in_place
+            .then(|| {
+                RestoreJournal::new(
+                    own,
+                    (&repository.location, &all),
+                    backup,
+                    &self.volume,
+                    self.take_over,
+                    session.now(),
+                )
+            })
+            .transpose()?;
+        let is_whole = self.volume.is_empty();
+        let outcome = or_interrupted(async {
+            self.restore(session, selection, repository, backup, journal)
+                .await?;
+            Ok(if backup.is_partial && is_whole {
+                PARTIAL
+            } else {
+                OK
+            })
+        })
+        .await;
+        if outcome
+            .as_ref()
+            .is_err_and(|failure| failure.code == INTERRUPTED)
+            && let Some(Err(error)) = series::deployment(session, &subject)
+                .await?
+                .map(|stored| stored.check_restored())
+        {
+            out::warning(&format!("{subject} may be stopped, because {error}"));
+        }
+        outcome
+    }
+
+    async fn restore(
+        self,
+        session: &Session,
+        selection: &Selection,
+        repository: Repository,
+        backup: &Backup,
+        journal: Option<RestoreJournal>,
+    ) -> Result<()> {
+        let backups = session.backups().await?;
         out::note(&escape::line(&format!(
             "Restoring {} from backup {} of {}, made by {}",
             backup.subject,
             backup.short_id(),
             orc_kube::format_time(backup.time),
-            backup.host
+            backup.origin()
         )));
         let location = repository.location.clone();
         let mut opened = session::Session::open(
             backups,
             Origin::Backup {
                 repository,
-                id: backup.id,
+                id: backup.id.clone(),
             },
             None,
         )
         .await?;
+        for text in &opened.manifest.missing {
+            out::warning(&format!("the backup is partial: {text}"));
+        }
+        if let Some(name) = &self.new_name {
+            let [item] = &self.volume[..] else {
+                return Err(Error::invalid("`--as` needs exactly one `--volume`"));
+            };
+            restore::extract(session, &opened, item, name).await?;
+            out::line(name.as_str());
+            return Ok(());
+        }
+        let is_project = matches!(opened.manifest.scope, Scope::Project(_));
+        if !is_project && (self.no_start || !self.volume.is_empty()) {
+            return Err(Error::invalid(
+                "`--no-start`, and `--volume` without `--as`, apply only to a project",
+            ));
+        }
+        let target = self
+            .cluster
+            .then_some(Location::Cluster)
+            .or(self.no_cluster.then_some(Location::Host));
+        if !selection.includes(backup) {
+            let is_copy = is_project
+                && selection.project_flags.project_name.is_some()
+                && self.volume.is_empty()
+                && !self.take_over;
+            let project = selection.project.as_ref().filter(|_| is_copy).ok_or_else(|| {
+                Error::invalid(format!("backup {} is of {}: select that, or restore a whole copy of a project with `--project-name`", backup.short_id(), backup.subject))
+            })?;
+            let directory = match project.working_dir.parent() {
+                Some(parent)
+                    if !project.files.is_empty() && selection.flags.project_directory.is_none() =>
+                {
+                    parent.join(&project.name)
+                }
+                _ => new_directory(selection, &project.name)?,
+            };
+            let mut copy = clone::prepare(
+                session,
+                &selection.project_flags,
+                &project.name,
+                directory,
+                self.force,
+            )?;
+            (copy.location, copy.start) = (target, !self.no_start);
+            copy.withheld = clone::rewrite(&mut opened, &project.name)?;
+            return copy.run(session, &opened).await;
+        }
         match &mut opened.manifest.scope {
             Scope::Project(definition) => {
                 let own = selection
@@ -99,12 +239,13 @@ impl Restore {
                         |project| Ok(project.working_dir.clone()),
                     )?,
                     files: own.map(|project| project.files.clone()).unwrap_or_default(),
-                    location: self
-                        .cluster
-                        .then_some(Location::Cluster)
-                        .or(self.no_cluster.then_some(Location::Host)),
+                    location: target,
                     force: self.force,
                     clone_id: None,
+                    withheld: None,
+                    journal,
+                    keeps_replaced: !self.discard_replaced,
+                    start: !self.no_start,
                     options: selection.project_flags.run_options(),
                 };
                 restore.run(session, &opened).await
@@ -114,9 +255,20 @@ impl Restore {
                     namespace: &name.clone(),
                     is_clone: false,
                     force: self.force,
+                    journal,
                 }
                 .run(session, &opened)
-                .await
+                .await?;
+                if session
+                    .backups()
+                    .await?
+                    .policy(&backup.subject)
+                    .await?
+                    .is_none()
+                {
+                    out::note("The namespace has no backup schedule: see `orc backup schedule`");
+                }
+                Ok(())
             }
             Scope::ClusterState => {
                 let Some(ItemKind::ClusterState { key }) =
@@ -141,61 +293,20 @@ impl Restore {
             }
         }
     }
+}
 
-    /// `own` has the names under which this host and its cluster make backups.
-    fn choose(
-        &self,
-        mut backups: Vec<Backup>,
-        selection: &Selection,
-        own: &[String],
-    ) -> Result<Backup> {
-        let id = self.id.as_deref().filter(|id| *id != "latest");
-        backups.retain(|backup| {
-            selection.includes(backup)
-                && id.is_none_or(|id| !id.is_empty() && backup.id.starts_with(id))
-        });
-        let subjects = Vec::from_iter(BTreeSet::from_iter(
-            backups.iter().map(|backup| backup.subject.as_str()),
-        ));
-        match id {
-            Some(id) if backups.len() > 1 => {
-                return Err(Error::invalid(format!(
-                    "the ID {id} matches several backups"
-                )));
-            }
-            None if subjects.len() > 1 => {
-                return Err(Error::invalid(format!(
-                    "the repository has backups of {}: select one with an ID, --project-name, --namespace or --cluster-state",
-                    subjects.join(", ")
-                )));
-            }
-            _ => {}
-        }
-        let origins = Vec::from_iter(BTreeSet::from_iter(
-            backups.iter().map(|backup| backup.host.clone()),
-        ));
-        if origins.iter().any(|origin| own.contains(origin)) {
-            backups.retain(|backup| own.contains(&backup.host));
-        } else if id.is_none()
-            && (origins.len() > 1
-                || !origins.is_empty() && self.force && selection.project_flags.member.is_some())
-        {
-            return Err(Error::invalid(format!(
-                "the repository has no backup of this host or cluster, only of {}: select one with an ID from `orc backup ls`",
-                origins.join(", ")
-            )));
-        }
-        let (id, subject) = (
-            id.map(|id| format!(" {id}")),
-            selection.subject().map(|subject| format!(" of {subject}")),
-        );
-        backups.pop().ok_or_else(|| {
-            Error::not_found(format!(
-                "the repository has no backup{}{}: see `orc backup ls --all`",
-                id.unwrap_or_default(),
-                subject.unwrap_or_default()
-            ))
-        })
+fn only_subject(backups: &[Backup], selection: &Selection) -> Result<String> {
+    let subjects = Vec::from_iter(BTreeSet::from_iter(
+        backups.iter().map(|backup| backup.subject.as_str()),
+    ));
+    match (selection.subject(), &subjects[..]) {
+        (Some(subject), _) => Ok(subject),
+        (None, [subject]) => Ok((*subject).to_owned()),
+        (None, []) => Err(Error::not_found("the repository has no backup")),
+        (None, _) => Err(Error::invalid(format!(
+            "the repository has backups of {}: select one with an ID, --project-name, --namespace or --cluster-state",
+            subjects.join(", ")
+        ))),
     }
 }
 

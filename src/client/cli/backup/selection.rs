@@ -100,6 +100,11 @@ impl Selection {
             .or_else(|| Some(Scope::project_subject(&self.project.as_ref()?.name)))
     }
 
+    pub(super) fn required_subject(&self) -> Result<String> {
+        self.subject()
+            .ok_or_else(|| Error::invalid("select --project-name, --namespace or --cluster-state"))
+    }
+
     pub(super) fn includes(&self, backup: &Backup) -> bool {
         self.subject()
             .is_none_or(|subject| subject == backup.subject)
@@ -187,6 +192,7 @@ impl Selection {
                 schedule: None,
                 keep: Keep::default(),
                 freeze_timeout: FREEZE_TIMEOUT,
+                keeps_exactly: false,
             },
         };
         // The retention was chosen for the configured repository.

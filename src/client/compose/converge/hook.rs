@@ -37,7 +37,7 @@ pub async fn run(
 }
 
 /// Returns the exit code and the last non-empty output line.
-async fn run_exec(
+pub async fn run_exec(
     host: &dyn Host,
     container: &str,
     process: &ExecSpec,

@@ -1,7 +1,7 @@
 //! The `x-orc-backup`, `x-orc-standby` and `x-orc-storage` extensions.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use orc_base::schedule::Schedule;
 use orc_base::{Context, Error, Result};
@@ -38,6 +38,11 @@ pub struct BackupSettings {
     schedule: Option<Value>,
     keep: Option<BTreeMap<String, Scalar<u16>>>,
     pub freeze_timeout: Option<Scalar<PositiveDuration>>,
+    /// The absolute bind sources in or below these paths are backed up, or deliberately left out.
+    #[serde(default)]
+    include: Vec<String>,
+    #[serde(default)]
+    exclude: Vec<String>,
 }
 
 impl BackupSettings {
@@ -47,8 +52,30 @@ impl BackupSettings {
         if let Some(settings) = &settings {
             settings.schedule()?;
             settings.keep()?;
+            for (key, paths) in [
+                ("include", &settings.include),
+                ("exclude", &settings.exclude),
+            ] {
+                if let Some(path) = paths.iter().find(|path| !path.starts_with('/')) {
+                    return Err(Error::invalid(format!(
+                        "{key}: `{path}` is not an absolute path"
+                    )));
+                }
+            }
         }
         Ok(settings)
+    }
+
+    /// `None` if neither list covers the path. The longer entry wins.
+    pub fn includes(&self, path: &Path) -> Option<bool> {
+        let depth = |list: &[String]| {
+            list.iter()
+                .filter(|parent| path.starts_with(parent))
+                .map(|parent| Path::new(parent).components().count())
+                .max()
+        };
+        let (included, excluded) = (depth(&self.include), depth(&self.exclude));
+        included.or(excluded).map(|_| included >= excluded)
     }
 
     pub fn schedule(&self) -> Result<Option<String>> {

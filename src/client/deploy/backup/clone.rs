@@ -13,6 +13,7 @@ use orc_host::container::SCHEDULE_LABEL;
 use orc_host::swarm::STACK;
 use serde_json::{Value, json};
 
+use crate::backup::isolation;
 use crate::protection::definition::{PRIVATE_DIR, items_mut};
 
 /// Scheduled services are in this profile, so they start only on request.
@@ -55,8 +56,8 @@ fn inside(relative: &str) -> String {
     }
 }
 
-/// Returns the ways in which the clone differs.
-pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
+/// Returns the ways in which the clone differs, and the path of the backup password, which it must not get.
+pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<(Vec<String>, Option<String>)> {
     let Scope::Project(definition) = &mut manifest.scope else {
         return Err(Error::invalid("not a project"));
     };
@@ -65,7 +66,12 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
         Some(rest) => format!("{name}_{rest}"),
         None => format!("{name}_copy-{old}"),
     };
-    let (compose, mut notes) = (&mut definition.compose, Vec::new());
+    let mut notes = isolation::host_paths(definition, &mut manifest.items);
+    let compose = &mut definition.compose;
+    let password = compose[BACKUP]["password_file"].as_str().map(str::to_owned);
+    definition
+        .files
+        .retain(|path, _| Some(path) != password.as_ref());
     compose["name"] = name.into();
     if remove(compose, &[BACKUP]) {
         notes.push("backups are disabled".to_owned());
@@ -97,7 +103,8 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
     }
     for (key, service) in members_mut(compose, "/services") {
         let mut note = |text: &str| notes.push(format!("service {key}: {text}"));
-        isolate_data(service, &mut note)
+        isolation::host_access(service, &mut note);
+        isolate_data(service)
             .map_err(|error| error.within(format!("cannot clone service {key}")))?;
         isolate_network(service, &mut note);
         if remove(service, &["build"]) {
@@ -136,7 +143,7 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
                     .and_modify(|stack| name.clone_into(stack));
             }
             ItemKind::ProjectPath { relative, .. } => *relative = inside(relative),
-            ItemKind::Image { .. } | ItemKind::ClusterState { .. } => {}
+            ItemKind::HostPath { .. } | ItemKind::Image { .. } | ItemKind::ClusterState { .. } => {}
         }
     }
     let mut replicas: Replicas = serde_json::from_value(manifest.replicas.take())?;
@@ -149,7 +156,7 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<Vec<String>> {
         .iter()
         .map(|(service, replicas)| (rename(service), json!(replicas)))
         .collect();
-    Ok(notes)
+    Ok((notes, password))
 }
 
 /// Fails if a clone in `directory`, with its [rewritten](rewrite) manifest, would write to data of the `original`.
@@ -171,7 +178,7 @@ pub fn check_separate(manifest: &Manifest, directory: &Path, original: &[DataMou
     ))))
 }
 
-fn isolate_data(service: &mut Value, note: &mut dyn FnMut(&str)) -> Result<()> {
+fn isolate_data(service: &mut Value) -> Result<()> {
     if service.get("provider").is_some() {
         return Err(Error::unsupported(
             "its provider would give the clone the original's resource",
@@ -190,8 +197,6 @@ fn isolate_data(service: &mut Value, note: &mut dyn FnMut(&str)) -> Result<()> {
         let source = mount["source"].as_str().unwrap_or_default().to_owned();
         if source.starts_with('.') {
             mount["source"] = inside(&source).into();
-        } else if std::mem::replace(&mut mount["read_only"], true.into()) != true {
-            note(&format!("{source} is mounted read-only"));
         }
     }
     Ok(())

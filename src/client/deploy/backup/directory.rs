@@ -104,6 +104,33 @@ impl ProjectDirectory<'_> {
         Ok(file.write_all(text.as_bytes())?)
     }
 
+    fn is_inside(&self, path: &Path) -> bool {
+        matches!((os::canonicalize(path), os::canonicalize(self.0)), (Ok(path), Ok(root)) if path.starts_with(&root))
+    }
+
+    /// Removes the symbolic links through which a mount or a file of the project would be outside the directory.
+    pub(super) fn remove_outward_links(&self, definition: &ProjectDefinition) -> Result<()> {
+        for relative in definition.paths.keys().chain(definition.files.keys()) {
+            let mut path = self.0.to_owned();
+            for part in Path::new(relative).iter().filter(|part| *part != ".") {
+                path.push(part);
+                if path.is_symlink() && !self.is_inside(&path) {
+                    fs::remove_file(&path)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_inside(&self, relative: &str) -> Result<()> {
+        let path = self.path(relative);
+        if self.is_inside(&path) {
+            fs::remove_file(&path)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Adds what is missing of a directory or a single file.
     pub(super) async fn merge(
         &self,

@@ -3,6 +3,11 @@
 pub mod clone;
 mod directory;
 mod images;
+mod isolation;
 pub mod namespace;
+mod namespace_guards;
+mod placement;
+mod preflight;
 pub mod restore;
+pub mod series;
 pub mod session;

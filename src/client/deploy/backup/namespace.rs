@@ -19,6 +19,8 @@ use orc_terminal::out;
 use serde_json::{Value, json};
 
 use crate::backup::clone::{members_mut, remove};
+use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_skip};
+use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::{Session, choose_node};
 use crate::connection::Connection;
 use crate::protection::definition::items_mut;
@@ -56,6 +58,8 @@ pub struct NamespaceRestore<'a> {
     pub namespace: &'a str,
     pub is_clone: bool,
     pub force: bool,
+    /// `None` for a clone.
+    pub journal: Option<RestoreJournal>,
 }
 
 impl NamespaceRestore<'_> {
@@ -75,7 +79,15 @@ impl NamespaceRestore<'_> {
                 .iter()
                 .filter_map(|object| self.prepare(object.clone())),
         );
-        self.check(&api, &objects).await?;
+        let has_objects = self.check(&api, &objects).await?;
+        objects = self
+            .without_guards(&api, objects, has_objects, &session.manifest.objects)
+            .await?;
+        let record = async |phase| match &self.journal {
+            Some(journal) => journal.record(connection, true, phase).await,
+            None => Ok(()),
+        };
+        record(Phase::Copying).await?;
 
         let (nodes, local, mut staged) = (
             membership.nodes().await?,
@@ -105,6 +117,7 @@ impl NamespaceRestore<'_> {
                 spec,
                 anonymous: false,
                 replace: false,
+                keep_as: None,
             };
             connection
                 .backups()
@@ -126,6 +139,7 @@ impl NamespaceRestore<'_> {
                 is_workload(object) || builtin_target(object).is_none(),
             )
         });
+        record(Phase::Replacing).await?;
         let removed = tokio::time::timeout(TIMEOUT, self.remove_old(&api, &objects, &claims)).await;
         removed.map_err(|_| Error::timeout(format!("the old workloads and claims of namespace {namespace} are still there after {TIMEOUT:?}")))??;
         let mut errors = Vec::new();
@@ -142,10 +156,54 @@ impl NamespaceRestore<'_> {
                 Err(error) => errors.push(error),
             }
         }
+        record(Phase::Done).await?;
         Error::all(errors)
     }
 
-    async fn check(&self, api: &dyn Objects, objects: &[Value]) -> Result<()> {
+    async fn without_guards(
+        &self,
+        api: &dyn Objects,
+        objects: Vec<Value>,
+        has_objects: bool,
+        stored: &[Value],
+    ) -> Result<Vec<Value>> {
+        let uid = api
+            .get(&Target::new(&NAMESPACE, "", self.namespace), "")
+            .await
+            .map(|namespace| namespace.get(&["metadata", "uid"]).clone());
+        let deployment = has_objects
+            || uid.is_ok_and(|uid| stored.iter().any(|object| object["metadata"]["uid"] == uid));
+        let network_policies = !api
+            .list(
+                &Scope::namespaced(&kinds::NETWORK_POLICY, self.namespace),
+                &ListOptions::default(),
+            )
+            .await?
+            .items
+            .is_empty();
+        let mut kept = Vec::new();
+        for object in objects {
+            let is_there = match builtin_target(&object) {
+                Some(target) => exists(api, &target).await?,
+                None => false,
+            };
+            match reason_to_skip(
+                &object,
+                Existing {
+                    object: is_there,
+                    deployment,
+                    network_policies,
+                },
+            ) {
+                Some(reason) => out::note(&format!("{} {reason}", title(&object))),
+                None => kept.push(object),
+            }
+        }
+        Ok(kept)
+    }
+
+    /// Returns whether some of the objects exist.
+    async fn check(&self, api: &dyn Objects, objects: &[Value]) -> Result<bool> {
         let mut existing = Vec::new();
         for object in objects {
             // Every namespace has this account.
@@ -163,7 +221,7 @@ impl NamespaceRestore<'_> {
             }
         }
         match (existing.is_empty() || self.force, self.is_clone) {
-            (true, _) => Ok(()),
+            (true, _) => Ok(!existing.is_empty()),
             (false, true) => Err(Error::conflict(format!(
                 "namespace {} already exists",
                 self.namespace
@@ -237,6 +295,17 @@ impl NamespaceRestore<'_> {
         }
         if self.is_clone {
             isolate(&kind, &mut object);
+            let names = outside_addresses(
+                &object,
+                pod_spec(&object).and_then(|pointer| object.pointer(pointer)),
+            );
+            if !names.is_empty() {
+                out::warning(&format!(
+                    "{} names outside addresses, which may be the original's: {}",
+                    title(&object),
+                    names.join(", ")
+                ));
+            }
         }
         Some(object)
     }

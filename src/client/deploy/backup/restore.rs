@@ -4,40 +4,39 @@
 //! check ─▶ copy everything beside the live data ─▶ remove the containers ─▶ swap the data ─▶ up
 //! ```
 //!
-//! A failure before the third step changes nothing that exists. After it, the command can be repeated.
+//! A failure before the third step changes nothing that exists. After it, the command can be repeated, and takes the same backup.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use orc_archive::project::kind;
 use orc_base::failpoint::failpoint;
-use orc_base::{Context, Error, Kind, Result, fs, os};
+use orc_base::{Context, Error, Kind, Name, Result, fs};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::output::render;
-use orc_compose::plan::{Down, Goal, Up};
-use orc_compose::state::labels;
-use orc_host::backup::{Item, ItemKind, ProjectDefinition, Scope};
-use orc_host::container::ContainerFilter;
-use orc_host::swarm::Node;
-use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
+use orc_compose::plan::{Down, Goal, Start, Stop, Up};
+use orc_host::backup::{ItemKind, ProjectDefinition, Scope};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::{escape, out};
 
 use crate::backup::directory::ProjectDirectory;
-use crate::backup::images;
-use crate::backup::session::{Session, choose_node};
+use crate::backup::placement::{Placement, Planner, Request, is_deployed};
+use crate::backup::series::{self, Phase, RestoreJournal};
+use crate::backup::session::{Finished, Session};
+use crate::backup::{images, preflight};
 use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::{RunOptions, environment};
 use crate::deploy::up;
-use crate::files::{is_database, names};
 use crate::handover::journal;
 use crate::providers;
-use crate::target::location::{self, Deployment, Location, active_node};
+use crate::target::location::{self, Deployment, Location};
 use crate::target::select;
 
+const INCOMPLETE: &str =
+    "the project is stopped, and its data is incomplete until you repeat the command with --force";
 /// How often, a second apart, to try replacing data that a stopping task still uses.
 const INSTALL_ATTEMPTS: usize = 60;
 
@@ -53,14 +52,13 @@ pub struct Restore {
     pub force: bool,
     /// For a clone: its name and its daemon.
     pub clone_id: Option<String>,
+    /// A file of the original that a clone must not have.
+    pub withheld: Option<String>,
+    /// `None` for a clone.
+    pub journal: Option<RestoreJournal>,
+    pub keeps_replaced: bool,
+    pub start: bool,
     pub options: RunOptions,
-}
-
-/// An item that the daemon installs.
-struct Placement {
-    item: usize,
-    node: String,
-    destination: Destination,
 }
 
 impl Restore {
@@ -81,10 +79,136 @@ impl Restore {
         Ok(())
     }
 
-    fn mark_clone(&self) -> Result<()> {
-        self.clone_id
-            .iter()
-            .try_for_each(|id| Ok(std::fs::write(self.directory.join(MARKER_FILE), id)?))
+    /// Makes the directory that of the clone, whatever was copied into it from the original's.
+    fn claim_directory(&self, definition: &ProjectDefinition) -> Result<()> {
+        let Some(id) = &self.clone_id else {
+            return Ok(());
+        };
+        let directory = ProjectDirectory(&self.directory);
+        directory.write_compose_file(definition, true)?;
+        directory.remove_outward_links(definition)?;
+        Ok(std::fs::write(self.directory.join(MARKER_FILE), id)?)
+    }
+
+    async fn record(&self, context: &ProjectContext<'_>, phase: Phase) -> Result<()> {
+        match &self.journal {
+            Some(journal) => {
+                journal
+                    .record(
+                        context.connection,
+                        context.target.location() == Location::Cluster,
+                        phase,
+                    )
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn plan(
+        &self,
+        context: &ProjectContext<'_>,
+        definition: &ProjectDefinition,
+        session: &Session,
+    ) -> Result<Vec<Placement>> {
+        let pending = self.journal.as_ref().map(|journal| &journal.pending);
+        let mut kept_at = pending
+            .filter(|_| self.keeps_replaced)
+            .map(|pending| pending.started);
+        if kept_at.is_some()
+            && series::deployment(context.connection, &session.manifest.scope.subject())
+                .await?
+                .is_none()
+        {
+            out::warning(
+                "the daemon is older than 0.4.0, and does not keep the data that is replaced",
+            );
+            kept_at = None;
+        }
+        let request = Request {
+            directory: &self.directory,
+            is_users_directory: !self.files.is_empty() || self.clone_id.is_some(),
+            is_new_clone: self.is_new_clone(),
+            force: self.force,
+            only: pending
+                .iter()
+                .flat_map(|pending| &pending.only)
+                .map(|name| session.find_item(name))
+                .collect::<Result<_>>()?,
+            kept_at,
+        };
+        Planner::observe(request, context, definition, &session.manifest)
+            .await?
+            .plan()
+            .await
+    }
+
+    async fn install_all(
+        &self,
+        connection: &dyn Connection,
+        definition: &ProjectDefinition,
+        placements: &[Placement],
+        replicas: &[Finished],
+    ) -> Result<()> {
+        for (placement, replica) in placements.iter().zip(replicas) {
+            let Destination {
+                source, keep_as, ..
+            } = &placement.destination;
+            let installed = install(connection, placement, &replica.id).await;
+            installed
+                .context(|| source.to_string())
+                .and(self.claim_directory(definition))?;
+            if let Some(kept) = keep_as {
+                out::note(&escape::line(&format!(
+                    "Kept what {source} had in volume {kept}"
+                )));
+            }
+            failpoint("restore", "installed");
+        }
+        Ok(())
+    }
+
+    /// Replaces some of the data, and leaves the containers and the project's files as they are.
+    async fn run_partly(
+        &self,
+        context: &ProjectContext<'_>,
+        is_resumed: bool,
+        install: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        let mut project = Project::default();
+        project.name.clone_from(&context.project.name);
+        let context = &context.with_project(&project);
+        let running = context
+            .target
+            .running(context, &context.observe().await?)
+            .await?
+            .services;
+        let services = Vec::from_iter(
+            running
+                .iter()
+                .filter(|(_, service)| service.is_up)
+                .map(|(name, _)| name.clone()),
+        );
+        self.record(context, Phase::Replacing).await?;
+        if !services.is_empty() {
+            context.apply(&Goal::Stop(Stop::default()), "stop").await?;
+        }
+        install.await.context(|| INCOMPLETE)?;
+        self.record(context, Phase::Done).await?;
+        if self.start && !is_resumed && !services.is_empty() {
+            return context
+                .apply(
+                    &Goal::Start(Start {
+                        services,
+                        ..Start::default()
+                    }),
+                    "start",
+                )
+                .await
+                .map(drop);
+        }
+        out::note("The data is in place: start the project with `orc up`");
+        Ok(())
     }
 
     pub async fn run(&self, connection: &dyn Connection, session: &Session) -> Result<()> {
@@ -96,15 +220,26 @@ impl Restore {
         let location = self.choose_location(connection, definition).await?;
         let context = select::open_at(connection, self.options, &project, location).await?;
         let _lock = context.lock().await?;
-        let placements = Planner::observe(self, &context, definition)
-            .await?
-            .plan(&session.manifest.items)
-            .await?;
-        self.mark_clone()?;
-
+        let placements = self.plan(&context, definition, session).await?;
+        let partly = self
+            .journal
+            .as_ref()
+            .map(|journal| &journal.pending)
+            .filter(|pending| !pending.only.is_empty());
+        if self.start && partly.is_none() {
+            preflight::check(&context, &session.manifest).await.context(|| "nothing was changed, because the project could not start (`--no-start` restores only its data)")?;
+        }
+        self.claim_directory(definition)?;
+        self.record(&context, Phase::Copying).await?;
         let mut replicas = Vec::new();
         for placement in &placements {
             replicas.push(session.stage(placement.item, &placement.node).await?);
+        }
+        let install = self.install_all(connection, definition, &placements, &replicas);
+        if let Some(pending) = partly {
+            return self
+                .run_partly(&context, pending.is_replacing, install)
+                .await;
         }
         let images = images::fetch(connection, session).await?;
         for (index, item) in session.manifest.items.iter().enumerate() {
@@ -122,24 +257,31 @@ impl Restore {
             if !is_installed
                 && (self.files.is_empty() || !kind(&directory.path(relative))?.has_content())
             {
-                directory
+                let merged = directory
                     .merge(relative, *is_file, session.read(index).await?)
-                    .await?;
+                    .await;
+                merged.and(self.claim_directory(definition))?;
             }
         }
         failpoint("restore", "copied");
 
+        self.record(&context, Phase::Replacing).await?;
         let replaced = async {
             remove_containers(&context).await?;
-            crate::data::inventory::forget_restored(&context).await?;
+            let paths = placements.iter().filter_map(|placement| {
+                match &session.manifest.items[placement.item].kind {
+                    ItemKind::HostPath { path, .. } => {
+                        Some((path.as_path(), placement.node.as_str()))
+                    }
+                    _ => None,
+                }
+            });
+            crate::data::inventory::forget_restored(&context, &Vec::from_iter(paths)).await?;
             failpoint("restore", "stopped");
-            for (placement, replica) in placements.iter().zip(&replicas) {
-                install(connection, placement, &replica.id)
-                    .await
-                    .context(|| placement.destination.source.to_string())?;
-                failpoint("restore", "installed");
+            install.await?;
+            if let Some(path) = &self.withheld {
+                directory.remove_inside(path)?;
             }
-            self.mark_clone()?;
             directory.write_files(definition)?;
             if self.files.is_empty() {
                 directory.write_compose_file(definition, self.clone_id.is_some())?;
@@ -151,10 +293,18 @@ impl Restore {
             )
             .await
         };
-        replaced.await.context(|| "the project is stopped, and its data is incomplete until you repeat the command with --force")?;
+        replaced.await.context(|| INCOMPLETE)?;
+        self.record(&context, Phase::Done).await?;
 
         let mut project = self.load(definition)?;
         images::assign(&*context.host, &mut project, &images).await?;
+        if !self.start {
+            out::note(&escape::line(&format!(
+                "The data is in place: start the project with `orc up` in {}",
+                self.directory.display()
+            )));
+            return Ok(());
+        }
         let context = context.with_project(&project);
         let project = providers::resolve_variables(&context, &Up::default(), "up")
             .await
@@ -229,6 +379,40 @@ impl Restore {
     }
 }
 
+/// Restores one volume or path as a new volume of the daemon's host.
+pub async fn extract(
+    connection: &dyn Connection,
+    session: &Session,
+    item: &str,
+    volume: &Name,
+) -> Result<()> {
+    if connection
+        .host()
+        .await?
+        .inspect_volume(volume.as_str())
+        .await
+        .is_ok()
+    {
+        return Err(Error::conflict(format!(
+            "volume {volume} already exists: choose another name"
+        )));
+    }
+    let replica = session.stage(session.find_item(item)?, "").await?;
+    let destination = Destination {
+        source: Source::volume(volume.as_str()),
+        is_file: false,
+        spec: VolumeSpec::default(),
+        anonymous: false,
+        replace: false,
+        keep_as: None,
+    };
+    connection
+        .backups()
+        .await?
+        .install("", &replica.id, destination)
+        .await
+}
+
 /// Goes by name, because what runs may differ from the backup's definition.
 async fn remove_containers(context: &ProjectContext<'_>) -> Result<()> {
     if !is_deployed(context).await? {
@@ -244,16 +428,6 @@ async fn remove_containers(context: &ProjectContext<'_>) -> Result<()> {
         }))
         .await?;
     context.execute(&plan, "down").await
-}
-
-async fn is_deployed(context: &ProjectContext<'_>) -> Result<bool> {
-    Ok(match context.target.location() {
-        Location::Host => !context.target.containers(context, &[]).await?.is_empty(),
-        Location::Cluster => !crate::stack::services::deployed(context)
-            .await?
-            .services
-            .is_empty(),
-    })
 }
 
 async fn install(connection: &dyn Connection, placement: &Placement, replica: &str) -> Result<()> {
@@ -289,275 +463,5 @@ async fn install(connection: &dyn Connection, placement: &Placement, replica: &s
                 .await
         }
         None => Ok(()),
-    }
-}
-
-/// Decides where each item goes, and finds what it would replace.
-struct Planner<'a> {
-    restore: &'a Restore,
-    context: &'a ProjectContext<'a>,
-    definition: ProjectDefinition,
-    /// Whether the daemon sees the project directory.
-    is_local: bool,
-    /// Where the project's paths are now.
-    located: Vec<Item>,
-    /// These three are empty on a single host.
-    local_node: String,
-    nodes: Vec<Node>,
-    copies: Vec<ClusterVolume>,
-}
-
-impl<'a> Planner<'a> {
-    async fn observe(
-        restore: &'a Restore,
-        context: &'a ProjectContext<'a>,
-        definition: &ProjectDefinition,
-    ) -> Result<Self> {
-        let (connection, mut definition) = (context.connection, definition.clone());
-        definition.cluster = context.target.location() == Location::Cluster;
-        for (relative, path) in &mut definition.paths {
-            let absolute = ProjectDirectory(&restore.directory).path(relative);
-            (path.path, path.volume) = (
-                os::daemon_path(&absolute),
-                names::volume(context.project, &absolute),
-            );
-        }
-        let identity = os::file_id(&restore.directory.metadata()?);
-        let mut planner = Self {
-            is_local: identity.is_some()
-                && connection
-                    .storage()
-                    .await?
-                    .directory_identity(&restore.directory)
-                    .await?
-                    == identity,
-            located: connection
-                .backups()
-                .await?
-                .locate(Scope::Project(definition.clone().into()))
-                .await?,
-            restore,
-            context,
-            definition,
-            local_node: String::new(),
-            nodes: Vec::new(),
-            copies: Vec::new(),
-        };
-        if planner.definition.cluster {
-            let membership = connection.membership().await?;
-            (planner.local_node, planner.nodes) = (
-                active_node(connection).await?.name,
-                membership.nodes().await?,
-            );
-            planner.copies = membership.volume_copies().await?;
-        }
-        Ok(planner)
-    }
-
-    async fn plan(&self, items: &[Item]) -> Result<Vec<Placement>> {
-        let (mut placements, mut existing) = (Vec::<Placement>::new(), Vec::new());
-        if is_deployed(self.context).await? {
-            existing.push(format!("project {}", self.definition.name));
-        }
-        for (index, item) in items.iter().enumerate() {
-            let Some(destination) = self.destination(item) else {
-                continue;
-            };
-            let node = self.node(items, item, &destination.source);
-            if placements
-                .iter()
-                .any(|other| other.node == node && other.destination.source == destination.source)
-            {
-                out::warning(&format!(
-                    "{} of node {} is left out, because that node is not available",
-                    item.title(),
-                    item.node
-                ));
-                continue;
-            }
-            if self.has_data(&destination).await? {
-                existing.push(destination.source.to_string());
-            }
-            placements.push(Placement {
-                item: index,
-                node,
-                destination,
-            });
-        }
-        let directory = ProjectDirectory(&self.restore.directory);
-        existing.extend(
-            self.definition
-                .files
-                .iter()
-                .filter(|(path, file)| directory.differs(path, file))
-                .map(|(path, _)| path.clone()),
-        );
-        if !existing.is_empty() && self.restore.is_new_clone() {
-            return Err(Error::conflict(format!(
-                "this would replace {}: choose another name",
-                existing.join(", ")
-            )));
-        }
-        if !existing.is_empty() && !self.restore.force {
-            return Err(Error::conflict(format!(
-                "this would replace {}: add --force to do that",
-                existing.join(", ")
-            )));
-        }
-        Ok(placements)
-    }
-
-    /// `None` for what the client restores.
-    fn destination(&self, item: &Item) -> Option<Destination> {
-        let (relative, is_file) = match &item.kind {
-            ItemKind::Volume {
-                spec, anonymous, ..
-            } => {
-                let anonymous = *anonymous && !self.definition.cluster;
-                return Some(Destination {
-                    source: Source::volume(&spec.name),
-                    is_file: false,
-                    spec: spec.clone(),
-                    anonymous,
-                    replace: self.restore.force,
-                });
-            }
-            ItemKind::ProjectPath {
-                relative, is_file, ..
-            } => (relative, *is_file),
-            ItemKind::Image { .. } | ItemKind::ClusterState { .. } => return None,
-        };
-        let path = self
-            .definition
-            .paths
-            .get(relative)
-            .filter(|path| path.writable)?;
-        let on_disk = Source::Path(path.path.clone());
-        let located = self
-            .located
-            .iter()
-            .find(|found| found.title() == *relative)
-            .and_then(Item::source);
-        let source =
-            match located.filter(|source| source.volume_name().is_some() || *source == on_disk) {
-                Some(source) => source,
-                None if self.is_local => on_disk,
-                // `up` sends the client's copy.
-                None if is_file && !is_database(&path.path) => return None,
-                None => Source::Volume {
-                    name: path.volume.clone(),
-                    subpath: path
-                        .path
-                        .file_name()
-                        .filter(|_| is_file)
-                        .unwrap_or_default()
-                        .to_string_lossy()
-                        .into_owned(),
-                },
-            };
-        // A read-only parent directory is restored first, and may have filled it.
-        Some(Destination {
-            replace: self.restore.force || source.volume_name().is_none(),
-            source,
-            is_file,
-            spec: VolumeSpec::default(),
-            anonymous: false,
-        })
-    }
-
-    /// Volumes that were on one node stay together, because a task may mount several.
-    fn node(&self, items: &[Item], item: &Item, source: &Source) -> String {
-        if !self.definition.cluster || source.volume_name().is_none() {
-            return String::new();
-        }
-        let current = |source: &Source| {
-            let copies = self.copies.iter().filter(|copy| {
-                Some(&*copy.name) == source.volume_name()
-                    && copy.state <= VolumeState::PerNode
-                    && copy.is_available()
-            });
-            copies
-                .min_by_key(|copy| (copy.state, copy.node != item.node))
-                .map(|copy| copy.node.clone())
-        };
-        let is_per_node =
-            |item: &Item| matches!(item.kind, ItemKind::Volume { per_node: true, .. });
-        let neighbours = items
-            .iter()
-            .filter(|other| other.node == item.node && !is_per_node(other))
-            .filter_map(|other| self.destination(other));
-        let neighbour = || {
-            neighbours.into_iter().find_map(|other| match other.source {
-                Source::Path(_) => Some(self.local_node.clone()),
-                source => current(&source),
-            })
-        };
-        current(source)
-            .or_else(neighbour)
-            .filter(|_| !is_per_node(item))
-            .unwrap_or_else(|| choose_node(&self.nodes, &item.node, &self.local_node))
-    }
-
-    /// Fails for data that not even `--force` replaces.
-    async fn has_data(&self, destination: &Destination) -> Result<bool> {
-        let (host, project) = (&self.context.host, &self.definition.name);
-        let path = match &destination.source {
-            Source::Volume { name, .. } => {
-                let running = host
-                    .list_containers(&ContainerFilter {
-                        volumes: vec![name.clone()],
-                        ..ContainerFilter::default()
-                    })
-                    .await?;
-                let containers = running.iter().filter(|user| {
-                    user.spec.sandbox.is_none() && user.labels.get(labels::PROJECT) != Some(project)
-                });
-                let mut copies = self.copies.iter().filter(|copy| copy.name == *name);
-                let services = copies
-                    .clone()
-                    .flat_map(|copy| &copy.services)
-                    .filter(|service| !service.starts_with(&format!("{project}_")));
-                if let Some(user) = containers.map(|user| &user.name).chain(services).next() {
-                    return Err(Error::conflict(format!(
-                        "volume {name} is in use by {user}, which is not part of the project: stop it first"
-                    )));
-                }
-                match host.inspect_volume(name).await {
-                    _ if copies.next().is_some() => return Ok(true),
-                    Ok(volume) if volume.owns_data() => volume.mountpoint.into(),
-                    Ok(_) => return Ok(true),
-                    Err(error) if error.kind() != Kind::NotFound => return Err(error),
-                    Err(_) => match destination.spec.options.get("device") {
-                        Some(device) => device.into(),
-                        None => return Ok(false),
-                    },
-                }
-            }
-            Source::Path(path) => path.clone(),
-            Source::Image { .. } => return Ok(false),
-        };
-        let files = self
-            .context
-            .connection
-            .membership()
-            .await?
-            .project_files("")
-            .await?;
-        let has_data = files
-            .inspect_path(path.clone(), false)
-            .await?
-            .kind
-            .has_content();
-        if has_data
-            && self.restore.files.is_empty()
-            && self.restore.clone_id.is_none()
-            && self.restore.directory.starts_with(&path)
-        {
-            return Err(Error::conflict(format!(
-                "the project would replace all of {}: choose an empty place with --project-directory",
-                path.display()
-            )));
-        }
-        Ok(has_data)
     }
 }

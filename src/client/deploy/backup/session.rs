@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::StreamExt;
 use orc_base::units::format_bytes;
 use orc_base::{Context, Error, Result};
-use orc_host::backup::{Backups, Event, Manifest, Origin};
+use orc_host::backup::{Backups, Event, Item, Manifest, Origin, Scope};
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::{Availability, Node, NodeState};
 use orc_terminal::{escape, out, terminal};
@@ -17,12 +17,13 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// The result of an operation. A session or replica exists until this is dropped.
 pub struct Finished {
     pub id: String,
+    pub has_warned: bool,
     _events: Stream<Event>,
 }
 
 /// Prints an operation's progress to stderr.
 pub async fn follow(mut events: Stream<Event>) -> Result<Finished> {
-    let (mut printed, mut is_drawn) = (Instant::now(), false);
+    let (mut printed, mut is_drawn, mut has_warned) = (Instant::now(), false, false);
     loop {
         let event = events.next().await;
         if std::mem::take(&mut is_drawn) {
@@ -30,7 +31,10 @@ pub async fn follow(mut events: Stream<Event>) -> Result<Finished> {
         }
         match event {
             Some(Ok(Event::Step(text))) => out::note(&escape::line(&text)),
-            Some(Ok(Event::Warning(text))) => out::warning(&text),
+            Some(Ok(Event::Warning(text))) => {
+                has_warned = true;
+                out::warning(&text);
+            }
             Some(Ok(Event::Bytes { done, total })) => {
                 let text = if total == 0 {
                     format_bytes(done)
@@ -49,6 +53,7 @@ pub async fn follow(mut events: Stream<Event>) -> Result<Finished> {
             Some(Ok(Event::Done(id))) => {
                 return Ok(Finished {
                     id,
+                    has_warned,
                     _events: events,
                 });
             }
@@ -85,6 +90,35 @@ impl Session {
         })
     }
 
+    /// Finds a volume by its key or name, or a bind source by its path.
+    pub(super) fn find_item(&self, name: &str) -> Result<usize> {
+        let declared = match &self.manifest.scope {
+            Scope::Project(project) => project.compose["volumes"][name]["name"].as_str(),
+            Scope::Namespace(_) | Scope::ClusterState => None,
+        };
+        let titles = [
+            name.trim_end_matches('/').to_owned(),
+            format!("volume {}", declared.unwrap_or(name)),
+        ];
+        let data = || {
+            self.manifest
+                .items
+                .iter()
+                .enumerate()
+                .filter(|(_, item)| item.source().is_some())
+        };
+        match Vec::from_iter(data().filter(|(_, item)| titles.contains(&item.title())))[..] {
+            [(index, _)] => Ok(index),
+            [] => Err(Error::not_found(format!(
+                "the backup has no `{name}`, only {}",
+                Vec::from_iter(data().map(|(_, item)| item).map(Item::title)).join(", ")
+            ))),
+            _ => Err(Error::unsupported(format!(
+                "the backup has `{name}` of several nodes: restore the whole project"
+            ))),
+        }
+    }
+
     pub async fn read(&self, item: usize) -> Result<Stream<Bytes>> {
         out::note(&escape::line(&format!(
             "Copying {}",
@@ -110,11 +144,13 @@ impl Session {
     }
 }
 
+pub(super) fn can_run_tasks(node: &Node) -> bool {
+    node.state == NodeState::Ready && node.spec.availability == Availability::Active
+}
+
 /// The node for data that was on `former`: that one if it can run tasks, or else preferably `local`.
 pub(super) fn choose_node(nodes: &[Node], former: &str, local: &str) -> String {
-    let usable = nodes.iter().filter(|node| {
-        node.state == NodeState::Ready && node.spec.availability == Availability::Active
-    });
+    let usable = nodes.iter().filter(|node| can_run_tasks(node));
     usable
         .max_by_key(|node| (node.name == former, node.name == local))
         .map_or(local, |node| &node.name)

@@ -403,8 +403,11 @@ pub async fn list(context: &ProjectContext<'_>) -> Result<Vec<DataMount>> {
     Ok(data.mounts)
 }
 
-/// A restore puts all data in place, except that of absolute paths.
-pub(crate) async fn forget_restored(context: &ProjectContext<'_>) -> Result<()> {
+/// A restore puts all data in place, but of the absolute paths only `paths`, each on its node.
+pub(crate) async fn forget_restored(
+    context: &ProjectContext<'_>,
+    paths: &[(&Path, &str)],
+) -> Result<()> {
     let (project, mut record) = (context.project, record::read_or_empty(context).await?);
     let sources = project
         .services
@@ -425,6 +428,25 @@ pub(crate) async fn forget_restored(context: &ProjectContext<'_>) -> Result<()> 
         }
     }
     record.data.mounts.retain(|mount| matches!(&mount.source, DataSource::Path(path) if absolute.contains(&path.as_path())));
+    for (path, node) in paths {
+        record.data.mounts.retain(
+            |mount| !matches!(&mount.source, DataSource::Path(old) if old.starts_with(path)),
+        );
+        record.data.mounts.insert(
+            0,
+            DataMount {
+                service: String::new(),
+                target: String::new(),
+                source: DataSource::Path(path.into()),
+                subpath: None,
+                project_path: None,
+                nodes: [(*node).to_owned()].into(),
+                home: None,
+                is_stranded: false,
+                is_anonymous: false,
+            },
+        );
+    }
     record.data.anonymous.clear();
     record.data.good_mounts.clear();
     record.data.directories.clear();

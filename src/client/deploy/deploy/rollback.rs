@@ -87,6 +87,7 @@ async fn apply_revision(
     revision: &Revision,
     mut up: Up,
 ) -> Result<()> {
+    settings::check_restored(context, up.allow_empty_volumes).await?;
     // Otherwise a restricted connection would become the author of what was reconciled.
     state.save(context).await;
     let mut connection = None;

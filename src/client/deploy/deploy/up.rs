@@ -83,6 +83,7 @@ pub(crate) async fn deploy(
     observed: Observed,
     verb: &str,
 ) -> Result<()> {
+    settings::check_restored(context, options.allow_empty_volumes).await?;
     let has_journal = !observed.inherited_volumes.is_empty();
     let state = RecordedState::open(context, observed).await?;
     check_member(context, &state.record)?;
@@ -104,9 +105,13 @@ pub(crate) async fn deploy(
     };
     let intent = state.describe(context, &plan, verb)?;
     if let Err(failure) = state.execute(context, options, &plan, intent, verb).await {
-        if let Err(error) = settings::follow_failed_release(context).await {
+        let followed = match protection {
+            Some(protection) => protection.apply_after_failure(context).await,
+            None => settings::follow_failed_release(context).await,
+        };
+        if let Err(error) = followed {
             orc_terminal::out::warning(&format!(
-                "backups may hold the previous definition of the project: {error}"
+                "backups may not be scheduled, or hold the previous definition of the project: {error}"
             ));
         }
         return Err(failure);

@@ -119,32 +119,32 @@ impl Builder<'_> {
             self.definition
                 .images
                 .insert(name.clone(), service.image_name(&project.name));
-            if let Some(BackupHooks {
-                before,
-                after,
-                user,
-                timeout,
-            }) = BackupHooks::parse(&written[BACKUP])?
-            {
-                self.definition.hooks.extend(
-                    [(before, false), (after, true)]
-                        .into_iter()
-                        .filter_map(|(command, after)| {
-                            Some(Hook {
-                                service: name.clone(),
-                                after,
-                                process: ExecSpec {
-                                    command: command?.0,
-                                    user: user.clone().map(|user| user.0),
-                                    stdout: true,
-                                    stderr: true,
-                                    ..ExecSpec::default()
-                                },
-                                timeout: timeout.map_or(HOOK_TIMEOUT, |time| time.0.0),
-                            })
-                        }),
-                );
-            }
+        }
+        if let Some(BackupHooks {
+            before,
+            after,
+            user,
+            timeout,
+        }) = BackupHooks::parse(&written[BACKUP])?
+        {
+            self.definition
+                .hooks
+                .extend([(before, false), (after, true)].into_iter().filter_map(
+                    |(command, after)| {
+                        Some(Hook {
+                            service: name.clone(),
+                            after,
+                            process: ExecSpec {
+                                command: command?.0,
+                                user: user.clone().map(|user| user.0),
+                                stdout: true,
+                                stderr: true,
+                                ..ExecSpec::default()
+                            },
+                            timeout: timeout.map_or(HOOK_TIMEOUT, |time| time.0.0),
+                        })
+                    },
+                ));
         }
         self.definition.compose["services"][name] = written;
         Ok(())

@@ -1,6 +1,6 @@
 //! Turns a project's `x-orc-backup` and `x-orc-standby` into the daemon's policies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Context, Error, Result, fs, os, text};
@@ -9,10 +9,12 @@ use orc_compose::model::protection::{self, BACKUP, BackupSettings, STANDBY};
 use orc_compose::output::render::{self, Format};
 use orc_compose::record::Revision;
 use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
+use orc_host::volume::is_data_path;
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 use orc_terminal::out;
 use serde_json::Value;
 
+use crate::backup::series;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
 use crate::deploy::record;
@@ -95,6 +97,7 @@ pub fn policy(settings: &BackupSettings, scope: Scope, repository: Repository) -
         repository,
         schedule: settings.schedule()?,
         keep: settings.keep()?,
+        keeps_exactly: false,
         freeze_timeout,
     })
 }
@@ -228,7 +231,22 @@ impl Protection {
                 read_password(&settings.password_file)?,
                 &project.environment,
             )?;
-            this.policy = Some(policy(&settings, scope(context)?, repository)?);
+            let policy = policy(&settings, scope(context)?, repository)?;
+            let probed = context
+                .connection
+                .backups()
+                .await?
+                .probe(policy.clone())
+                .await;
+            out::warnings(&record::ignore_unsupported(probed).context(|| BACKUP)?);
+            if let Some(deployment) =
+                series::deployment(context.connection, &policy.scope.subject()).await?
+                && let Err(error) = deployment.check_writable(&policy.repository.location, &[])
+            {
+                out::warning(&error.to_string());
+            }
+            warn_about_paths(project, &settings);
+            this.policy = Some(policy);
         }
         for (key, volume) in &project.volumes {
             if this.policy.is_some()
@@ -243,6 +261,24 @@ impl Protection {
             }
         }
         Ok(this)
+    }
+
+    /// The services that have started write data, also in a first release that fails.
+    pub(crate) async fn apply_after_failure(self, context: &ProjectContext<'_>) -> Result<()> {
+        match self.policy {
+            Some(policy) if !context.options.dry_run && stored_policy(context).await?.is_none() => {
+                context
+                    .connection
+                    .backups()
+                    .await?
+                    .set_policy(Policy {
+                        scope: running_scope(context).await?,
+                        ..policy
+                    })
+                    .await
+            }
+            _ => follow_failed_release(context).await,
+        }
     }
 
     pub(crate) async fn apply(self, context: &ProjectContext<'_>) -> Result<()> {
@@ -264,6 +300,57 @@ impl Protection {
         }
         self.standbys.apply(context).await
     }
+}
+
+fn warn_about_paths(project: &Project, settings: &BackupSettings) {
+    let mounts = project
+        .services
+        .values()
+        .flat_map(|service| &service.volumes)
+        .filter(|mount| mount.kind == "bind" && !mount.read_only);
+    for path in
+        BTreeSet::from_iter(mounts.filter_map(|mount| mount.source.as_deref().map(Path::new)))
+    {
+        if is_data_path(path)
+            && !project.relative_binds.contains(path)
+            && settings.includes(path).is_none()
+        {
+            out::warning(&format!(
+                "backups will be partial: add {} to `include` or `exclude` in {BACKUP}",
+                path.display()
+            ));
+        }
+    }
+}
+
+/// Fails if an interrupted restore has left a mix of old and restored data, unless the user accepts that.
+pub(crate) async fn check_restored(context: &ProjectContext<'_>, is_accepted: bool) -> Result<()> {
+    let (connection, subject) = (
+        context.connection,
+        Scope::project_subject(&context.project.name),
+    );
+    match series::deployment(connection, &subject)
+        .await?
+        .map(|stored| stored.check_restored())
+    {
+        Some(Err(error)) if !is_accepted => Err(Error::conflict(format!(
+            "{error}, or use the data as it is with `--allow-empty-volumes`"
+        ))),
+        Some(Err(_)) if !context.options.dry_run => {
+            series::update(connection, &subject, |stored| stored.restore = None).await
+        }
+        _ => Ok(()),
+    }
+}
+
+/// After `down -v`, the project is no longer what was restored.
+pub(crate) async fn forget_restore(context: &ProjectContext<'_>) -> Result<()> {
+    series::update(
+        context.connection,
+        &Scope::project_subject(&context.project.name),
+        |stored| (stored.restore, stored.copy_of) = (None, None),
+    )
+    .await
 }
 
 /// For `stack deploy`.

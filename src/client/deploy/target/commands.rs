@@ -262,6 +262,7 @@ pub async fn down(
     }
     let _lock = context.lock().await?;
     let named = options.services.clone();
+    let removes_all = options.volumes && named.is_empty();
     let removes_host_volumes = options.volumes && context.target.location() == Location::Host;
     let observed = context.observe().await?;
     // Only the services know where their data is. But nothing must keep the user from removing them.
@@ -286,6 +287,9 @@ pub async fn down(
         journal::remove_entries(context.connection, &context.project.name, is_down).await?;
         if removes_host_volumes {
             standby::forget_removed(&context).await?;
+        }
+        if removes_all {
+            settings::forget_restore(&context).await?;
         }
         if named.is_empty() {
             settings::unregister(&context).await?;

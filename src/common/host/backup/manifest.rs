@@ -99,6 +99,9 @@ pub struct Manifest {
     pub digests: BTreeMap<String, String>,
     /// The objects of a namespace, and the cluster-wide objects that they need.
     pub objects: Vec<Value>,
+    /// A message for each piece of data that is neither among `items` nor excluded. With any, the backup is partial.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -124,6 +127,8 @@ pub enum ItemKind {
         source: Source,
         is_file: bool,
     },
+    /// An absolute bind source.
+    HostPath { path: PathBuf, is_file: bool },
     /// An image that no registry is known to have.
     Image {
         id: String,
@@ -139,6 +144,7 @@ impl Item {
         match &self.kind {
             ItemKind::Volume { spec, .. } => Some(Source::volume(&spec.name)),
             ItemKind::ProjectPath { source, .. } => Some(source.clone()),
+            ItemKind::HostPath { path, .. } => Some(Source::Path(path.clone())),
             ItemKind::Image { .. } | ItemKind::ClusterState { .. } => None,
         }
     }
@@ -148,6 +154,7 @@ impl Item {
         match &self.kind {
             ItemKind::Volume { spec, .. } => format!("volume {}", spec.name),
             ItemKind::ProjectPath { relative, .. } => relative.clone(),
+            ItemKind::HostPath { path, .. } => path.display().to_string(),
             ItemKind::Image { services, .. } => format!(
                 "the image of {}",
                 Vec::from_iter(services.clone()).join(", ")

@@ -23,6 +23,27 @@ pub struct Policy {
     pub schedule: Option<String>,
     pub keep: Keep,
     pub freeze_timeout: Duration,
+    /// See [`Retention::is_exact`]. Never stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_exactly: bool,
+}
+
+impl Policy {
+    pub fn retention(&self) -> Retention {
+        Retention {
+            keep: self.keep,
+            is_scheduled: self.schedule.is_some(),
+            is_exact: self.keeps_exactly,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Retention {
+    pub keep: Keep,
+    pub is_scheduled: bool,
+    /// `keep` was given for this command, and also applies to manual and recent backups.
+    pub is_exact: bool,
 }
 
 /// A policy without its secrets, and the outcome of its backups.
@@ -37,6 +58,11 @@ pub struct PolicyStatus {
     /// Why the last backup failed.
     pub error: Option<String>,
     pub is_overdue: bool,
+    /// What the last backup lacks.
+    #[serde(default)]
+    pub missing: Vec<String>,
+    /// Why no backups are made.
+    pub paused: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,8 @@ pub enum Aside {
     Standby,
     /// It is, or belongs with, a standby copy that failed its verification.
     Damaged,
+    /// A restore has replaced it.
+    Replaced,
 }
 
 impl Aside {
@@ -20,14 +22,16 @@ impl Aside {
             Self::Diverged => "diverged",
             Self::Standby => "standby",
             Self::Damaged => "damaged",
+            Self::Replaced => "replaced",
         }
     }
 
     pub fn name(self, volume: &str, time: Time) -> String {
+        // Restores can follow each other within a second.
         let stamp: String = time
             .to_string()
             .chars()
-            .take(19)
+            .take(if self == Self::Replaced { 23 } else { 19 })
             .filter(char::is_ascii_alphanumeric)
             .collect();
         // These marks would make it a project's directory.
@@ -38,8 +42,10 @@ impl Aside {
     /// Goes by the name, because release 0.3.0 set no label.
     pub fn of(volume: &str) -> Option<Self> {
         let (reason, stamp) = volume.rsplit_once('.')?.1.split_once('-')?;
-        let is_stamp = stamp.replace(|c: char| c.is_ascii_digit(), "0") == "00000000T000000";
-        [Self::Diverged, Self::Standby, Self::Damaged]
+        let is_stamp = stamp
+            .replace(|c: char| c.is_ascii_digit(), "0")
+            .starts_with("00000000T000000");
+        [Self::Diverged, Self::Standby, Self::Damaged, Self::Replaced]
             .into_iter()
             .find(|aside| is_stamp && aside.as_str() == reason)
     }

@@ -100,6 +100,8 @@ pub struct Destination {
     pub anonymous: bool,
     /// Whether existing data may be replaced.
     pub replace: bool,
+    /// The new volume that gets the replaced data. If it has data, an earlier attempt has filled it.
+    pub keep_as: Option<String>,
 }
 
 /// A change to a node's standby copy of a volume. Each complete version of the copy is a generation.

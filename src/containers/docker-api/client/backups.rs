@@ -5,7 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orc_base::Result;
 use orc_host::backup::{
-    Backup, Backups, Event, Item, Manifest, Origin, Policy, PolicyStatus, Repository, Scope,
+    Backup, Backups, Deployment, Event, Item, Manifest, Origin, Policy, PolicyStatus, Removal,
+    Repository, Scope,
 };
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::snapshot::Destination;
@@ -70,6 +71,29 @@ impl Backups for BackupClient {
     async fn remove_policy(&self, subject: &str) -> Result<()> {
         self.execute(ApiRequest::delete(uri("policies/{}", subject)))
             .await
+    }
+
+    async fn probe(&self, policy: Policy) -> Result<Vec<String>> {
+        self.value(ApiRequest::post(uri("probe", "")).json(&policy)?)
+            .await
+    }
+
+    async fn deployment(&self, subject: &str) -> Result<Deployment> {
+        self.value(ApiRequest::get(uri("deployments/{}", subject)))
+            .await
+    }
+
+    async fn set_deployment(&self, deployment: Deployment) -> Result<()> {
+        self.execute(ApiRequest::post(uri("deployments", "")).json(&deployment)?)
+            .await
+    }
+
+    async fn prune(&self, repository: Repository, removal: Removal) -> Result<Stream<Event>> {
+        self.events(
+            ApiRequest::post(uri("prune", ""))
+                .json(&serde_json::json!({ "repository": repository, "removal": removal }))?,
+        )
+        .await
     }
 
     async fn create(&self, policy: Policy) -> Result<Stream<Event>> {

@@ -14,12 +14,13 @@ use crate::server::query::Query;
 use crate::server::reply::Reply;
 
 /// Routes that change nothing despite their method, or that the leader calls constantly.
-const EXEMPT: [&str; 16] = [
+const EXEMPT: [&str; 17] = [
     "/containers/{}/resize",
     "/containers/{}/wait",
     "/exec/{}/resize",
     "/orc/v1/backups/list",
     "/orc/v1/backups/locate",
+    "/orc/v1/backups/probe",
     "/orc/v1/cluster/probe",
     "/orc/v1/doctor",
     "/orc/v1/project-files/inspect",

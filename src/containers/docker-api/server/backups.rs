@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use orc_base::{Error, Result};
-use orc_host::backup::{Backups, MAX_DOCUMENT_BYTES};
+use orc_host::backup::{Backups, MAX_DOCUMENT_BYTES, Removal, Repository};
 
 use crate::server::call::Call;
 use crate::server::reply::{self, BINARY, Reply};
@@ -47,6 +47,42 @@ pub(crate) async fn set_policy(mut call: Call) -> Result<Reply> {
 pub(crate) async fn remove_policy(call: Call) -> Result<Reply> {
     service(&call)?.remove_policy(&call.name).await?;
     Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/backups/probe`
+pub(crate) async fn probe(mut call: Call) -> Result<Reply> {
+    reply::ok(
+        &service(&call)?
+            .probe(call.json_up_to(MAX_DOCUMENT_BYTES).await?)
+            .await?,
+    )
+}
+
+/// `GET /orc/v1/backups/deployments/{subject}`
+pub(crate) async fn deployment(call: Call) -> Result<Reply> {
+    reply::ok(&service(&call)?.deployment(&call.name).await?)
+}
+
+/// `POST /orc/v1/backups/deployments`
+pub(crate) async fn set_deployment(mut call: Call) -> Result<Reply> {
+    service(&call)?.set_deployment(call.json().await?).await?;
+    Ok(reply::empty(StatusCode::NO_CONTENT))
+}
+
+/// `POST /orc/v1/backups/prune`
+pub(crate) async fn prune(mut call: Call) -> Result<Reply> {
+    #[derive(serde::Deserialize)]
+    struct Request {
+        repository: Repository,
+        removal: Removal,
+    }
+    let Request {
+        repository,
+        removal,
+    } = call.json().await?;
+    Ok(reply::lines(
+        service(&call)?.prune(repository, removal).await?,
+    ))
 }
 
 /// `POST /orc/v1/backups/create`

@@ -176,6 +176,10 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/v1/backups/policies/{..}" backups::policy;
     POST "/orc/v1/backups/policies" backups::set_policy;
     DELETE "/orc/v1/backups/policies/{..}" backups::remove_policy;
+    POST "/orc/v1/backups/probe" backups::probe;
+    GET "/orc/v1/backups/deployments/{..}" backups::deployment;
+    POST "/orc/v1/backups/deployments" backups::set_deployment;
+    POST "/orc/v1/backups/prune" backups::prune;
     POST "/orc/v1/backups/create" backups::create;
     POST "/orc/v1/backups/list" backups::list;
     POST "/orc/v1/backups/check" backups::check;

@@ -10,13 +10,15 @@ use std::sync::Arc;
 use orc_archive::limits::Limits;
 use orc_archive::project::kind;
 use orc_base::failpoint::failpoint;
-use orc_base::{Error, Result, fs};
+use orc_base::{Context, Error, Result, fs, os};
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_image::archive::volume;
 use orc_linux::root::{Root, fd_path};
+use rustix::fs::{Mode, OFlags};
 
 use crate::core::Core;
 use crate::volume::lease::MountLease;
+use crate::volume::replaced;
 use crate::volume::snapshot::users;
 
 const STAGING_DIR: &str = ".orc-restore";
@@ -57,6 +59,15 @@ pub(crate) fn install(core: &Arc<Core>, data: &Path, destination: &Destination) 
             "{} is not empty: use --force to replace its contents",
             destination.source
         )));
+    }
+    if let Some(kept) = &destination.keep_as
+        && kind(&target)?.has_content()
+    {
+        replaced::keep(core, kept, |to| match &file {
+            Some(name) => copy_file(&target, &to.join(name)),
+            None => copy(&directory, to),
+        })
+        .context(|| "keep the replaced data (`--discard-replaced` does without)")?;
     }
     // A backup that was made after an interrupted restore has one too.
     fs::remove_dir_all(&data.join(STAGING_DIR))?;
@@ -108,6 +119,19 @@ fn resolve(
         path.pop();
     }
     Ok((fd_path(root.create_dir_all(path, 0o755)?.as_fd())?, file))
+}
+
+fn copy_file(from: &Path, to: &Path) -> Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let (mut from, mut to) = (
+        File::from(rustix::fs::open(from, flags, Mode::empty())?),
+        File::create_new(to)?,
+    );
+    let metadata = from.metadata()?;
+    orc_snapshot::check_space(&to, metadata.len())?;
+    std::io::copy(&mut from, &mut to)?;
+    os::set_owner_if_root(&to, os::owner(&metadata))?;
+    Ok(to.set_permissions(metadata.permissions())?)
 }
 
 fn copy(from: &Path, to: &Path) -> Result<()> {

@@ -15,6 +15,7 @@ mod name_locks;
 pub(crate) mod plugin;
 mod project_files;
 pub(crate) mod projection;
+mod replaced;
 pub(crate) mod replica;
 mod rpc;
 mod snapshot;

@@ -21,11 +21,11 @@ use orc_snapshot::{check_space, delta, frames};
 
 use crate::core::{Core, blocking};
 use crate::engine::Engine;
-use crate::volume::in_place;
 use crate::volume::replica::{Base, HeldSnapshot, Replica};
 use crate::volume::snapshot;
 use crate::volume::standby::{self, StandbyCopy};
 use crate::volume::volume_data::{check_import, log_error, reader};
+use crate::volume::{in_place, replaced};
 
 impl Engine {
     fn snapshot(&self, id: &str) -> Result<Arc<HeldSnapshot>> {
@@ -198,6 +198,10 @@ impl Snapshots for Engine {
             }
         }
         if can_swap {
+            if let Some(kept) = destination.keep_as.clone().filter(|_| replace) {
+                let name = name.to_owned();
+                blocking(move || replaced::move_out(&core, &name, &kept)).await?;
+            }
             return self
                 .install(replica, spec, move |core: &Core, volume: &Volume| {
                     check_import(core, volume, replace)

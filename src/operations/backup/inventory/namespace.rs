@@ -8,8 +8,9 @@ use orc_kube::{ListOptions, Object, Scope, Target, custom};
 
 use crate::daemon::Daemon;
 use crate::inventory::volumes;
-use crate::progress::Reporter;
 
+/// The label that charts and operators already set for Velero.
+const EXCLUDE_LABEL: &str = "velero.io/exclude-from-backup";
 const TRANSIENT_KINDS: [&str; 3] = ["CSIStorageCapacity", "Event", "Lease"];
 
 fn is_service(object: &Object) -> bool {
@@ -60,7 +61,6 @@ pub(crate) async fn describe(
     daemon: &Daemon,
     namespace: &str,
     manifest: &mut Manifest,
-    reporter: &Reporter,
 ) -> Result<()> {
     daemon.manager().await?;
     let (objects, options) = ((daemon.objects)().await?, ListOptions::default());
@@ -111,8 +111,8 @@ pub(crate) async fn describe(
                         .await?
                         .into_value(),
                 );
-            } else {
-                reporter.warn(format!(
+            } else if object.label(EXCLUDE_LABEL) != Some("true") {
+                manifest.missing.push(format!(
                     "the data of claim {} is not copied, because its storage class is not local",
                     object.name()
                 ));

@@ -4,38 +4,38 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Context, Error, Kind, Result};
-use orc_compose::record::Record;
-use orc_compose::record::data::{DataMount, DataSource};
+use orc_compose::record::data::Inventory;
 use orc_compose::stack::volumes::{cluster_replicas, host_replicas};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::observe;
 use orc_compose::state::replicas::{Replicas, merge};
 use orc_compose::state::{labels, task_containers};
-use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, ProjectPath};
+use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, ProjectPath, Scope};
 use orc_host::container::{Container, ContainerSpec, Mount};
 use orc_host::image::Image;
 use orc_host::swarm::NodeState;
 use orc_host::swarm::slot_volumes::{SlotVolumes, normalize};
-use orc_host::swarm::volumes::{ClusterVolume, local_volume};
+use orc_host::swarm::volumes::ClusterVolume;
 use orc_host::volume::Volume;
-use orc_host::volume::project_files::{FILE_VOLUME, PathKind, is_cluster_image, is_project_volume};
+use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_volume};
 use orc_host::volume::snapshot::Source;
 
 use crate::daemon::Daemon;
 use crate::inventory::volumes;
-use crate::progress::Reporter;
 
 pub(crate) struct ProjectState<'a> {
-    daemon: &'a Daemon,
-    project: &'a ProjectDefinition,
+    pub(super) daemon: &'a Daemon,
+    pub(super) project: &'a ProjectDefinition,
     /// Without one-off containers.
     pub(crate) containers: Vec<Container>,
     /// By service.
-    specs: BTreeMap<String, ContainerSpec>,
-    replicas: Replicas,
+    pub(super) specs: BTreeMap<String, ContainerSpec>,
+    pub(super) replicas: Replicas,
+    /// Filled by [`Self::describe`].
+    pub(super) data: Inventory,
     /// Only one of these two is filled.
-    host_volumes: BTreeMap<String, Volume>,
-    cluster_volumes: Vec<ClusterVolume>,
+    pub(super) host_volumes: BTreeMap<String, Volume>,
+    pub(super) cluster_volumes: Vec<ClusterVolume>,
 }
 
 impl<'a> ProjectState<'a> {
@@ -46,6 +46,7 @@ impl<'a> ProjectState<'a> {
             containers: Vec::new(),
             specs: BTreeMap::new(),
             replicas: Replicas::new(),
+            data: Inventory::default(),
             host_volumes: BTreeMap::new(),
             cluster_volumes: Vec::new(),
         };
@@ -97,11 +98,33 @@ impl<'a> ProjectState<'a> {
         Ok(state)
     }
 
-    pub(crate) async fn describe(
-        &self,
-        manifest: &mut Manifest,
-        reporter: &Reporter,
-    ) -> Result<()> {
+    pub(crate) async fn describe(&mut self, manifest: &mut Manifest) -> Result<()> {
+        match self
+            .daemon
+            .project_record(&self.project.name, self.project.cluster)
+            .await
+        {
+            Ok(record) => self.data = record.data,
+            Err(error) => manifest.missing.push(format!(
+                "cannot check that all of the project's data is copied: {error}"
+            )),
+        }
+        // An anonymous volume outlives a container that was removed.
+        for service in self
+            .project
+            .images
+            .keys()
+            .filter(|service| !self.specs.contains_key(*service))
+        {
+            let key = format!("{}_{service}", self.project.name);
+            self.replicas.extend(
+                self.data
+                    .anonymous
+                    .get(&key)
+                    .cloned()
+                    .map(|replicas| (key, replicas)),
+            );
+        }
         manifest.items = self.volumes().await?;
         if self.specs.is_empty()
             && manifest.items.is_empty()
@@ -113,150 +136,14 @@ impl<'a> ProjectState<'a> {
         }
         manifest.items.extend(self.paths().await?);
         manifest.replicas = serde_json::to_value(&self.replicas)?;
-        let mut lacking = self.lacking(&manifest.items).await.unwrap_or_else(|error| {
-            reporter.warn(format!(
-                "cannot check that all of the project's data is copied: {error}"
-            ));
-            Vec::new()
-        });
-        for (service, spec) in &self.specs {
-            for mount in &spec.mounts {
-                if let Some(what) = self.left_out(service, mount).await? {
-                    reporter.warn(format!("service {service}: {what}"));
-                    lacking
-                        .retain(|data| data.service != *service || data.target != mount.target());
-                }
-            }
-        }
-        for data in lacking {
-            reporter.warn(match data.service.as_str() {
-                "" => format!("{data} is not copied, because no service mounts it any more"),
-                service => format!("service {service}: {data} is not copied"),
-            });
-        }
-        self.add_images(manifest, reporter).await
+        self.add_images(manifest).await
     }
 
-    /// The data in the project's inventory that may still exist, and is neither among `items` nor excluded.
-    async fn lacking(&self, items: &[Item]) -> Result<Vec<DataMount>> {
-        let (daemon, project) = (self.daemon, self.project);
-        let (mut data, local) = if project.cluster {
-            let stored = daemon
-                .membership
-                .services()
-                .await?
-                .shared_history(&project.name)
-                .await?;
-            (
-                Record::from_json(stored)?.data,
-                daemon.manager().await?.name,
-            )
-        } else {
-            let record = Record::from_json((daemon.history)(project.name.parse()?).await?)?;
-            (record.data, record.node)
-        };
-        data.rename_node(&local, "");
-        let mut lacking = Vec::new();
-        for mount in data.mounts {
-            let is_remote = mount.nodes.iter().any(|node| !node.is_empty());
-            let is_lacking = match mount.place() {
-                _ if items.iter().any(|item| self.covers(item, &mount)) => false,
-                DataSource::Path(path) => is_remote || self.path_kind(&path).await?.has_content(),
-                // A local edit has replaced such a file.
-                DataSource::Volume(name) | DataSource::SharedVolume(name)
-                    if project.excluded_volumes.contains(&name) || name.contains(FILE_VOLUME) =>
-                {
-                    false
-                }
-                DataSource::Volume(name) if project.cluster => {
-                    self.cluster_volumes.iter().any(|copy| copy.name == name)
-                }
-                DataSource::Volume(name) | DataSource::SharedVolume(name) => {
-                    project.cluster || is_remote || self.host_volumes.contains_key(&name)
-                }
-            };
-            lacking.extend(is_lacking.then_some(mount));
-        }
-        Ok(lacking)
-    }
-
-    fn covers(&self, item: &Item, mount: &DataMount) -> bool {
-        match (&item.kind, mount.place()) {
-            (
-                ItemKind::Volume { spec, .. },
-                DataSource::Volume(name) | DataSource::SharedVolume(name),
-            ) => {
-                spec.name == name
-                    || name
-                        .split_once("{{")
-                        .is_some_and(|(prefix, _)| spec.name.starts_with(prefix))
-            }
-            (
-                ItemKind::ProjectPath {
-                    source: Source::Path(root),
-                    ..
-                },
-                DataSource::Path(path),
-            ) => path.starts_with(root),
-            // The volume may be a bind of the path, or have moved since the inventory was stored.
-            (
-                ItemKind::ProjectPath {
-                    source: Source::Volume { name, .. },
-                    ..
-                },
-                place,
-            ) => {
-                let key = (mount.service.clone(), mount.target.clone());
-                place == DataSource::Volume(name.clone())
-                    || self
-                        .project
-                        .paths
-                        .values()
-                        .any(|path| path.mounts.contains(&key))
-            }
-            _ => false,
-        }
-    }
-
-    async fn left_out(&self, service: &str, mount: &Mount) -> Result<Option<String>> {
-        let key = (service.to_owned(), mount.target().to_owned());
-        Ok(match mount {
-            Mount::Bind {
-                source,
-                read_only: false,
-                ..
-            } if self
-                .project
-                .paths
-                .values()
-                .all(|path| path.path != *source && !path.mounts.contains(&key)) =>
-            {
-                (self.path_kind(source).await? != PathKind::Special).then(|| {
-                    format!(
-                        "{} is not copied: only volumes and relative paths are",
-                        source.display()
-                    )
-                })
-            }
-            Mount::Volume { name, .. }
-                if self.project.cluster
-                    && !name.is_empty()
-                    && local_volume(mount).is_none()
-                    && !self.project.excluded_volumes.contains(name) =>
-            {
-                Some(format!(
-                    "volume {name} is not copied, because its data is not on a node"
-                ))
-            }
-            _ => None,
-        })
-    }
-
-    async fn path_kind(&self, path: &Path) -> Result<PathKind> {
+    pub(super) async fn path_kind(&self, node: &str, path: &Path) -> Result<PathKind> {
         Ok(self
             .daemon
             .membership
-            .project_files("")
+            .project_files(node)
             .await?
             .inspect_path(path.to_owned(), false)
             .await?
@@ -289,6 +176,11 @@ impl<'a> ProjectState<'a> {
         let is_wanted = |name: &str, project: &str| {
             (self.project.volumes.contains(name)
                 || mounted.contains(name)
+                || self
+                    .replicas
+                    .values()
+                    .flatten()
+                    .any(|replica| replica.has_volume(name))
                 || is_mounted(name, project))
                 && !self.project.excluded_volumes.contains(name)
                 && !is_project_volume(name)
@@ -398,7 +290,7 @@ impl<'a> ProjectState<'a> {
             }
         };
         let exists = !matches!(
-            self.path_kind(on_disk).await?,
+            self.path_kind("", on_disk).await?,
             PathKind::Missing | PathKind::Special
         );
         Ok(exists.then(|| (String::new(), Source::Path(on_disk.clone()))))
@@ -431,9 +323,27 @@ impl<'a> ProjectState<'a> {
         result.context(|| format!("look up image {name}"))
     }
 
-    async fn add_images(&self, manifest: &mut Manifest, reporter: &Reporter) -> Result<()> {
+    async fn add_images(&self, manifest: &mut Manifest) -> Result<()> {
+        // A service of a profile keeps running after an `up` without that profile.
+        let mut images = self.project.images.clone();
+        for container in self
+            .containers
+            .iter()
+            .filter(|container| container.state.is_active())
+        {
+            if let Some(service) = container.labels.get(labels::SERVICE)
+                && self.project.compose["services"][service].is_object()
+            {
+                images
+                    .entry(service.clone())
+                    .or_insert_with(|| container.spec.image.clone());
+            }
+        }
+        if let Scope::Project(project) = &mut manifest.scope {
+            project.images.clone_from(&images);
+        }
         let mut local: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
-        for (service, name) in &self.project.images {
+        for (service, name) in &images {
             let name = self.specs.get(service).map_or(name, |spec| &spec.image);
             let is_built = !self.project.compose["services"][service]["build"].is_null();
             // The digest of a pulled image is all that a backup needs, so no node has to answer.
@@ -463,7 +373,7 @@ impl<'a> ProjectState<'a> {
                         "no available node has the image of service {service}"
                     )));
                 }
-                None if self.specs.contains_key(service) => reporter.warn(format!(
+                None if self.specs.contains_key(service) => manifest.missing.push(format!(
                     "service {service}: image {name} is not copied, because no available node has it"
                 )),
                 None => {}
@@ -481,7 +391,7 @@ impl<'a> ProjectState<'a> {
 }
 
 /// Whether `inner` is below `outer`. A path that leaves it through a symbolic link is not.
-fn contains(outer: &Source, inner: &Source) -> bool {
+pub(super) fn contains(outer: &Source, inner: &Source) -> bool {
     outer != inner
         && match (outer, inner) {
             (Source::Path(outer), Source::Path(inner)) => {

@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use orc_base::clock::SystemClock;
 use orc_base::failpoint::failpoint;
-use orc_base::{Context, Error, Kind, Result};
+use orc_base::{Clock, Context, Error, Kind, Result, Time};
 use orc_host::backup::{Location, Repository};
 use parking_lot::Mutex;
 use rustic_core::{
     BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend,
 };
+use sha2::{Digest, Sha256};
 
 use crate::progress::Reporter;
 use crate::store::{Bucket, Directory, Store};
@@ -29,6 +31,8 @@ pub(super) struct Backend {
     /// The index files that a backup deduplicates against, and the packs that it wrote.
     needed: Mutex<Vec<Id>>,
     locks: Mutex<BTreeMap<Id, Bytes>>,
+    /// When the lock of the operation can no longer be relied on.
+    lock_expiry: Mutex<Option<Time>>,
     only_key: Mutex<Option<Id>>,
     /// Recently read parts of packs, with their offsets.
     windows: Mutex<VecDeque<(Id, u32, Bytes)>>,
@@ -42,6 +46,10 @@ fn path(kind: FileType, id: &Id) -> String {
         FileType::Pack => format!("data/{}/{name}", &name[..2]),
         _ => format!("{}/{name}", kind.dirname()),
     }
+}
+
+fn lock_path(id: &Id) -> String {
+    format!("locks/{}", id.to_hex().as_str())
 }
 
 impl Backend {
@@ -70,14 +78,19 @@ impl Backend {
             failure: Mutex::default(),
             needed: Mutex::default(),
             locks: Mutex::default(),
+            lock_expiry: Mutex::default(),
             windows: Mutex::default(),
             only_key: Mutex::default(),
         })
     }
 
-    /// Forgets the failure of an earlier attempt. Call it before reading the index.
-    pub(super) fn begin_backup(&self) -> RusticResult<()> {
+    pub(super) fn forget_failure(&self) {
         *self.failure.lock() = None;
+    }
+
+    /// Call it before reading the index.
+    pub(super) fn begin_backup(&self) -> RusticResult<()> {
+        self.forget_failure();
         *self.needed.lock() = self.list(FileType::Index)?;
         Ok(())
     }
@@ -92,6 +105,15 @@ impl Backend {
 
     /// Fails after a failure or a cancellation.
     pub(super) fn check(&self) -> Result<()> {
+        if self
+            .lock_expiry
+            .lock()
+            .is_some_and(|expiry| SystemClock.now() > expiry)
+        {
+            return Err(Error::unavailable(
+                "the lock of the repository could not be renewed in time",
+            ));
+        }
         self.failure
             .lock()
             .clone()
@@ -128,7 +150,7 @@ impl Backend {
         })
     }
 
-    /// A prune replaces index files and removes packs, which the new snapshot may refer to.
+    /// A prune replaces index files and removes packs, which the new snapshot may refer to. Those of orc 0.3.0 ignore locks.
     pub(super) fn check_not_pruned(&self) -> RusticResult<()> {
         let present =
             BTreeSet::from_iter([self.list(FileType::Index)?, self.list(FileType::Pack)?].concat());
@@ -149,7 +171,13 @@ impl Backend {
     /// Fetches restic's locks. `rustic_core` has no file type for them, so it can then read them as snapshots.
     pub(super) fn fetch_locks(&self) -> Result<Vec<Id>> {
         let mut locks = BTreeMap::new();
-        for (name, _) in self.store.list("locks")? {
+        // An interrupted upload leaves an empty one.
+        for (name, _) in self
+            .store
+            .list("locks")?
+            .into_iter()
+            .filter(|(_, size)| *size > 0)
+        {
             match self.store.read(&format!("locks/{name}"), None) {
                 Err(error) if error.kind() == Kind::NotFound => {}
                 content => locks.extend(name.parse::<Id>().ok().zip(Some(content?))),
@@ -158,6 +186,18 @@ impl Backend {
         let ids = locks.keys().copied().collect();
         *self.locks.lock() = locks;
         Ok(ids)
+    }
+
+    pub(super) fn write_lock(&self, content: Vec<u8>, expiry: Time) -> Result<Id> {
+        let id = Id::new(Sha256::digest(&content).into());
+        self.store
+            .write(&lock_path(&id), vec![content.into()], false)?;
+        *self.lock_expiry.lock() = Some(expiry);
+        Ok(id)
+    }
+
+    pub(super) fn remove_lock(&self, id: &Id) -> Result<()> {
+        self.store.remove(&lock_path(id))
     }
 
     fn read(&self, kind: FileType, id: &Id, range: Option<std::ops::Range<u64>>) -> Result<Bytes> {
@@ -198,7 +238,13 @@ impl ReadBackend for Backend {
         if let Some(lock) = self.locks.lock().get(id) {
             return Ok(lock.clone());
         }
-        self.record(self.read(kind, id, None))
+        match self.read(kind, id, None) {
+            // The retention of another host has just removed it.
+            Err(error) if kind == FileType::Snapshot && error.kind() == Kind::NotFound => {
+                Err(RusticError::new(ErrorKind::Backend, error.to_string()))
+            }
+            result => self.record(result),
+        }
     }
 
     fn read_partial(

@@ -2,7 +2,10 @@
 
 mod backend;
 mod keys;
+pub(crate) mod lock;
 mod nodes;
 pub(crate) mod reader;
 pub(crate) mod repository;
+mod retention;
+mod tags;
 pub(crate) mod writer;

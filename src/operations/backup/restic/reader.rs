@@ -17,6 +17,7 @@ use rustic_core::{DataId, Id, IndexedFullStatus, LsOptions, TreeId};
 use sha2::{Digest, Sha256};
 
 use crate::restic::backend::Backend;
+use crate::restic::lock::Lock;
 use crate::restic::nodes::from_node;
 use crate::restic::repository::Repository;
 
@@ -28,6 +29,7 @@ pub(crate) struct Reader {
     repository: rustic_core::Repository<IndexedFullStatus>,
     root: TreeId,
     zeros: DataId,
+    _lock: Option<Lock>,
 }
 
 fn hash(bytes: &[u8]) -> DataId {
@@ -38,6 +40,7 @@ impl Reader {
     pub(crate) fn open(repository: &Repository, id: &str) -> Result<Self> {
         let (backend, opened) = (repository.backend.clone(), repository.opened()?);
         Ok(Self {
+            _lock: repository.lock_for_reading(),
             root: backend
                 .explain(opened.get_snapshot_from_str(id, |_| true))?
                 .tree,

@@ -1,23 +1,25 @@
 //! Opens, creates, lists, checks and prunes a repository.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use orc_base::{Error, Result, Time};
-use orc_host::backup::{self, Backup, Keep};
-use rustic_core::jiff::tz::TimeZone;
-use rustic_core::repofile::{MasterKey, SnapshotFile};
+use orc_base::{Error, Kind, Result, Time};
+use orc_host::backup::{self, Backup, Deployment, Retention};
+use rustic_core::repofile::{IndexFile, MasterKey, SnapshotFile};
 use rustic_core::{
-    CheckOptions, Credentials, FileType, KeepOptions, OpenStatus, PruneOptions, ReadBackend,
-    RepositoryBackends, RepositoryOptions,
+    CheckOptions, Credentials, FileType, LimitOption, OpenStatus, PruneOptions, ReadBackend,
+    RepairIndexOptions, RepositoryBackends, RepositoryOptions, WriteBackend,
 };
 
 use crate::progress::Reporter;
 use crate::restic::backend::Backend;
-use crate::restic::keys;
-use crate::restic::nodes::{from_timestamp, timestamp};
+use crate::restic::lock::{Holder, Lock, Locker, STALE_AGE};
+use crate::restic::tags::describe;
+use crate::restic::{keys, retention};
 
-/// Precedes the subject in a snapshot's tag. Snapshots without such a tag are left alone.
-pub(super) const TAG_PREFIX: &str = "orc:";
+/// A reader verifies what it reads, so it can do without a lock.
+const READ_LOCK_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_REPORTED_PROBLEMS: usize = 20;
 
 #[derive(Clone)]
@@ -25,6 +27,7 @@ pub(crate) struct Repository {
     pub(super) backend: Arc<Backend>,
     closed: rustic_core::Repository<()>,
     key: MasterKey,
+    holder: Holder,
     reporter: Reporter,
 }
 
@@ -33,6 +36,7 @@ impl Repository {
     pub(crate) fn open(
         settings: &backup::Repository,
         may_create: bool,
+        holder: Holder,
         reporter: Reporter,
     ) -> Result<Self> {
         let backend = Arc::new(Backend::new(settings, reporter.clone())?);
@@ -49,21 +53,23 @@ impl Repository {
         let key = if backend.explain(closed.config_id())?.is_some() {
             keys::unlock(&closed, &backend, &settings.password, may_create)
         } else if !may_create {
-            return Err(Error::not_found(
-                "no repository found: `orc backup create` creates one",
-            ));
+            return Err(Error::not_found("no repository found"));
         } else if !backend.explain(backend.list(FileType::Pack))?.is_empty() {
             return Err(Error::conflict(
                 "the repository has data, but its file `config` is missing",
             ));
         } else {
-            reporter.step(format!("Creating repository {}", settings.location));
+            reporter.step(format!(
+                "Creating repository {} from host {}",
+                settings.location, holder.hostname
+            ));
             keys::init(&closed, &backend, &settings.password)
         };
         Ok(Self {
             key: backend.explain(key)?,
             backend,
             closed,
+            holder,
             reporter,
         })
     }
@@ -127,72 +133,129 @@ impl Repository {
         ))
     }
 
-    /// Applies the retention to the backups with the subject and host of `newest`, which always stays. Returns
-    /// how many it removed.
-    pub(crate) fn forget(&self, newest: &Backup, keep: Keep) -> Result<usize> {
-        if keep == Keep::default() {
-            return Ok(0);
+    /// Begins an operation.
+    pub(crate) fn lock(&self, exclusive: bool, timeout: Duration) -> Result<Lock> {
+        self.backend.forget_failure();
+        Locker {
+            backend: self.backend.clone(),
+            repository: self.opened()?,
+            holder: self.holder.clone(),
+            exclusive,
         }
-        let Keep {
-            last,
-            hourly,
-            daily,
-            weekly,
-            monthly,
-            yearly,
-        } = keep;
-        let mut options = KeepOptions::default();
-        [
-            options.keep_last,
-            options.keep_hourly,
-            options.keep_daily,
-            options.keep_weekly,
-            options.keep_monthly,
-            options.keep_yearly,
-        ] = [last, hourly, daily, weekly, monthly, yearly]
-            .map(|count| (count > 0).then_some(count.into()));
-        // A backup from a clock that was ahead must not take the place of the current ones.
-        let group = self.snapshots()?.into_iter().filter(|(backup, _)| {
-            backup.subject == newest.subject
-                && backup.host == newest.host
-                && backup.time <= newest.time
-        });
-        let decided = options.apply(
-            group.map(|(_, snapshot)| snapshot).collect(),
-            &timestamp(newest.time).to_zoned(TimeZone::UTC),
-        );
-        let expired = Vec::from_iter(
-            self.backend
-                .explain(decided)?
-                .into_iter()
-                .filter(|item| !item.keep)
-                .map(|item| item.snapshot.id),
-        );
+        .acquire(timeout, &self.reporter)
+    }
+
+    /// `None` for a repository that is read-only or full, or whose pruner was lost with its host.
+    pub(crate) fn lock_for_reading(&self) -> Option<Lock> {
+        self.lock(false, READ_LOCK_TIMEOUT)
+            .inspect_err(|error| {
+                self.reporter
+                    .warn(format!("reading without a lock: {error}"));
+            })
+            .ok()
+    }
+
+    fn locked<T>(
+        &self,
+        exclusive: bool,
+        timeout: Duration,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
+        let lock = self.lock(exclusive, timeout)?;
+        let result = work();
+        lock.release();
+        result
+    }
+
+    /// The number of packs that the index lists, but that are gone or truncated. The caller holds a lock.
+    pub(crate) fn lost_packs(&self) -> Result<usize> {
+        let (backend, mut listed) = (&self.backend, Vec::new());
+        for file in backend.explain(self.opened()?.stream_files::<IndexFile>())? {
+            listed.extend(
+                backend
+                    .explain(file)?
+                    .1
+                    .packs
+                    .iter()
+                    .map(|pack| (*pack.id, pack.pack_size())),
+            );
+        }
+        // After the index, because another backup writes its packs first.
+        let present = BTreeMap::from_iter(backend.explain(backend.list_with_size(FileType::Pack))?);
+        Ok(listed
+            .iter()
+            .filter(|(id, size)| present.get(id) != Some(size))
+            .count())
+    }
+
+    pub(crate) fn repair_index(&self) -> Result<()> {
+        self.locked(true, STALE_AGE, || {
+            self.backend.explain(
+                self.opened()?
+                    .repair_index(&RepairIndexOptions::default(), false),
+            )
+        })
+    }
+
+    /// Applies the retention, and returns whether it removed a backup.
+    pub(crate) fn expire(
+        &self,
+        deployment: &Deployment,
+        retention: Retention,
+        now: Time,
+    ) -> Result<bool> {
+        self.backend.forget_failure();
+        let expired = retention::expired(&self.list()?, deployment, retention, now)?;
         if !expired.is_empty() {
-            let (repository, options) = (self.opened()?, PruneOptions::default());
+            self.remove(&expired)?;
+            self.reporter
+                .step(format!("Removed old backups: {}", expired.len()));
+        }
+        Ok(!expired.is_empty())
+    }
+
+    /// Their data stays until [`Self::prune`], so other backups may run meanwhile.
+    pub(crate) fn remove(&self, ids: &[String]) -> Result<()> {
+        self.locked(false, STALE_AGE, || {
+            ids.iter().try_for_each(|id| {
+                self.backend.explain(
+                    id.parse()
+                        .and_then(|id| self.backend.remove(FileType::Snapshot, &id, false)),
+                )
+            })
+        })
+    }
+
+    /// Frees the space that no snapshot uses. `Conflict` if the repository is still in use after `timeout`.
+    pub(crate) fn prune(&self, timeout: Duration) -> Result<()> {
+        let run = |options: &PruneOptions| {
+            self.backend.forget_failure();
+            let repository = self.opened()?;
             self.backend.explain(
                 repository
-                    .delete_snapshots(&expired)
-                    .and_then(|()| repository.prune(&options, repository.prune_plan(&options)?)),
-            )?;
-        }
-        Ok(expired.len())
+                    .prune_plan(options)
+                    .and_then(|plan| repository.prune(options, plan)),
+            )
+        };
+        let options = PruneOptions::default()
+            .instant_delete(true)
+            .max_repack(LimitOption::Unlimited);
+        // Each needs less space than the one before, and the last removes only whole packs.
+        let fallbacks = [
+            options.clone().no_resize(true),
+            options.clone().max_repack(LimitOption::Percentage(0)),
+        ];
+        self.locked(true, timeout, || {
+            let mut result = run(&options);
+            for fallback in &fallbacks {
+                if result
+                    .as_ref()
+                    .is_err_and(|error| error.kind() == Kind::Exhausted)
+                {
+                    result = run(fallback);
+                }
+            }
+            result
+        })
     }
-}
-
-pub(super) fn describe(snapshot: &SnapshotFile) -> Option<Backup> {
-    let summary = snapshot.summary.as_ref();
-    let time: Time = from_timestamp(snapshot.time.timestamp());
-    Some(Backup {
-        id: snapshot.id.to_hex().as_str().to_owned(),
-        time,
-        subject: snapshot
-            .tags
-            .iter()
-            .find_map(|tag| tag.strip_prefix(TAG_PREFIX))?
-            .to_owned(),
-        host: snapshot.hostname.clone(),
-        bytes: summary.map_or(0, |summary| summary.total_bytes_processed),
-        added_bytes: summary.map_or(0, |summary| summary.data_added_packed),
-    })
 }

@@ -10,21 +10,19 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use orc_archive::entry::{Entry, EntryKind};
 use orc_base::{Error, Result, Time};
-use orc_host::backup::Backup;
+use orc_host::backup::{Backup, Deployment, Location};
 use orc_snapshot::SnapshotEntry;
 use parking_lot::Mutex;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::SnapshotFile;
 use rustic_core::{
-    BackupOptions, FileType, IndexedIdsStatus, ReadSource, ReadSourceEntry, RusticResult,
+    BackupOptions, IndexedIdsStatus, LsOptions, ReadSource, ReadSourceEntry, RusticResult,
 };
 
 use crate::restic::backend::Backend;
 use crate::restic::nodes::{timestamp, to_node};
-use crate::restic::repository::{Repository, TAG_PREFIX, describe};
-
-/// As in restic, which renews its locks every 5 minutes.
-const STALE_LOCK_AGE: std::time::Duration = std::time::Duration::from_mins(30);
+use crate::restic::repository::Repository;
+use crate::restic::tags::{self, describe};
 
 /// Returns the next part of a file, given the index of its entry and an offset.
 pub(crate) type ReadAt = Arc<dyn Fn(usize, u64) -> Result<Bytes> + Send + Sync>;
@@ -59,6 +57,15 @@ impl Input {
     }
 }
 
+/// Who makes a backup, and where to.
+#[derive(Clone)]
+pub(crate) struct Author {
+    pub(crate) deployment: Deployment,
+    pub(crate) host: String,
+    pub(crate) location: Location,
+    pub(crate) is_manual: bool,
+}
+
 pub(crate) struct Writer {
     backend: Arc<Backend>,
     repository: rustic_core::Repository<IndexedIdsStatus>,
@@ -67,21 +74,40 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(repository: &Repository, subject: &str, host: &str) -> Result<Self> {
+    /// The caller holds a lock.
+    pub(crate) fn new(repository: &Repository, author: &Author, is_partial: bool) -> Result<Self> {
         let backend = repository.backend.clone();
         backend.explain(backend.begin_backup())?;
-        let parent = repository
-            .snapshots()?
+        let (backups, snapshots): (Vec<_>, Vec<_>) = repository.snapshots()?.into_iter().unzip();
+        author
+            .deployment
+            .check_writable(&author.location, &backups)?;
+        let repository = backend.explain(repository.opened()?.to_indexed_ids())?;
+        // `rustic_core` refers to an unchanged tree of the parent without looking for it in the index.
+        let has_trees = |parent: &SnapshotFile| -> RusticResult<()> {
+            let root = repository.node_from_path(parent.tree, Path::new(""))?;
+            repository
+                .ls(&root, &LsOptions::default())?
+                .try_for_each(|node| node.map(drop))
+        };
+        let parent = backups
             .into_iter()
-            .rfind(|(backup, _)| backup.subject == subject && backup.host == host);
+            .zip(snapshots)
+            .rfind(|(backup, _)| author.deployment.owns(backup) && backup.host == author.host)
+            .filter(|(_, parent)| has_trees(parent).is_ok());
         let mut snapshot = SnapshotFile {
-            hostname: host.to_owned(),
+            hostname: author.host.clone(),
             program_version: concat!("orc ", env!("CARGO_PKG_VERSION")).to_owned(),
             ..SnapshotFile::default()
         };
-        snapshot.tags.add(format!("{TAG_PREFIX}{subject}"));
+        tags::add(
+            &mut snapshot,
+            &author.deployment,
+            author.is_manual,
+            is_partial,
+        );
         Ok(Self {
-            repository: backend.explain(repository.opened()?.to_indexed_ids())?,
+            repository,
             backend,
             snapshot,
             parent,
@@ -144,40 +170,15 @@ impl Writer {
                 "the backup is incomplete: expected {expected:?} files and bytes, but stored {stored:?}"
             ))
         });
-        // A prune that missed the new snapshot either still holds its lock, or has finished.
-        let verified = check_unlocked(&self.repository, &self.backend, time)
-            .and_then(|()| self.backend.explain(self.backend.check_not_pruned()))
+        let verified = self
+            .backend
+            .explain(self.backend.check_not_pruned())
             .and(complete);
         if verified.is_err() {
             self.backend.discard_snapshot(&saved.id)?;
         }
         verified
     }
-}
-
-/// `rustic_core` ignores the exclusive lock of `restic prune`.
-fn check_unlocked(
-    repository: &rustic_core::Repository<IndexedIdsStatus>,
-    backend: &Backend,
-    now: Time,
-) -> Result<()> {
-    #[derive(serde::Deserialize)]
-    struct Lock {
-        time: Time,
-        exclusive: bool,
-    }
-
-    for id in backend.fetch_locks()? {
-        let lock: Lock = serde_json::from_slice(
-            &backend.explain(repository.cat_file(FileType::Snapshot, id.to_hex().as_str()))?,
-        )?;
-        if lock.exclusive && now.since(lock.time) < STALE_LOCK_AGE {
-            return Err(Error::conflict(
-                "restic has locked the repository: wait for it to finish, or run `restic unlock`",
-            ));
-        }
-    }
-    Ok(())
 }
 
 struct Inputs {

@@ -14,11 +14,15 @@ interface Policy {
   last_success: string | null;
   error: string | null;
   is_overdue: boolean;
+  missing?: string[];
+  paused?: string | null;
 }
 
 function status(policy: Policy): string {
+  if (policy.paused) return `Paused: ${policy.paused}`;
   if (policy.error) return `Failed: ${policy.error}`;
   if (policy.is_overdue) return "Overdue";
+  if (policy.missing?.length) return `Partial: ${policy.missing.join("; ")}`;
   return policy.last_success ? "OK" : "Pending";
 }
 

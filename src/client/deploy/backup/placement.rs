@@ -1,0 +1,525 @@
+//! Decides where each item of a restore goes, and finds what it would replace.
+
+use std::path::Path;
+
+use orc_base::{Error, Kind, Result, Time, os};
+use orc_compose::model::service::{Service, ServiceVolume};
+use orc_compose::record::data::{DataMount, DataSource};
+use orc_compose::state::labels;
+use orc_compose::state::replicas::Replicas;
+use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
+use orc_host::container::ContainerFilter;
+use orc_host::swarm::Node;
+use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
+use orc_host::volume::VolumeSpec;
+use orc_host::volume::aside::Aside;
+use orc_host::volume::snapshot::{Destination, Source};
+use orc_swarm::lower::placement::node_matches;
+use orc_terminal::{escape, out};
+
+use crate::backup::directory::ProjectDirectory;
+use crate::backup::session::{can_run_tasks, choose_node};
+use crate::data::inventory;
+use crate::deploy::execute::ProjectContext;
+use crate::files::{is_database, names};
+use crate::target::location::{Location, active_node};
+
+pub(super) struct Request<'a> {
+    pub(super) directory: &'a Path,
+    /// It is known to be the project's.
+    pub(super) is_users_directory: bool,
+    pub(super) is_new_clone: bool,
+    pub(super) force: bool,
+    /// The indexes of the items; all if empty.
+    pub(super) only: Vec<usize>,
+    /// For the names of the volumes that keep the replaced data.
+    pub(super) kept_at: Option<Time>,
+}
+
+/// An item that the daemon installs.
+pub(super) struct Placement {
+    pub(super) item: usize,
+    pub(super) node: String,
+    pub(super) destination: Destination,
+}
+
+pub(super) async fn is_deployed(context: &ProjectContext<'_>) -> Result<bool> {
+    Ok(match context.target.location() {
+        Location::Host => !context.target.containers(context, &[]).await?.is_empty(),
+        Location::Cluster => !crate::stack::services::deployed(context)
+            .await?
+            .services
+            .is_empty(),
+    })
+}
+
+pub(super) struct Planner<'a> {
+    request: Request<'a>,
+    context: &'a ProjectContext<'a>,
+    definition: ProjectDefinition,
+    items: &'a [Item],
+    replicas: Replicas,
+    data: Vec<DataMount>,
+    /// Whether the daemon sees the project directory.
+    is_local: bool,
+    /// Where the project's paths are now.
+    located: Vec<Item>,
+    /// These three are empty on a single host.
+    local_node: String,
+    nodes: Vec<Node>,
+    copies: Vec<ClusterVolume>,
+}
+
+impl<'a> Planner<'a> {
+    pub(super) async fn observe(
+        request: Request<'a>,
+        context: &'a ProjectContext<'a>,
+        definition: &ProjectDefinition,
+        manifest: &'a Manifest,
+    ) -> Result<Self> {
+        let (connection, mut definition) = (context.connection, definition.clone());
+        definition.cluster = context.target.location() == Location::Cluster;
+        for (relative, path) in &mut definition.paths {
+            let absolute = ProjectDirectory(request.directory).path(relative);
+            (path.path, path.volume) = (
+                os::daemon_path(&absolute),
+                names::volume(context.project, &absolute),
+            );
+        }
+        let identity = os::file_id(&request.directory.metadata()?);
+        let mut planner = Self {
+            is_local: identity.is_some()
+                && connection
+                    .storage()
+                    .await?
+                    .directory_identity(request.directory)
+                    .await?
+                    == identity,
+            located: connection
+                .backups()
+                .await?
+                .locate(Scope::Project(definition.clone().into()))
+                .await?,
+            request,
+            items: &manifest.items,
+            replicas: serde_json::from_value(manifest.replicas.clone())?,
+            data: inventory::list(context).await?,
+            context,
+            definition,
+            local_node: String::new(),
+            nodes: Vec::new(),
+            copies: Vec::new(),
+        };
+        if planner.definition.cluster {
+            let membership = connection.membership().await?;
+            (planner.local_node, planner.nodes) = (
+                active_node(connection).await?.name,
+                membership.nodes().await?,
+            );
+            planner.copies = membership.volume_copies().await?;
+        }
+        Ok(planner)
+    }
+
+    pub(super) async fn plan(&self) -> Result<Vec<Placement>> {
+        let (mut placements, mut existing) = (Vec::<Placement>::new(), Vec::new());
+        let (only, is_deployed) = (&self.request.only, is_deployed(self.context).await?);
+        if is_deployed && only.is_empty() {
+            existing.push(format!("project {}", self.definition.name));
+        }
+        for (index, item) in self
+            .items
+            .iter()
+            .enumerate()
+            .filter(|(index, _)| only.is_empty() || only.contains(index))
+        {
+            let destination = self.destination(item);
+            if !only.is_empty()
+                && destination
+                    .as_ref()
+                    .is_none_or(|destination| is_deployed && !self.is_mounted(&destination.source))
+            {
+                return Err(Error::conflict(format!(
+                    "the project does not write to {} now: restore it under another name with `--as`",
+                    item.title()
+                )));
+            }
+            let Some(mut destination) = destination else {
+                continue;
+            };
+            let node = self.node(item, &destination.source)?;
+            if placements
+                .iter()
+                .any(|other| other.node == node && other.destination.source == destination.source)
+            {
+                out::warning(&format!(
+                    "{} of node {} is left out, because that node is not available",
+                    item.title(),
+                    item.node
+                ));
+                continue;
+            }
+            // Its other users need not stop either.
+            if self.is_only_read(item)
+                && only.is_empty()
+                && self.has_data(&node, &destination).await.unwrap_or(true)
+            {
+                out::note(&escape::line(&format!(
+                    "Leaving {} as it is, because the project only reads it",
+                    item.title()
+                )));
+                continue;
+            }
+            if self.has_data(&node, &destination).await? {
+                // A copy on another node stays there.
+                let is_there = node.is_empty()
+                    || destination.source.volume_name().is_none_or(|name| {
+                        self.copies
+                            .iter()
+                            .any(|copy| copy.name == name && copy.node == node)
+                    });
+                destination.keep_as = self
+                    .request
+                    .kept_at
+                    .filter(|_| is_there)
+                    .map(|time| self.kept_name(index, time));
+                existing.push(destination.source.to_string());
+            }
+            placements.push(Placement {
+                item: index,
+                node,
+                destination,
+            });
+        }
+        let directory = ProjectDirectory(self.request.directory);
+        existing.extend(
+            self.definition
+                .files
+                .iter()
+                .filter(|(path, file)| only.is_empty() && directory.differs(path, file))
+                .map(|(path, _)| path.clone()),
+        );
+        if !existing.is_empty() && self.request.is_new_clone {
+            return Err(Error::conflict(format!(
+                "this would replace {}: choose another name",
+                existing.join(", ")
+            )));
+        }
+        if !existing.is_empty() && !self.request.force {
+            return Err(Error::conflict(format!(
+                "this would replace {}: add --force to do that",
+                existing.join(", ")
+            )));
+        }
+        Ok(placements)
+    }
+
+    /// `None` for what the client restores.
+    fn destination(&self, item: &Item) -> Option<Destination> {
+        let (relative, is_file) = match &item.kind {
+            ItemKind::Volume {
+                spec, anonymous, ..
+            } => {
+                let anonymous = *anonymous && !self.definition.cluster;
+                return Some(Destination {
+                    source: Source::volume(&spec.name),
+                    is_file: false,
+                    spec: spec.clone(),
+                    anonymous,
+                    replace: self.request.force,
+                    keep_as: None,
+                });
+            }
+            ItemKind::HostPath { path, is_file } => {
+                return Some(Destination {
+                    source: Source::Path(path.clone()),
+                    is_file: *is_file,
+                    spec: VolumeSpec::default(),
+                    anonymous: false,
+                    replace: self.request.force,
+                    keep_as: None,
+                });
+            }
+            ItemKind::ProjectPath {
+                relative, is_file, ..
+            } => (relative, *is_file),
+            ItemKind::Image { .. } | ItemKind::ClusterState { .. } => return None,
+        };
+        let path = self
+            .definition
+            .paths
+            .get(relative)
+            .filter(|path| path.writable)?;
+        let on_disk = Source::Path(path.path.clone());
+        let located = self
+            .located
+            .iter()
+            .find(|found| found.title() == *relative)
+            .and_then(Item::source);
+        let source =
+            match located.filter(|source| source.volume_name().is_some() || *source == on_disk) {
+                Some(source) => source,
+                None if self.is_local => on_disk,
+                // `up` sends the client's copy.
+                None if is_file && !is_database(&path.path) => return None,
+                None => Source::Volume {
+                    name: path.volume.clone(),
+                    subpath: path
+                        .path
+                        .file_name()
+                        .filter(|_| is_file)
+                        .unwrap_or_default()
+                        .to_string_lossy()
+                        .into_owned(),
+                },
+            };
+        // A read-only parent directory is restored first, and may have filled it.
+        Some(Destination {
+            replace: self.request.force || source.volume_name().is_none(),
+            source,
+            is_file,
+            spec: VolumeSpec::default(),
+            anonymous: false,
+            keep_as: None,
+        })
+    }
+
+    fn mounts(&self, mount: &ServiceVolume, item: &Item) -> bool {
+        mount
+            .source
+            .as_ref()
+            .is_some_and(|source| match &item.kind {
+                ItemKind::Volume { spec, .. } => self
+                    .context
+                    .project
+                    .volumes
+                    .get(source)
+                    .is_some_and(|volume| volume.name == spec.name),
+                ItemKind::ProjectPath { relative, .. } => {
+                    Path::new(source) == ProjectDirectory(self.request.directory).path(relative)
+                }
+                ItemKind::HostPath { path, .. } => Path::new(source).starts_with(path),
+                ItemKind::Image { .. } | ItemKind::ClusterState { .. } => false,
+            })
+    }
+
+    fn uses(&self, service: &Service, item: &Item) -> bool {
+        let mut replicas = self
+            .replicas
+            .get(&format!("{}_{}", self.definition.name, service.name))
+            .into_iter()
+            .flatten();
+        service.volumes.iter().any(|mount| self.mounts(mount, item))
+            || matches!(&item.kind, ItemKind::Volume { spec, .. } if replicas.any(|replica| replica.has_volume(&spec.name)))
+    }
+
+    /// Whether others own a volume, and the project only reads it.
+    fn is_only_read(&self, item: &Item) -> bool {
+        let (project, ItemKind::Volume { spec, .. }) = (self.context.project, &item.kind) else {
+            return false;
+        };
+        let mut mounts = project
+            .services
+            .values()
+            .chain(project.disabled.values())
+            .flat_map(|service| &service.volumes);
+        project.volumes.values().any(|volume| {
+            volume.name == spec.name && (volume.external || !volume.driver_opts.is_empty())
+        }) && mounts.all(|mount| mount.read_only || !self.mounts(mount, item))
+    }
+
+    /// Whether a service that exists now mounts it.
+    fn is_mounted(&self, source: &Source) -> bool {
+        self.located
+            .iter()
+            .any(|found| found.source().as_ref() == Some(source))
+            || self
+                .data
+                .iter()
+                .filter(|mount| !mount.service.is_empty())
+                .any(|mount| match &mount.source {
+                    DataSource::Path(path) => *source == Source::Path(path.clone()),
+                    DataSource::Volume(name) | DataSource::SharedVolume(name) => {
+                        source.volume_name() == Some(name)
+                    }
+                })
+    }
+
+    fn current_node(&self, item: &Item) -> Option<&String> {
+        match (self.destination(item)?.source, &item.kind) {
+            (_, ItemKind::HostPath { path, .. }) => self
+                .data
+                .iter()
+                .filter(|mount| mount.place() == DataSource::Path(path.clone()))
+                .min_by_key(|mount| mount.service.is_empty())?
+                .nodes
+                .first(),
+            (Source::Path(_), _) => Some(&self.local_node),
+            (source, _) => {
+                let copies = self.copies.iter().filter(|copy| {
+                    Some(&*copy.name) == source.volume_name()
+                        && copy.state <= VolumeState::PerNode
+                        && copy.is_available()
+                });
+                copies
+                    .min_by_key(|copy| (copy.state, copy.node != item.node))
+                    .map(|copy| &copy.node)
+            }
+        }
+    }
+
+    /// The items that were on one node, and must stay together because services mount several of them.
+    fn group(&self, item: &'a Item) -> (Vec<&'a Item>, Vec<&'a Service>) {
+        let mut items = vec![item];
+        loop {
+            let services = Vec::from_iter(
+                self.context
+                    .project
+                    .services
+                    .values()
+                    .filter(|service| items.iter().any(|item| self.uses(service, item))),
+            );
+            let next = Vec::from_iter(self.items.iter().filter(|other| {
+                *other == item
+                    || (other.node == item.node || other.node.is_empty() || item.node.is_empty())
+                        && !is_per_node(other)
+                        && self.destination(other).is_some()
+                        && services.iter().any(|service| self.uses(service, other))
+            }));
+            if next.len() == items.len() {
+                return (next, services);
+            }
+            items = next;
+        }
+    }
+
+    /// Fails if no node could run the item's services.
+    fn node(&self, item: &'a Item, source: &Source) -> Result<String> {
+        if !self.definition.cluster
+            || matches!(
+                (&item.kind, source),
+                (ItemKind::ProjectPath { .. }, Source::Path(_))
+            )
+        {
+            return Ok(String::new());
+        }
+        if is_per_node(item) {
+            return Ok(choose_node(&self.nodes, &item.node, &self.local_node));
+        }
+        let (items, services) = self.group(item);
+        let placements = services
+            .iter()
+            .filter_map(|service| service.deploy.as_ref()?.placement.as_ref());
+        let constraints = Vec::from_iter(
+            placements
+                .flat_map(|placement| &placement.constraints)
+                .map(String::as_str),
+        );
+        let mut allowed = self.nodes.clone();
+        allowed.retain(|node| {
+            can_run_tasks(node)
+                && constraints
+                    .iter()
+                    .all(|text| node_matches(text, node).unwrap_or(true))
+        });
+        if allowed.is_empty() && !constraints.is_empty() {
+            return Err(Error::conflict(format!(
+                "no available node can have {}, whose services need {}: add or label one, or use `--no-cluster`",
+                item.title(),
+                constraints.join(" and ")
+            )));
+        }
+        let mut current = [&item]
+            .into_iter()
+            .chain(&items)
+            .filter_map(|item| self.current_node(item));
+        let current = current.find(|name| allowed.iter().any(|node| node.name == **name));
+        Ok(current
+            .cloned()
+            .unwrap_or_else(|| choose_node(&allowed, &items[0].node, &self.local_node)))
+    }
+
+    /// The volume that keeps what an item replaces.
+    fn kept_name(&self, index: usize, time: Time) -> String {
+        let name = match &self.items[index].kind {
+            ItemKind::Volume { spec, .. } => spec.name.clone(),
+            _ => format!(
+                "{}_{index}{}",
+                self.definition.name,
+                self.items[index]
+                    .title()
+                    .trim_start_matches('.')
+                    .replace(|c: char| !c.is_ascii_alphanumeric(), "-")
+            ),
+        };
+        Aside::Replaced.name(&name, time)
+    }
+
+    /// Fails for data that not even `--force` replaces.
+    async fn has_data(&self, node: &str, destination: &Destination) -> Result<bool> {
+        let (host, project) = (&self.context.host, &self.definition.name);
+        let path = match &destination.source {
+            Source::Volume { name, .. } => {
+                let running = host
+                    .list_containers(&ContainerFilter {
+                        volumes: vec![name.clone()],
+                        ..ContainerFilter::default()
+                    })
+                    .await?;
+                let containers = running.iter().filter(|user| {
+                    user.spec.sandbox.is_none() && user.labels.get(labels::PROJECT) != Some(project)
+                });
+                let mut copies = self.copies.iter().filter(|copy| copy.name == *name);
+                let services = copies
+                    .clone()
+                    .flat_map(|copy| &copy.services)
+                    .filter(|service| !service.starts_with(&format!("{project}_")));
+                if let Some(user) = containers.map(|user| &user.name).chain(services).next() {
+                    return Err(Error::conflict(format!(
+                        "volume {name} is in use by {user}, which is not part of the project: stop it first"
+                    )));
+                }
+                match host.inspect_volume(name).await {
+                    _ if copies.next().is_some() => return Ok(true),
+                    Ok(volume) if volume.owns_data() => volume.mountpoint.into(),
+                    Ok(_) => return Ok(true),
+                    Err(error) if error.kind() != Kind::NotFound => return Err(error),
+                    Err(_) => match destination.spec.options.get("device") {
+                        Some(device) => device.into(),
+                        None => return Ok(false),
+                    },
+                }
+            }
+            Source::Path(path) => path.clone(),
+            Source::Image { .. } => return Ok(false),
+        };
+        let files = self
+            .context
+            .connection
+            .membership()
+            .await?
+            .project_files(if destination.source.volume_name().is_some() {
+                ""
+            } else {
+                node
+            })
+            .await?;
+        let has_data = files
+            .inspect_path(path.clone(), false)
+            .await?
+            .kind
+            .has_content();
+        if has_data && !self.request.is_users_directory && self.request.directory.starts_with(&path)
+        {
+            return Err(Error::conflict(format!(
+                "the project would replace all of {}: choose an empty place with --project-directory",
+                path.display()
+            )));
+        }
+        Ok(has_data)
+    }
+}
+
+fn is_per_node(item: &Item) -> bool {
+    matches!(item.kind, ItemKind::Volume { per_node: true, .. })
+}

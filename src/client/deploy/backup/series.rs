@@ -1,0 +1,309 @@
+//! Chooses the backup to restore, and records the restore in the subject's [`Deployment`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use orc_base::{Context, Error, Kind, Result, Time};
+use orc_host::backup::{self, Backup, Deployment, PendingRestore, Scope};
+
+use crate::connection::Connection;
+use crate::deploy::record;
+use crate::target::location::{self, Location};
+
+/// For a restore that has changed nothing yet.
+const ABANDONED_AFTER: Duration = Duration::from_hours(24);
+
+/// `None` for a daemon or a connection that keeps no such record.
+pub async fn deployment(connection: &dyn Connection, subject: &str) -> Result<Option<Deployment>> {
+    if connection.is_scoped() {
+        return Ok(None);
+    }
+    match async { connection.backups().await?.deployment(subject).await }.await {
+        Err(error) if error.kind() == Kind::Unsupported => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+pub async fn update(
+    connection: &dyn Connection,
+    subject: &str,
+    change: impl FnOnce(&mut Deployment),
+) -> Result<()> {
+    let Some(old) = deployment(connection, subject).await? else {
+        return Ok(());
+    };
+    let mut new = old.clone();
+    change(&mut new);
+    if new == old {
+        return Ok(());
+    }
+    connection.backups().await?.set_deployment(new).await
+}
+
+/// Like [`deployment`], but a project that has never run here owns nothing, even if the host's name is the same.
+pub async fn owner(connection: &dyn Connection, subject: &str) -> Result<Deployment> {
+    let Some(mut found) = deployment(connection, subject).await? else {
+        let cluster = location::local_node(connection)
+            .await?
+            .map(|node| backup::cluster_origin(&node.cluster));
+        let hosts = cluster
+            .into_iter()
+            .chain([connection.host().await?.info().await?.name])
+            .collect();
+        return Ok(Deployment {
+            subject: subject.to_owned(),
+            hosts,
+            ..Deployment::default()
+        });
+    };
+    found.restore.take_if(|pending| {
+        !pending.is_replacing && connection.now().since(pending.started) > ABANDONED_AFTER
+    });
+    if let (None, Some(project)) = (
+        &found.series,
+        subject.strip_prefix(&Scope::project_subject("")),
+    ) && connection.backups().await?.policy(subject).await?.is_none()
+        && record::read_at(connection, project, Location::Host)
+            .await
+            .is_ok_and(|record| record.revisions.is_empty())
+    {
+        found.hosts.clear();
+    }
+    Ok(found)
+}
+
+pub fn find<'b>(backups: &'b [Backup], id: &str) -> Result<&'b Backup> {
+    match Vec::from_iter(
+        backups
+            .iter()
+            .filter(|backup| !id.is_empty() && backup.id.starts_with(id)),
+    )[..]
+    {
+        [backup] => Ok(backup),
+        [] => Err(Error::not_found(format!(
+            "the repository has no backup {id}: see `orc backup ls --all`"
+        ))),
+        _ => Err(Error::invalid(format!(
+            "the ID {id} matches several backups"
+        ))),
+    }
+}
+
+/// The origins of the series that are not those of `own`. Backups of 0.3.0 belong to a later series of their host.
+pub fn other_origins(backups: &[Backup], own: &Deployment) -> Vec<String> {
+    let others = || backups.iter().filter(|backup| !own.owns(backup));
+    let is_continued = |old: &Backup| {
+        old.series.is_none() && others().any(|new| new.series.is_some() && new.host == old.host)
+    };
+    let origins = others()
+        .filter(|backup| !is_continued(backup))
+        .map(|backup| (backup.series_id().unwrap_or(&backup.host), backup.origin()));
+    BTreeMap::from_iter(origins).into_values().collect()
+}
+
+/// The backup for a restore without an ID, among those of one subject.
+pub fn latest<'b>(backups: &'b [Backup], own: &Deployment, needs_own: bool) -> Result<&'b Backup> {
+    if let Some(pending) = &own.restore {
+        match find(backups, &pending.backup) {
+            Err(_) if !pending.is_replacing => {}
+            // The user has moved on since.
+            Ok(_)
+                if !pending.is_replacing
+                    && backups.iter().any(|new| {
+                        new.is_manual && own.owns(new) && new.time > pending.started
+                    }) => {}
+            found => return found.context(|| "resume the unfinished restore"),
+        }
+    }
+    let (mut series, origins) = (
+        Vec::from_iter(backups.iter().filter(|backup| own.owns(backup))),
+        other_origins(backups, own),
+    );
+    if series.is_empty() {
+        if origins.len() > usize::from(!needs_own) {
+            return Err(Error::invalid(format!(
+                "the repository has no backup of this deployment, only of {}: select one with an ID from `orc backup ls`",
+                origins.join(", ")
+            )));
+        }
+        series.extend(backups);
+    }
+    series.sort_by_key(|backup| {
+        (
+            backup.series.as_ref().map_or(0, |series| series.generation),
+            backup.time,
+        )
+    });
+    match (
+        series.last(),
+        series.iter().rfind(|backup| !backup.is_partial),
+    ) {
+        (Some(newest), Some(complete)) if newest.is_partial => Err(Error::invalid(format!(
+            "the latest backup {} is partial, and the latest complete one is {} of {}: select one by its ID",
+            newest.short_id(),
+            complete.short_id(),
+            orc_kube::format_time(complete.time)
+        ))),
+        (Some(newest), _) => Ok(newest),
+        (None, _) => Err(Error::not_found(format!(
+            "the repository has no backup of {}: see `orc backup ls --all`",
+            own.subject
+        ))),
+    }
+}
+
+/// The stored progress of one restore. While it replaces data, nothing is backed up or deployed.
+pub struct RestoreJournal {
+    pub(super) pending: PendingRestore,
+    /// What the deployment is afterwards, if that changes.
+    outcome: Option<Deployment>,
+    subject: String,
+}
+
+impl RestoreJournal {
+    /// `backups` are those of the subject in the repository at `location`. With `only`, the deployment stays what it is.
+    pub fn new(
+        mut own: Deployment,
+        (location, backups): (&backup::Location, &[Backup]),
+        backup: &Backup,
+        only: &[String],
+        takes_over: bool,
+        now: Time,
+    ) -> Result<Self> {
+        let unfinished = own.restore.clone().filter(|earlier| earlier.is_replacing);
+        if unfinished
+            .as_ref()
+            .is_some_and(|earlier| !only.is_empty() && earlier.only != only)
+        {
+            own.check_restored()?;
+        }
+        let pending = PendingRestore {
+            backup: backup.id.clone(),
+            only: only.to_vec(),
+            started: unfinished.as_ref().map_or(now, |earlier| earlier.started),
+            is_replacing: unfinished.is_some(),
+        };
+        let changes =
+            takes_over || only.is_empty() && !backups.iter().any(|backup| own.owns(backup));
+        own.copy_of = Some((location.clone(), backup.clone()));
+        if takes_over {
+            own.take_over(backups);
+        }
+        Ok(Self {
+            pending,
+            subject: own.subject.clone(),
+            outcome: changes.then_some(own),
+        })
+    }
+
+    pub(super) async fn record(
+        &self,
+        connection: &dyn Connection,
+        cluster: bool,
+        phase: Phase,
+    ) -> Result<()> {
+        update(connection, &self.subject, |stored| {
+            if let Some(outcome) = self.outcome.as_ref().filter(|_| phase != Phase::Copying) {
+                stored.clone_from(outcome);
+            }
+            stored.cluster = cluster;
+            stored.restore = (phase != Phase::Done).then(|| PendingRestore {
+                is_replacing: self.pending.is_replacing || phase == Phase::Replacing,
+                ..self.pending.clone()
+            });
+        })
+        .await
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Copying,
+    Replacing,
+    Done,
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_host::backup::Series;
+
+    use super::*;
+
+    fn series(id: &str) -> Option<Series> {
+        (id != "-").then(|| Series {
+            id: id.into(),
+            generation: 0,
+        })
+    }
+
+    /// An ID is the series or `-`, the time, and `p` if it is partial. All hosts have the same name.
+    fn backups(ids: &str) -> Vec<Backup> {
+        Vec::from_iter(ids.split(' ').map(|id| Backup {
+            id: id.into(),
+            time: Time::from_secs(id[1..2].parse().unwrap()),
+            subject: String::new(),
+            host: "host".into(),
+            bytes: 0,
+            added_bytes: 0,
+            series: series(&id[..1]),
+            is_manual: false,
+            is_partial: id.ends_with('p'),
+        }))
+    }
+
+    #[test]
+    fn a_restore_never_guesses() {
+        for (ids, pending, expected) in [
+            ("a1 a2 b3", None, Some("a2")),
+            ("-1 b2 b3", None, Some("b3")),
+            ("b1 c2", None, None),
+            ("a1 a2p", None, None),
+            ("a1p a2p", None, Some("a2p")),
+            ("a1 a2", Some("a1"), Some("a1")),
+            ("a2", Some("a1"), None),
+        ] {
+            let restore = pending.map(|id: &str| PendingRestore {
+                backup: id.into(),
+                only: Vec::new(),
+                started: Time::EPOCH,
+                is_replacing: true,
+            });
+            let own = Deployment {
+                series: series("a"),
+                restore,
+                ..Deployment::default()
+            };
+            assert_eq!(
+                latest(&backups(ids), &own, false)
+                    .ok()
+                    .map(|backup| &*backup.id),
+                expected,
+                "{ids}"
+            );
+        }
+    }
+
+    #[test]
+    fn one_deployment_writes_to_a_series() {
+        let (mut all, location) = (backups("a1 a2"), "/backups".parse().unwrap());
+        let original = Deployment {
+            series: series("a"),
+            ..Deployment::default()
+        };
+        let restored = |own| {
+            RestoreJournal::new(own, (&location, &all), &all[0], &[], false, Time::EPOCH)
+                .unwrap()
+                .outcome
+        };
+        assert_eq!(restored(original.clone()), None);
+        let mut copy = restored(Deployment::default()).unwrap();
+        assert!(copy.check_writable(&location, &all).is_err());
+        copy.check_writable(&"/other".parse().unwrap(), &[])
+            .unwrap();
+        copy.take_over(&all);
+        all[1].series.clone_from(&copy.series);
+        copy.check_writable(&location, &all).unwrap();
+        assert!(copy.owns(&all[0]));
+        assert!(original.check_writable(&location, &all).is_err());
+    }
+}

@@ -1,0 +1,137 @@
+//! Which backups belong to a deployment, and when it may add to them. Does no I/O.
+//!
+//! Each deployment of a subject writes its own series. Taking a series over raises its generation, which stops
+//! the previous writer if that ever returns.
+
+use std::collections::BTreeSet;
+
+use orc_base::{Error, Result, Time};
+use serde::{Deserialize, Serialize};
+
+use crate::backup::policy::Location;
+
+/// A snapshot in a repository.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Backup {
+    pub id: String,
+    pub time: Time,
+    /// See [`super::Scope::subject`].
+    pub subject: String,
+    pub host: String,
+    pub bytes: u64,
+    /// What it added to the repository, after deduplication and compression.
+    pub added_bytes: u64,
+    /// `None` before release 0.4.0, whose series are told apart by `host`.
+    pub series: Option<Series>,
+    #[serde(default)]
+    pub is_manual: bool,
+    /// See [`super::Manifest::missing`].
+    #[serde(default)]
+    pub is_partial: bool,
+}
+
+impl Backup {
+    /// The ID as restic shows it.
+    pub fn short_id(&self) -> &str {
+        self.id.get(..8).unwrap_or(&self.id)
+    }
+
+    pub fn series_id(&self) -> Option<&str> {
+        self.series.as_ref().map(|series| series.id.as_str())
+    }
+
+    /// Its host and series, for messages.
+    pub fn origin(&self) -> String {
+        self.series_id().map_or_else(
+            || self.host.clone(),
+            |id| format!("{} (series {id})", self.host),
+        )
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Series {
+    pub id: String,
+    pub generation: u32,
+}
+
+/// What a host or cluster stores about the backups of one subject. Unlike a policy, it outlives `down`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deployment {
+    pub subject: String,
+    pub cluster: bool,
+    /// Set by its first backup.
+    pub series: Option<Series>,
+    /// The hosts whose backups without a series are its own.
+    pub hosts: BTreeSet<String>,
+    /// The backup of another deployment that it was restored from.
+    pub copy_of: Option<(Location, Backup)>,
+    pub restore: Option<PendingRestore>,
+}
+
+/// A restore that has not finished.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingRestore {
+    pub backup: String,
+    /// The volumes and paths that it is limited to.
+    pub only: Vec<String>,
+    /// Part of the names under which it keeps the replaced data.
+    pub started: Time,
+    /// It may have replaced some of the data.
+    pub is_replacing: bool,
+}
+
+impl Deployment {
+    pub fn owns(&self, backup: &Backup) -> bool {
+        backup.subject == self.subject
+            && match backup.series_id() {
+                Some(id) => self.series.as_ref().is_some_and(|own| own.id == id),
+                None => self.hosts.contains(&backup.host),
+            }
+    }
+
+    /// Fails while its data may be a mix of old and restored parts.
+    pub fn check_restored(&self) -> Result<()> {
+        Error::all(self.restore.iter().filter(|restore| restore.is_replacing).map(|restore| {
+            Error::conflict(format!("the restore of backup {:.8} has not finished: run `orc backup restore --force`", restore.backup))
+        }))
+    }
+
+    /// Fails if it must not write to a repository that has `backups`.
+    pub fn check_writable(&self, location: &Location, backups: &[Backup]) -> Result<()> {
+        self.check_restored()?;
+        let generation = |series: &Option<Series>| series.as_ref().map(|series| series.generation);
+        let successor = backups.iter().find(|backup| {
+            self.owns(backup) && generation(&backup.series) > generation(&self.series)
+        });
+        let reason = match (&self.copy_of, successor) {
+            (Some((source, backup)), _) if source == location => {
+                format!("this is a copy of {}", backup.origin())
+            }
+            (_, Some(backup)) => format!("{} has taken over", backup.origin()),
+            _ => return Ok(()),
+        };
+        Err(Error::conflict(format!(
+            "{reason}, so it is not backed up: if it replaces that deployment, run `orc backup take-over`"
+        )))
+    }
+
+    /// Makes it the only writer of the series that it is a copy of, or else of its own.
+    pub fn take_over(&mut self, backups: &[Backup]) {
+        if let Some((_, source)) = self.copy_of.take() {
+            self.hosts.insert(source.host);
+            self.series = source.series.or(self.series.take());
+        }
+        if let Some(own) = &mut self.series {
+            let same = backups
+                .iter()
+                .filter_map(|backup| backup.series.as_ref())
+                .filter(|series| series.id == own.id);
+            own.generation = same
+                .map(|series| series.generation)
+                .fold(own.generation, u32::max)
+                .saturating_add(1);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Stores the [`Deployment`] of each subject.
+
+use orc_base::format::Format;
+use orc_base::{Id, Result};
+use orc_host::backup::{Deployment, Scope, Series, cluster_origin};
+
+use crate::records::{Records, Stored};
+
+impl Stored for Deployment {
+    const FORMAT: Format = Format {
+        name: "backup deployment",
+        version: 1,
+    };
+    const PREFIX: &str = "backup-deployment";
+    const DIRECTORY: &str = "deployments";
+    const LABEL: &str = "orc.dev/backup-deployment";
+    const KEY: &str = "deployment.json";
+
+    fn subject(&self) -> String {
+        self.subject.clone()
+    }
+}
+
+impl Records<Deployment> {
+    /// Without a record, it continues the backups that release 0.3.0 made here.
+    pub(crate) async fn read(&self, subject: &str) -> Result<Deployment> {
+        if let Some(stored) = self.get(subject).await? {
+            return Ok(stored);
+        }
+        let cluster = self
+            .daemon
+            .manager()
+            .await
+            .map(|node| cluster_origin(&node.cluster));
+        let hostname = rustix::system::uname()
+            .nodename()
+            .to_string_lossy()
+            .into_owned();
+        Ok(Deployment {
+            subject: subject.to_owned(),
+            hosts: cluster.into_iter().chain([hostname]).collect(),
+            ..Deployment::default()
+        })
+    }
+
+    pub(crate) async fn write(&self, deployment: &Deployment) -> Result<()> {
+        self.update(&deployment.subject, deployment.cluster, &|_| {
+            Some(deployment.clone())
+        })
+        .await?;
+        self.remove(&deployment.subject, !deployment.cluster).await
+    }
+
+    /// Gives it a series if it has none, and stores it where the scope runs.
+    pub(crate) async fn register(&self, scope: &Scope) -> Result<Deployment> {
+        let old = self.read(&scope.subject()).await?;
+        let mut new = Deployment {
+            cluster: scope.is_on_cluster(),
+            ..old.clone()
+        };
+        if new.series.is_none() {
+            let mut id = match scope {
+                Scope::Project(project) => {
+                    self.daemon
+                        .project_record(&project.name, project.cluster)
+                        .await
+                        .unwrap_or_default()
+                        .id
+                }
+                Scope::Namespace(_) | Scope::ClusterState => {
+                    format!("{:.12}", self.daemon.manager().await?.cluster)
+                }
+            };
+            if id.is_empty() {
+                Id::random().short().clone_into(&mut id);
+            }
+            new.series = Some(Series { id, generation: 0 });
+        }
+        // A full disk must not prevent the backup.
+        if new != old
+            && let Err(error) = self.write(&new).await
+        {
+            tracing::warn!(%error, "cannot record the series of {}", new.subject);
+        }
+        Ok(new)
+    }
+}
+
+#[test]
+fn a_stored_deployment_is_written_back_unchanged() {
+    let mut stored: serde_json::Value =
+        include_str!("../../../tests/fixtures/optional-members/backup-deployment.json")
+            .parse()
+            .unwrap();
+    let deployment: Deployment = serde_json::from_value(stored.clone()).unwrap();
+    stored.as_object_mut().unwrap().remove("format");
+    assert_eq!(serde_json::to_value(deployment).unwrap(), stored);
+}

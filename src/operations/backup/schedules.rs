@@ -1,0 +1,94 @@
+//! Starts the backups that are due.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use orc_base::Result;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::policies::Record;
+use crate::progress::Reporter;
+use crate::service::Service;
+
+/// The longest sleep. Timers ignore suspension and clock steps, and other managers change policies too.
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
+const MIN_SLEEP: Duration = Duration::from_secs(1);
+/// After a backup whose start could not be recorded, and which is therefore still due.
+const UNRECORDED_DELAY: Duration = Duration::from_mins(15);
+
+impl Service {
+    /// Starts each backup that is due, unless the previous one still runs.
+    pub async fn run_schedules(self) {
+        self.finish_pending_hooks().await;
+        let mut running: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
+        loop {
+            running.retain(|_, task| !task.is_finished());
+            let (now, mut sleep) = (self.daemon.clock.now(), POLL_INTERVAL);
+            // Records that cannot be read are reported by `policies`.
+            for record in self
+                .policies
+                .list()
+                .await
+                .unwrap_or_default()
+                .into_iter()
+                .filter_map(Result::ok)
+                .collect::<Vec<_>>()
+            {
+                let (subject, Some(next)) = (record.policy.scope.subject(), record.next(now))
+                else {
+                    continue;
+                };
+                sleep = sleep.min(next.since(now));
+                if next <= now
+                    && !running.contains_key(&subject)
+                    && !self.is_being_restored(&subject)
+                    && self.pause_reason(&record).await.is_none()
+                    && self.is_responsible(&record).await.unwrap_or(false)
+                {
+                    running.insert(
+                        subject,
+                        AbortOnDropHandle::new(tokio::spawn(self.clone().run_scheduled(record))),
+                    );
+                }
+            }
+            let _ = tokio::time::timeout(sleep.max(MIN_SLEEP), self.changed.notified()).await;
+        }
+    }
+
+    async fn run_scheduled(self, record: Record) {
+        if let Err(error) = self
+            .back_up(&record.policy, false, &Reporter::default())
+            .await
+        {
+            tracing::error!("{error}");
+        }
+        if self
+            .policies
+            .get(&record.policy.scope.subject())
+            .await
+            .is_ok_and(|stored| stored.as_ref() == Some(&record))
+        {
+            tokio::time::sleep(UNRECORDED_DELAY).await;
+        }
+    }
+
+    async fn is_responsible(&self, record: &Record) -> Result<bool> {
+        if !record.policy.scope.is_on_cluster() {
+            return Ok(true);
+        }
+        let local = self.daemon.manager().await?.name;
+        if let Some(node) = &record.node {
+            return Ok(*node == local);
+        }
+        let nodes = tokio::time::timeout(POLL_INTERVAL, self.daemon.membership.nodes())
+            .await
+            .unwrap_or(Ok(Vec::new()))?;
+        Ok(nodes.iter().any(|node| {
+            node.name == local
+                && node
+                    .manager
+                    .as_ref()
+                    .is_some_and(|manager| manager.is_leader)
+        }))
+    }
+}
