@@ -224,6 +224,7 @@ async fn serve(
         }),
         clock: Arc::new(orc_base::clock::SystemClock),
         data_root: dirs.data().to_owned(),
+        socket: path.clone(),
     };
     let backups = orc_backup::Service::new(daemon);
     tasks.spawn("backup schedules", backups.clone().run_schedules());

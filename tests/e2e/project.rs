@@ -210,6 +210,7 @@ transcripts! {
     stored_backups: host;
     partial_backups: host;
     repository: host;
+    verified_backups: host;
     attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use orc_base::Result;
 use serde::{Deserialize, Serialize};
 
-pub use crate::backup::deployment::{Backup, Deployment, PendingRestore, Series};
+pub use crate::backup::deployment::{Backup, Deployment, PendingRestore, Series, Verification};
 pub use crate::backup::manifest::{
     Hook, Item, ItemKind, Manifest, ProjectDefinition, ProjectFile, ProjectPath, Scope,
 };
@@ -53,6 +53,8 @@ pub enum Origin {
     Backup {
         repository: Repository,
         id: String,
+        /// Fails unless the data root has this many bytes to spare.
+        needs_bytes: Option<u64>,
     },
     /// A new snapshot.
     Live {

@@ -13,7 +13,7 @@ pub(crate) fn backup_problem(policy: &PolicyStatus) -> Option<Problem> {
         (None, _) if !policy.is_overdue && !policy.missing.is_empty() => {
             ("Partial", policy.missing.join("; "))
         }
-        (None, _) if !policy.is_overdue => return None,
+        (None, _) if !policy.is_overdue => ("Not restorable", policy.verify_error.clone()?),
         (None, Some(time)) => (
             "Overdue",
             format!("the last backup is from {}", orc_kube::format_time(time)),

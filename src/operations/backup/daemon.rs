@@ -25,6 +25,7 @@ pub struct Daemon {
     pub history: History,
     pub clock: Arc<dyn Clock>,
     pub data_root: PathBuf,
+    pub socket: PathBuf,
 }
 
 impl Daemon {

@@ -4,7 +4,7 @@
 //! reads the changed files from there into the repository (`restic`). Workers therefore never see its credentials.
 //!
 //! ```ignore
-//! let service = Service::new(Daemon { host, membership, objects, history, clock, data_root });
+//! let service = Service::new(Daemon { host, membership, objects, history, clock, data_root, socket });
 //! tokio::spawn(service.clone().run_schedules());
 //! ```
 
@@ -22,6 +22,7 @@ mod schedules;
 mod secrets;
 mod service;
 mod store;
+mod verification;
 
 pub use daemon::Daemon;
 pub use service::Service;

@@ -86,8 +86,8 @@ impl Record {
             last_success: self.succeeded,
             error: self.error.clone(),
             missing: self.missing.clone(),
-            paused: None,
             is_overdue: self.overdue_at().is_some_and(|time| now > time),
+            ..PolicyStatus::default()
         }
     }
 }

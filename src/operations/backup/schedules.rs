@@ -20,6 +20,8 @@ impl Service {
     /// Starts each backup that is due, unless the previous one still runs.
     pub async fn run_schedules(self) {
         self.finish_pending_hooks().await;
+        // One at a time, because each runs a whole project.
+        let mut verifying: Option<AbortOnDropHandle<()>> = None;
         let mut running: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
         loop {
             running.retain(|_, task| !task.is_finished());
@@ -34,6 +36,16 @@ impl Service {
                 .filter_map(Result::ok)
                 .collect::<Vec<_>>()
             {
+                if verifying
+                    .as_ref()
+                    .is_none_or(AbortOnDropHandle::is_finished)
+                    && self.is_verification_due(&record, now).await == Some(true)
+                    && self.is_responsible(&record).await.unwrap_or(false)
+                {
+                    verifying = Some(AbortOnDropHandle::new(tokio::spawn(
+                        self.clone().verify(record.policy.scope.clone()),
+                    )));
+                }
                 let (subject, Some(next)) = (record.policy.scope.subject(), record.next(now))
                 else {
                     continue;

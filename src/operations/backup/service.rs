@@ -39,7 +39,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Service {
     pub(crate) daemon: Arc<Daemon>,
     pub(crate) policies: Arc<Records<Record>>,
-    deployments: Arc<Records<Deployment>>,
+    pub(crate) deployments: Arc<Records<Deployment>>,
     pub(crate) changed: Arc<Notify>,
     hooks_finished: Arc<OnceCell<()>>,
     sessions: Arc<Mutex<BTreeMap<String, Weak<Session>>>>,
@@ -278,7 +278,14 @@ impl Service {
                     .await?;
                 Ok(Session::Live(data))
             }
-            Origin::Backup { repository, id } => {
+            Origin::Backup {
+                repository,
+                id,
+                needs_bytes,
+            } => {
+                if let Some(bytes) = needs_bytes {
+                    orc_snapshot::check_space(std::fs::File::open(&self.daemon.data_root)?, bytes)?;
+                }
                 let location = repository.location.clone();
                 self.with_repository(repository, reporter, move |repository| {
                     let (reader, mut json) = (Reader::open(&repository, &id)?, Vec::new());
@@ -334,7 +341,10 @@ impl Backups for Service {
                 Ok(record) => {
                     let status = record.status(self.daemon.clock.now());
                     let paused = self.pause_reason(&record).await;
+                    let verification = self.deployments.read(&status.subject).await?.verification;
                     PolicyStatus {
+                        last_verified: verification.succeeded,
+                        verify_error: verification.error,
                         next: status.next.filter(|_| paused.is_none()),
                         paused,
                         ..status

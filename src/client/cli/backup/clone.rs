@@ -80,6 +80,7 @@ pub(super) fn prepare(
         journal: None,
         keeps_replaced: false,
         start: true,
+        verifies_within: None,
         options: flags.run_options(),
     };
     restore.check_directory().map(|()| restore)

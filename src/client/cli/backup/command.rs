@@ -15,6 +15,7 @@ use orc_terminal::views::describe::ago;
 
 use crate::backup::restore::{PARTIAL, Restore};
 use crate::backup::selection::{Selection, SelectionFlags};
+use crate::backup::verify::Verify;
 use crate::format_flags::FormatFlags;
 use crate::session::Session;
 
@@ -48,6 +49,7 @@ enum Command {
         read_data: bool,
     },
     Restore(Restore),
+    Verify(Verify),
     /// Remove backups, and free their space
     #[command(visible_alias = "remove")]
     Rm {
@@ -127,13 +129,14 @@ const STATUS_COLUMNS: &[Column] = &[
     ("SCHEDULE", "Schedule"),
     ("LAST BACKUP", "LastBackup"),
     ("NEXT", "Next"),
+    ("VERIFIED", "Verified"),
     ("STATUS", "Status"),
 ];
 
 impl Backup {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        // A restore reports its own interruption.
-        if matches!(self.command, Command::Restore(_)) {
+        // These handle an interruption themselves.
+        if matches!(self.command, Command::Restore(_) | Command::Verify(_)) {
             return self.dispatch(session).await;
         }
         or_interrupted(self.dispatch(session)).await
@@ -149,6 +152,7 @@ impl Backup {
                 let policy = flags.apply(selection.await?.policy(session).await?);
                 return create(session, policy).await;
             }
+            Command::Verify(verify) => verify.run(session, &selection.await?).await?,
             Command::TakeOver => {
                 let policy = selection.await?.policy(session).await?;
                 let all = backups.list(policy.repository.clone()).await?;
@@ -292,7 +296,9 @@ async fn status(session: &Session, format: &FormatFlags) -> Result<()> {
                     format!("partial: {}", policy.missing.join("; "))
                 }
                 None if policy.last_success.is_none() => "pending".to_owned(),
-                None => "ok".to_owned(),
+                None => policy
+                    .verify_error
+                    .map_or("ok".to_owned(), |error| format!("not restorable: {error}")),
             };
             Row::default()
                 .with(
@@ -314,6 +320,12 @@ async fn status(session: &Session, format: &FormatFlags) -> Result<()> {
                 .with("Schedule", policy.schedule.unwrap_or_default())
                 .with("Status", status)
                 .with("Subject", policy.subject)
+                .with(
+                    "Verified",
+                    policy
+                        .last_verified
+                        .map_or("never".to_owned(), |time| ago(time, now)),
+                )
         });
     format.print(STATUS_COLUMNS, &Vec::from_iter(rows))
 }

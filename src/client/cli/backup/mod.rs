@@ -4,3 +4,4 @@ pub(crate) mod clone;
 pub(crate) mod command;
 mod restore;
 mod selection;
+mod verify;

@@ -159,6 +159,7 @@ impl Restore {
             Origin::Backup {
                 repository,
                 id: backup.id.clone(),
+                needs_bytes: None,
             },
             None,
         )
@@ -246,6 +247,7 @@ impl Restore {
                     journal,
                     keeps_replaced: !self.discard_replaced,
                     start: !self.no_start,
+                    verifies_within: None,
                     options: selection.project_flags.run_options(),
                 };
                 restore.run(session, &opened).await
@@ -295,7 +297,7 @@ impl Restore {
     }
 }
 
-fn only_subject(backups: &[Backup], selection: &Selection) -> Result<String> {
+pub(super) fn only_subject(backups: &[Backup], selection: &Selection) -> Result<String> {
     let subjects = Vec::from_iter(BTreeSet::from_iter(
         backups.iter().map(|backup| backup.subject.as_str()),
     ));

@@ -36,6 +36,7 @@ pub struct BackupSettings {
     pub repository: Scalar<Location>,
     pub password_file: PathBuf,
     schedule: Option<Value>,
+    verify: Option<Value>,
     keep: Option<BTreeMap<String, Scalar<u16>>>,
     pub freeze_timeout: Option<Scalar<PositiveDuration>>,
     /// The absolute bind sources in or below these paths are backed up, or deliberately left out.
@@ -51,6 +52,7 @@ impl BackupSettings {
             parse(value, "{repository: /backups, password_file: ./backup.key}")?;
         if let Some(settings) = &settings {
             settings.schedule()?;
+            settings.verify_schedule()?;
             settings.keep()?;
             for (key, paths) in [
                 ("include", &settings.include),
@@ -79,12 +81,20 @@ impl BackupSettings {
     }
 
     pub fn schedule(&self) -> Result<Option<String>> {
+        Self::parse_schedule("schedule", self.schedule.as_ref())
+    }
+
+    pub fn verify_schedule(&self) -> Result<Option<String>> {
+        Self::parse_schedule("verify", self.verify.as_ref())
+    }
+
+    fn parse_schedule(key: &str, value: Option<&Value>) -> Result<Option<String>> {
         let invalid = |cause: &str| {
             Error::invalid(format!(
-                r#"schedule: {cause}use "0 3 * * *", "@every 1h", or {{cron: "0 3 * * *", timezone: Europe/Berlin}}"#
+                r#"{key}: {cause}use "0 3 * * *", "@every 1h", or {{cron: "0 3 * * *", timezone: Europe/Berlin}}"#
             ))
         };
-        let Some(value) = &self.schedule else {
+        let Some(value) = value else {
             return Ok(None);
         };
         let has_known_keys = value
@@ -120,6 +130,8 @@ impl BackupSettings {
 pub struct BackupHooks {
     pub before: Option<Command>,
     pub after: Option<Command>,
+    /// Runs in the copy that `backup verify` has restored.
+    pub verify: Option<Command>,
     pub user: Option<Scalar<String>>,
     pub timeout: Option<Scalar<PositiveDuration>>,
 }

@@ -45,16 +45,15 @@ fn private(path: &Path) -> String {
     )
 }
 
-/// Moves the absolute paths that the project writes into the clone's directory. Returns notes.
-pub(super) fn host_paths(definition: &mut ProjectDefinition, items: &mut [Item]) -> Vec<String> {
-    let Some(services) = definition.compose["services"].as_object_mut() else {
-        return Vec::new();
-    };
-    let mounts = services
-        .values()
+/// The absolute bind sources in which the project may have data or sockets.
+pub(super) fn written_paths(definition: &ProjectDefinition) -> Vec<PathBuf> {
+    let mounts = definition.compose["services"]
+        .as_object()
+        .into_iter()
+        .flat_map(|services| services.values())
         .filter_map(|service| service["volumes"].as_array())
         .flatten();
-    let written: Vec<PathBuf> = mounts
+    mounts
         .filter(|mount| mount["read_only"] != true)
         .filter_map(absolute_source)
         .filter(|path| {
@@ -63,7 +62,15 @@ pub(super) fn host_paths(definition: &mut ProjectDefinition, items: &mut [Item])
                 && (is_data_path(path) || path.starts_with("/run") || path.starts_with("/var/run"))
         })
         .map(Path::to_owned)
-        .collect();
+        .collect()
+}
+
+/// Moves the absolute paths that the project writes into the clone's directory. Returns notes.
+pub(super) fn host_paths(definition: &mut ProjectDefinition, items: &mut [Item]) -> Vec<String> {
+    let written = written_paths(definition);
+    let Some(services) = definition.compose["services"].as_object_mut() else {
+        return Vec::new();
+    };
     // They also are the original's if a mount names them by their absolute path.
     let own = Vec::from_iter(
         definition

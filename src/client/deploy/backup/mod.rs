@@ -11,3 +11,4 @@ mod preflight;
 pub mod restore;
 pub mod series;
 pub mod session;
+pub mod verify;

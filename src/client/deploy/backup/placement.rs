@@ -30,6 +30,8 @@ pub(super) struct Request<'a> {
     pub(super) is_users_directory: bool,
     pub(super) is_new_clone: bool,
     pub(super) force: bool,
+    /// Writable project paths go to volumes, even if the daemon sees the directory.
+    pub(super) needs_volumes: bool,
     /// The indexes of the items; all if empty.
     pub(super) only: Vec<usize>,
     /// For the names of the volumes that keep the replaced data.
@@ -89,6 +91,7 @@ impl<'a> Planner<'a> {
         let identity = os::file_id(&request.directory.metadata()?);
         let mut planner = Self {
             is_local: identity.is_some()
+                && !request.needs_volumes
                 && connection
                     .storage()
                     .await?

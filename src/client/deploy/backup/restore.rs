@@ -58,6 +58,8 @@ pub struct Restore {
     pub journal: Option<RestoreJournal>,
     pub keeps_replaced: bool,
     pub start: bool,
+    /// For a verification: how long its services may take to become healthy. Its directory is temporary, and gets no data.
+    pub verifies_within: Option<Duration>,
     pub options: RunOptions,
 }
 
@@ -130,6 +132,7 @@ impl Restore {
             is_users_directory: !self.files.is_empty() || self.clone_id.is_some(),
             is_new_clone: self.is_new_clone(),
             force: self.force,
+            needs_volumes: self.verifies_within.is_some(),
             only: pending
                 .iter()
                 .flat_map(|pending| &pending.only)
@@ -314,7 +317,15 @@ impl Restore {
                     .unwrap_or_else(|| Error::unavailable("interrupted"))
             })?;
         let context = context.with_project(&project);
-        let started = up::run_detached(&context, Up::default(), context.observe().await?).await;
+        let options = Up {
+            wait: self.verifies_within.is_some(),
+            wait_timeout: self.verifies_within,
+            ..Up::default()
+        };
+        let started = up::run_detached(&context, options, context.observe().await?).await;
+        if self.verifies_within.is_some() {
+            return started;
+        }
         started.context(|| {
             format!(
                 "the data is in place, but `orc up` in {} failed",

@@ -19,7 +19,7 @@ use crate::files::{mounts, names};
 
 /// In a restored project directory, it holds what was outside the original one or in a variable.
 pub(crate) const PRIVATE_DIR: &str = "./.orc";
-const HOOK_TIMEOUT: Duration = Duration::from_hours(1);
+pub(crate) const HOOK_TIMEOUT: Duration = Duration::from_hours(1);
 
 pub(crate) fn describe(project: &Project, cluster: bool) -> Result<ProjectDefinition> {
     let definition = ProjectDefinition {
@@ -123,6 +123,7 @@ impl Builder<'_> {
         if let Some(BackupHooks {
             before,
             after,
+            verify: _,
             user,
             timeout,
         }) = BackupHooks::parse(&written[BACKUP])?

@@ -68,6 +68,17 @@ pub struct Deployment {
     /// The backup of another deployment that it was restored from.
     pub copy_of: Option<(Location, Backup)>,
     pub restore: Option<PendingRestore>,
+    pub verification: Verification,
+}
+
+/// The outcome of `backup verify`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Verification {
+    /// The start of the last scheduled run.
+    pub attempted: Option<Time>,
+    pub succeeded: Option<Time>,
+    /// Why the last run failed. It has no output of the services.
+    pub error: Option<String>,
 }
 
 /// A restore that has not finished.

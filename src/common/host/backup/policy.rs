@@ -63,6 +63,8 @@ pub struct PolicyStatus {
     pub missing: Vec<String>,
     /// Why no backups are made.
     pub paused: Option<String>,
+    pub last_verified: Option<Time>,
+    pub verify_error: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

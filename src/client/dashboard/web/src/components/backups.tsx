@@ -16,6 +16,8 @@ interface Policy {
   is_overdue: boolean;
   missing?: string[];
   paused?: string | null;
+  last_verified?: string | null;
+  verify_error?: string | null;
 }
 
 function status(policy: Policy): string {
@@ -23,6 +25,7 @@ function status(policy: Policy): string {
   if (policy.error) return `Failed: ${policy.error}`;
   if (policy.is_overdue) return "Overdue";
   if (policy.missing?.length) return `Partial: ${policy.missing.join("; ")}`;
+  if (policy.verify_error) return `Not restorable: ${policy.verify_error}`;
   return policy.last_success ? "OK" : "Pending";
 }
 
@@ -41,6 +44,11 @@ export function Backups(): VNode {
               ["Repository", (policy) => policy.repository, "wide"],
               ["Schedule", (policy) => policy.schedule ?? "on request", "wide"],
               ["Last backup", (policy) => (policy.last_success ? `${format.age(policy.last_success)} ago` : "never")],
+              [
+                "Verified",
+                (policy) => (policy.last_verified ? `${format.age(policy.last_verified)} ago` : "never"),
+                "wide",
+              ],
               ["Status", status],
             ]}
           />

@@ -1,0 +1,243 @@
+//! Proves a backup: restores it as an isolated copy on the daemon's host, checks that, and removes it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use orc_base::id::hex;
+use orc_base::{Context, Error, Id, Result, fs};
+use orc_compose::converge::hook;
+use orc_compose::model::Project;
+use orc_compose::model::protection::{BACKUP, BackupHooks};
+use orc_compose::plan::{Down, Goal, HookPhase};
+use orc_host::backup::{Backup, Origin, ProjectDefinition, Repository, Scope};
+use orc_host::exec::ExecSpec;
+use orc_host::volume::is_data_path;
+use orc_terminal::{escape, out};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use crate::backup::clone::{self, members_mut, remove};
+use crate::backup::isolation::written_paths;
+use crate::backup::restore::Restore;
+use crate::backup::series;
+use crate::backup::session::Session;
+use crate::connection::Connection;
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::options::RunOptions;
+use crate::deploy::record;
+use crate::protection::definition::HOOK_TIMEOUT;
+use crate::target::location::Location;
+use crate::target::select;
+
+pub struct Verify<'a> {
+    pub repository: Repository,
+    pub backup: &'a Backup,
+    /// For the services to become healthy.
+    pub timeout: Duration,
+    /// Whether the outcome counts for the deployment's status.
+    pub is_recorded: bool,
+    pub options: RunOptions,
+}
+
+impl Verify<'_> {
+    pub async fn run(&self, connection: &dyn Connection) -> Result<()> {
+        // The name is the same each time, so that the next run removes what a killed one has left.
+        let (mut copy, mut turn) = (Project::default(), Project::default());
+        copy.name = format!(
+            "orc-verify-{:.12}",
+            hex(&Sha256::digest(&self.backup.subject))
+        );
+        turn.name = format!("{}-lock", copy.name);
+        let context = &select::open_at(connection, self.options, &copy, Location::Host).await?;
+        let turn = context.with_project(&turn);
+        let _lock = turn.lock().await?;
+        remove_copy(context).await?;
+        let directory = std::env::temp_dir().join(format!("orc-verify-{}", Id::random().short()));
+        fs::create_dir_all(&directory, 0o700)?;
+        let mut failure = "could not be opened, or does not fit on the disk";
+        let result = tokio::select! {
+            result = self.check(context, directory.join("project"), &mut failure) => Some(result),
+            _ = tokio::signal::ctrl_c() => None,
+        };
+        let removed = remove_copy(context)
+            .await
+            .and(fs::remove_dir_all(&directory));
+        let result =
+            result.ok_or_else(|| Error::unavailable("the verification was interrupted"))?;
+        let failure = format!("backup {} {failure}", self.backup.short_id());
+        if self.is_recorded {
+            series::update(connection, &self.backup.subject, |stored| match result {
+                Ok(()) => {
+                    (stored.verification.succeeded, stored.verification.error) =
+                        (Some(connection.now()), None);
+                }
+                Err(_) => {
+                    stored.verification.error = Some(format!("{failure}: see `orc backup verify`"));
+                }
+            })
+            .await?;
+        }
+        result.context(|| failure).and(removed)
+    }
+
+    /// `failure` describes the current step's error without its details, which may hold secrets.
+    async fn check(
+        &self,
+        context: &ProjectContext<'_>,
+        directory: PathBuf,
+        failure: &mut &str,
+    ) -> Result<()> {
+        let (connection, name) = (context.connection, &context.project.name);
+        let origin = Origin::Backup {
+            repository: self.repository.clone(),
+            id: self.backup.id.clone(),
+            needs_bytes: Some(self.backup.bytes),
+        };
+        let mut session = Session::open(connection.backups().await?, origin, None).await?;
+        *failure = "is partial";
+        Error::all(session.manifest.missing.iter().map(Error::not_found))?;
+        if let (None, Scope::Project(definition)) = (&self.backup.series, &session.manifest.scope) {
+            // Release 0.3.0 left them out without a record.
+            let paths = written_paths(definition)
+                .into_iter()
+                .filter(|path| is_data_path(path));
+            Error::all(
+                paths.map(|path| Error::not_found(format!("{} is not copied", path.display()))),
+            )?;
+        }
+        *failure = "cannot be run in isolation";
+        let (_, withheld) = clone::rewrite(&mut session.manifest, name)?;
+        let mut hooks = Vec::new();
+        if let Scope::Project(definition) = &mut session.manifest.scope {
+            seal(definition)?;
+            for service in definition.images.keys() {
+                hooks.extend(
+                    BackupHooks::parse(&definition.compose["services"][service][BACKUP])?
+                        .map(|found| (service.clone(), found)),
+                );
+            }
+        }
+        *failure = "did not restore to a healthy project";
+        let restore = Restore {
+            directory,
+            files: Vec::new(),
+            location: Some(Location::Host),
+            force: false,
+            clone_id: Some(name.clone()),
+            withheld,
+            journal: None,
+            keeps_replaced: false,
+            start: true,
+            verifies_within: Some(self.timeout),
+            options: self.options,
+        };
+        restore.run(connection, &session).await?;
+        drop(session);
+        *failure = "failed its `verify` command";
+        for (service, hooks) in hooks {
+            run_hook(context, &service, hooks)
+                .await
+                .context(|| format!("service {service}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Leaves a clone no way in or out, and makes it yield CPU and memory to the live project.
+fn seal(definition: &mut ProjectDefinition) -> Result<()> {
+    let compose = &mut definition.compose;
+    compose["networks"]["default"] = json!({});
+    for (_, network) in members_mut(compose, "/networks") {
+        *network = json!({ "internal": true });
+    }
+    for (name, service) in members_mut(compose, "/services") {
+        if service["privileged"] == true {
+            return Err(Error::unsupported(format!("service {name} is privileged")));
+        }
+        if matches!(service["network_mode"].as_str(), Some("bridge" | "default")) {
+            remove(service, &["network_mode"]);
+        }
+        remove(
+            service,
+            &[
+                "ports",
+                "devices",
+                "device_cgroup_rules",
+                "logging",
+                "x-orc-route",
+                "oom_kill_disable",
+            ],
+        );
+        // It must not return after a reboot.
+        if matches!(
+            service["restart"].as_str(),
+            Some("always" | "unless-stopped")
+        ) {
+            service["restart"] = "on-failure".into();
+        }
+        (service["oom_score_adj"], service["cpu_shares"]) = (1000.into(), 256.into());
+    }
+    Ok(())
+}
+
+async fn run_hook(context: &ProjectContext<'_>, service: &str, hooks: BackupHooks) -> Result<()> {
+    let Some(command) = hooks.verify else {
+        return Ok(());
+    };
+    let process = ExecSpec {
+        command: command.0,
+        user: hooks.user.map(|user| user.0),
+        timeout: Some(hooks.timeout.map_or(HOOK_TIMEOUT, |time| time.0.0)),
+        stdout: true,
+        stderr: true,
+        ..ExecSpec::default()
+    };
+    let observed = context.observe().await?;
+    let container = *observed
+        .service_containers(service)
+        .first()
+        .ok_or_else(|| Error::not_found("it has no container"))?;
+    hook::run(
+        &*context.host,
+        &container.id,
+        HookPhase::PostStart,
+        &process,
+        &|line| out::note(&escape::line(&line)),
+    )
+    .await
+}
+
+async fn remove_copy(context: &ProjectContext<'_>) -> Result<()> {
+    let (host, prefix) = (&context.host, format!("{}_", context.project.name));
+    if !context.observe().await?.containers.is_empty() {
+        context
+            .apply(
+                &Goal::Down(Down {
+                    volumes: true,
+                    remove_orphans: true,
+                    timeout: Some(Duration::ZERO),
+                    ..Down::default()
+                }),
+                "down",
+            )
+            .await?;
+        record::clear(context).await?;
+    }
+    for network in host
+        .list_networks()
+        .await?
+        .iter()
+        .filter(|network| network.spec.name.starts_with(&prefix))
+    {
+        host.remove_network(&network.id).await?;
+    }
+    for volume in host
+        .list_known_volumes()
+        .await?
+        .iter()
+        .filter(|volume| volume.name.starts_with(&prefix))
+    {
+        host.remove_volume(&volume.name, false).await?;
+    }
+    Ok(())
+}
