@@ -41,40 +41,51 @@ pub(crate) async fn roll_back_failed(
     (failure, restored)
 }
 
-/// Like [`roll_back_failed`], for all services that a release has `deployed` or removed. They return to the revision in
-/// which `service` ran.
+/// Like [`roll_back_failed`], for all services that a release has `deployed` or removed. They return to a revision
+/// that has them all as they ran.
 pub(crate) async fn roll_back_release(
     context: &ProjectContext<'_>,
     (before, after): (&RecordedState, &RecordedState),
-    service: &str,
     deployed: &BTreeSet<String>,
     failure: Error,
 ) -> (Error, Vec<(String, u64)>) {
     let rollback = async {
-        let mut revision = before
+        let affected = before.running.services.iter().filter(|(name, found)| {
+            deployed.contains(*name) || found.is_up && !after.running.services.contains_key(*name)
+        });
+        let services = Vec::from_iter(affected.map(|(name, _)| name.clone()));
+        let has_run = |revision: &&Revision| {
+            services.iter().all(|name| {
+                revision.services.get(name).is_some_and(|service| {
+                    service.fingerprint.as_ref() == before.running.fingerprint(name)
+                })
+            })
+        };
+        let revision = before
             .record
-            .version_of(service, &before.running)
-            .ok_or_else(no_revision)?
-            .clone();
-        let mut up = Up {
+            .good()
+            .chain(before.record.revisions.iter().rev())
+            .find(has_run)
+            .ok_or_else(no_revision)?;
+        let revision = services.iter().fold(revision.clone(), |revision, name| {
+            replay::with_started(revision, name)
+        });
+        let up = Up {
             unchanged: revision.unchanged_services(&after.running),
-            remove: deployed.clone(),
+            remove: deployed
+                .iter()
+                .filter(|name| !services.contains(name))
+                .cloned()
+                .collect(),
+            services,
             ..Up::default()
         };
-        for (name, found) in &before.running.services {
-            let is_affected =
-                up.remove.remove(name) || found.is_up && !after.running.services.contains_key(name);
-            if is_affected && revision.services.contains_key(name) {
-                revision = replay::with_started(revision, name);
-                up.services.push(name.clone());
-            }
-        }
         let restored = Vec::from_iter(
             up.services
                 .iter()
                 .map(|name| (name.clone(), revision.number)),
         );
-        restore(context, before, &revision, up).await?;
+        Box::pin(restore(context, before, &revision, up)).await?;
         Ok::<_, Error>((revision.number, restored))
     };
     match rollback.await {
@@ -138,7 +149,7 @@ async fn roll_back_service(
         services: vec![service.to_owned()],
         ..Up::default()
     };
-    restore(context, state, &revision, up).await?;
+    Box::pin(restore(context, state, &revision, up)).await?;
     Ok(revision.number)
 }
 

@@ -130,9 +130,14 @@ impl RecordedState {
             let outcome = context.execute_for_outcome(plan, verb).await;
             if let Err(failure) = outcome.result {
                 self.record.mark_incomplete(outcome.misses_hooks);
-                return Err(self
-                    .fail(context, plan, &deployed, &outcome.rollbacks, failure)
-                    .await);
+                return Err(Box::pin(self.fail(
+                    context,
+                    plan,
+                    &deployed,
+                    &outcome.rollbacks,
+                    failure,
+                ))
+                .await);
             }
             if !self.observe_again(context).await {
                 return Ok(());
@@ -163,9 +168,7 @@ impl RecordedState {
             self.save(context).await;
         }
         let (failure, restored) = match &plan.rolls_back_for {
-            Some(service) => {
-                roll_back_release(context, (&before, &self), service, deployed, failure).await
-            }
+            Some(_) => roll_back_release(context, (&before, &self), deployed, failure).await,
             None => roll_back_failed(context, &before, rollbacks, failure).await,
         };
         if !restored.is_empty() && self.observe_again(context).await {

@@ -72,7 +72,8 @@ pub(crate) async fn converge(
             );
         }
     };
-    deploy(context, &options, observed, verb).await?;
+    // Without the boxes here and below, the futures take most of a thread's stack in a debug build.
+    Box::pin(deploy(context, &options, observed, verb)).await?;
     context.finish(&Goal::Up(options)).await
 }
 
@@ -104,7 +105,7 @@ pub(crate) async fn deploy(
         Err(error) => return Err(state.reject(context, options, verb, error).await),
     };
     let intent = state.describe(context, &plan, verb)?;
-    if let Err(failure) = state.execute(context, options, &plan, intent, verb).await {
+    if let Err(failure) = Box::pin(state.execute(context, options, &plan, intent, verb)).await {
         let followed = match protection {
             Some(protection) => protection.apply_after_failure(context).await,
             None => settings::follow_failed_release(context).await,
