@@ -272,6 +272,12 @@ mod data_loss {
 
     #[test]
     #[ignore = "slow: `make backups` runs it"]
+    fn restore_placement() {
+        cluster("restore_placement");
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
     fn standby_damage() {
         cluster("standby_damage");
     }

@@ -85,14 +85,3 @@ impl Records<Deployment> {
         Ok(new)
     }
 }
-
-#[test]
-fn a_stored_deployment_is_written_back_unchanged() {
-    let mut stored: serde_json::Value =
-        include_str!("../../../tests/fixtures/optional-members/backup-deployment.json")
-            .parse()
-            .unwrap();
-    let deployment: Deployment = serde_json::from_value(stored.clone()).unwrap();
-    stored.as_object_mut().unwrap().remove("format");
-    assert_eq!(serde_json::to_value(deployment).unwrap(), stored);
-}

@@ -26,7 +26,7 @@ const FORMAT: Format = Format {
 const MAX_LOOKUPS: usize = 120;
 
 #[derive(Serialize, Deserialize)]
-struct Pending {
+pub(crate) struct Pending {
     calls: Vec<Call>,
 }
 

@@ -22,6 +22,8 @@ mod schedules;
 mod secrets;
 mod service;
 mod store;
+#[cfg(test)]
+mod tests;
 mod verification;
 
 pub use daemon::Daemon;

@@ -29,6 +29,9 @@ pub(crate) struct Record {
     pub(crate) attempted: Option<Time>,
     pub(crate) succeeded: Option<Time>,
     pub(crate) error: Option<String>,
+    /// The repository had backups already, so the first one waits for the schedule: the user may be about to restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) continues: bool,
     /// What the last successful one lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) missing: Vec<String>,
@@ -59,7 +62,7 @@ impl Record {
         let schedule = self.schedule()?;
         let last = schedule.origin(self.attempted.unwrap_or(self.since), now);
         let delay = match self.attempted {
-            None => Some(FIRST_DELAY),
+            None => (!self.continues || self.succeeded.is_some()).then_some(FIRST_DELAY),
             attempted if attempted == self.succeeded => None,
             _ if self.succeeded.is_none() && last.since(self.since) < RETRY_DELAY => {
                 Some(FIRST_RETRY_DELAY)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::Result;
+use orc_host::backup::Backups as _;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::policies::Record;
@@ -68,7 +69,16 @@ impl Service {
     }
 
     async fn run_scheduled(self, record: Record) {
-        if let Err(error) = self
+        let (policy, subject) = (&record.policy, record.policy.scope.subject());
+        let is_first = !record.continues && record.attempted.or(record.succeeded).is_none();
+        if is_first
+            && self
+                .list(policy.repository.clone())
+                .await
+                .is_ok_and(|all| all.iter().any(|backup| backup.subject == subject))
+        {
+            self.record(policy, &|record| record.continues = true).await;
+        } else if let Err(error) = self
             .back_up(&record.policy, false, &Reporter::default())
             .await
         {

@@ -48,7 +48,8 @@ pub struct Service {
 }
 
 enum Session {
-    Backup(Manifest, Location, Arc<Reader>),
+    /// The flag is set for a verification, which leaves the project alone.
+    Backup(Manifest, Location, Arc<Reader>, bool),
     Live(LiveData),
 }
 
@@ -114,7 +115,7 @@ impl Service {
     /// A backup would then hold a mix of old and new data, and its retention could remove the one being read.
     pub(crate) fn is_being_restored(&self, subject: &str) -> bool {
         let sessions = self.sessions.lock();
-        sessions.values().filter_map(Weak::upgrade).any(|session| matches!(&*session, Session::Backup(manifest, ..) if manifest.scope.subject() == subject))
+        sessions.values().filter_map(Weak::upgrade).any(|session| matches!(&*session, Session::Backup(manifest, .., false) if manifest.scope.subject() == subject))
     }
 
     async fn lock(
@@ -190,7 +191,7 @@ impl Service {
         .await;
         self.record(policy, &|record| match &result {
             Ok((_, missing)) => {
-                (record.succeeded, record.error, record.missing) = (started, None, missing.clone())
+                (record.succeeded, record.error, record.missing) = (started, None, missing.clone());
             }
             Err(_) if reporter.check_cancelled().is_err() => {}
             Err(error) => record.error = Some(error.to_string()),
@@ -202,7 +203,7 @@ impl Service {
     }
 
     /// Updates the stored policy, if it has the same repository. A full disk must not prevent the backup.
-    async fn record(&self, policy: &Policy, change: &(dyn Fn(&mut Record) + Sync)) {
+    pub(crate) async fn record(&self, policy: &Policy, change: &(dyn Fn(&mut Record) + Sync)) {
         let subject = policy.scope.subject();
         let is_same = |record: &Record| {
             (
@@ -296,6 +297,7 @@ impl Service {
                         serde_json::from_value(manifest)?,
                         location,
                         Arc::new(reader),
+                        needs_bytes.is_some(),
                     ))
                 })
                 .await
@@ -392,6 +394,7 @@ impl Backups for Service {
                     attempted: None,
                     succeeded: None,
                     error: None,
+                    continues: false,
                     missing: Vec::new(),
                 };
                 Some(
@@ -451,7 +454,7 @@ impl Backups for Service {
                 return Err(error);
             }
             Ok(Err(error)) if error.kind() != Kind::NotFound => {
-                warnings.push(format!("backups will fail: {error}"))
+                warnings.push(format!("backups will fail: {error}"));
             }
             Err(_) => warnings.push(format!(
                 "backups will fail: repository {location} did not respond within {PROBE_TIMEOUT:?}"
@@ -580,7 +583,7 @@ impl Backups for Service {
             .clone();
         match &*session {
             Session::Live(data) => data.read(&self.daemon, item).await,
-            Session::Backup(_, _, reader) => {
+            Session::Backup(_, _, reader, _) => {
                 let reader = reader.clone();
                 let read = move |mut out| {
                     reader.read(&path, &mut out).inspect_err(
@@ -617,7 +620,7 @@ impl Backups for Service {
     async fn install(&self, node: &str, replica: &str, destination: Destination) -> Result<()> {
         let sessions = Vec::from_iter(self.sessions.lock().values().filter_map(Weak::upgrade));
         for session in sessions {
-            if let Session::Backup(_, location, _) = &*session {
+            if let Session::Backup(_, location, ..) = &*session {
                 check_outside(&self.daemon, location, &destination.source).await?;
             }
         }

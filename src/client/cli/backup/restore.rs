@@ -76,7 +76,9 @@ impl Restore {
             None => only_subject(&all, selection)?,
         };
         all.retain(|backup| backup.subject == subject);
-        let own = series::owner(session, &subject).await?;
+        let mut own = series::owner(session, &subject).await?;
+        own.restore
+            .take_if(|pending| !pending.is_replacing && pending.only != self.volume);
         let backup = match &named {
             Some(backup) => backup,
             None => series::latest(

@@ -8,7 +8,7 @@ use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
-use orc_host::container::ContainerFilter;
+use orc_host::container::{Container, ContainerFilter, Mount};
 use orc_host::swarm::Node;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
@@ -186,6 +186,15 @@ impl<'a> Planner<'a> {
                     .kept_at
                     .filter(|_| is_there)
                     .map(|time| self.kept_name(index, time));
+                let is_old = |found: &Node| {
+                    found.name == node && matches!(&*found.engine_version, "0.1.0" | "0.3.0")
+                };
+                if destination.keep_as.is_some() && self.nodes.iter().any(is_old) {
+                    return Err(Error::unsupported(format!(
+                        "node {node} cannot keep what {} has now: upgrade it, or add `--discard-replaced`",
+                        destination.source
+                    )));
+                }
                 existing.push(destination.source.to_string());
             }
             placements.push(Placement {
@@ -461,6 +470,9 @@ impl<'a> Planner<'a> {
     /// Fails for data that not even `--force` replaces.
     async fn has_data(&self, node: &str, destination: &Destination) -> Result<bool> {
         let (host, project) = (&self.context.host, &self.definition.name);
+        let is_foreign = |user: &&Container| {
+            user.spec.sandbox.is_none() && user.labels.get(labels::PROJECT) != Some(project)
+        };
         let path = match &destination.source {
             Source::Volume { name, .. } => {
                 let running = host
@@ -469,9 +481,7 @@ impl<'a> Planner<'a> {
                         ..ContainerFilter::default()
                     })
                     .await?;
-                let containers = running.iter().filter(|user| {
-                    user.spec.sandbox.is_none() && user.labels.get(labels::PROJECT) != Some(project)
-                });
+                let containers = running.iter().filter(is_foreign);
                 let mut copies = self.copies.iter().filter(|copy| copy.name == *name);
                 let services = copies
                     .clone()
@@ -493,7 +503,22 @@ impl<'a> Planner<'a> {
                     },
                 }
             }
-            Source::Path(path) => path.clone(),
+            Source::Path(path) => {
+                let mounts = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path));
+                let running = host.list_containers(&ContainerFilter::default()).await?;
+                if let Some(user) = running.iter().find(|user| {
+                    (node.is_empty() || node == self.local_node)
+                        && is_foreign(user)
+                        && user.spec.mounts.iter().any(mounts)
+                }) {
+                    return Err(Error::conflict(format!(
+                        "{} is in use by {}, which is not part of the project: stop it first",
+                        path.display(),
+                        user.name
+                    )));
+                }
+                path.clone()
+            }
             Source::Image { .. } => return Ok(false),
         };
         let files = self

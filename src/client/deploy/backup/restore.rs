@@ -302,6 +302,15 @@ impl Restore {
         let mut project = self.load(definition)?;
         images::assign(&*context.host, &mut project, &images).await?;
         if !self.start {
+            for (name, image) in images.iter().filter(|(name, image)| {
+                project
+                    .service(name)
+                    .is_some_and(|service| service.image.as_ref() == Some(image))
+            }) {
+                out::warning(&format!(
+                    "service {name} wrote its data with image {image}: make sure that the Compose file names that one"
+                ));
+            }
             out::note(&escape::line(&format!(
                 "The data is in place: start the project with `orc up` in {}",
                 self.directory.display()

@@ -180,7 +180,8 @@ impl RestoreJournal {
         let pending = PendingRestore {
             backup: backup.id.clone(),
             only: only.to_vec(),
-            started: unfinished.as_ref().map_or(now, |earlier| earlier.started),
+            // Each attempt keeps what it replaces, because a container may have run since the last.
+            started: now,
             is_replacing: unfinished.is_some(),
         };
         let changes =

@@ -334,7 +334,7 @@ pub(crate) async fn check_restored(context: &ProjectContext<'_>, is_accepted: bo
         .map(|stored| stored.check_restored())
     {
         Some(Err(error)) if !is_accepted => Err(Error::conflict(format!(
-            "{error}, or use the data as it is with `--allow-empty-volumes`"
+            "{error}, or use the data as it is with `orc up --allow-empty-volumes`"
         ))),
         Some(Err(_)) if !context.options.dry_run => {
             series::update(connection, &subject, |stored| stored.restore = None).await

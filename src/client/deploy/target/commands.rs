@@ -137,6 +137,7 @@ pub async fn change_state(
         _ => Some(context.lock().await?),
     };
     if let Goal::Start(Start { services, .. }) | Goal::Restart(Restart { services, .. }) = goal {
+        settings::check_restored(context, false).await?;
         crate::data::paths::warn_before_start(context, services).await;
     }
     context.apply(goal, verb).await.map(drop)

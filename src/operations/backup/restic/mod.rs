@@ -7,5 +7,5 @@ mod nodes;
 pub(crate) mod reader;
 pub(crate) mod repository;
 mod retention;
-mod tags;
+pub(crate) mod tags;
 pub(crate) mod writer;

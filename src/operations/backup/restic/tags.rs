@@ -30,7 +30,7 @@ pub(super) fn add(
         .for_each(|tag| snapshot.tags.add(tag));
 }
 
-pub(super) fn describe(snapshot: &SnapshotFile) -> Option<Backup> {
+pub(crate) fn describe(snapshot: &SnapshotFile) -> Option<Backup> {
     let summary = snapshot.summary.as_ref();
     let tag = |prefix: &str| {
         snapshot
