@@ -95,13 +95,16 @@ pub(crate) struct AgentPeers {
 #[async_trait]
 impl Peers for AgentPeers {
     async fn image(&self, node: &str, name: &str) -> Result<Stream<Bytes>> {
+        // The peer leaves these blobs out, so they must not be collected before the archive is loaded.
+        let ingest = self.engine.image_store().begin_ingest();
         let present = self.engine.image_store().image_blobs();
         let present = present
             .iter()
             .take(MAX_LISTED_BLOBS)
             .map(ToString::to_string)
             .collect();
-        Ok(self.node_client.image(node, name, present).await?.boxed())
+        let tar = self.node_client.image(node, name, present).await?;
+        Ok(tar.inspect(move |_| ingest.mark_finished()).boxed())
     }
 
     async fn image_referral(&self, node: &str, name: &str) -> Result<Option<String>> {
