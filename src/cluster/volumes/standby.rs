@@ -279,14 +279,21 @@ async fn execute(cluster: &ClusterClient, volumes: &[String], job: &Job) -> Resu
         Job::Sync(Err(error), _) => Err(error.clone()),
         Job::Sync(Ok(plan), None) => plan.execute(cluster).await,
         Job::Sync(Ok(plan), Some(node)) => {
-            let events: Vec<_> = moving::start(cluster.clone(), volume.clone(), node.clone())
-                .try_collect()
-                .await?;
-            let Some(MoveEvent::Failed(text)) = events.last() else {
-                return Ok(());
-            };
-            plan.execute(cluster).await?;
-            Err(Error::conflict(format!("move to node {node}: {text}")))
+            // A move takes the others along only if a task mounts them, and a drained service may have none.
+            for volume in volumes {
+                let cache = cluster.read(RECORD_KINDS).await?;
+                if primary(&cache, volume).is_some_and(|copy| copy.node == node) {
+                    continue;
+                }
+                let events: Vec<_> = moving::start(cluster.clone(), volume.clone(), node.clone())
+                    .try_collect()
+                    .await?;
+                if let Some(MoveEvent::Failed(text)) = events.last() {
+                    plan.execute(cluster).await?;
+                    return Err(Error::conflict(format!("move to node {node}: {text}")));
+                }
+            }
+            Ok(())
         }
     }
 }
