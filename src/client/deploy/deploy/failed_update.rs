@@ -51,9 +51,19 @@ pub(crate) async fn roll_back_release(
 ) -> (Error, Vec<(String, u64)>) {
     let rollback = async {
         let affected = before.running.services.iter().filter(|(name, found)| {
-            deployed.contains(*name) || found.is_up && !after.running.services.contains_key(*name)
+            // Even with `--no-recreate`, the users of a recreated network are stopped or changed.
+            let is_intact = after
+                .running
+                .services
+                .get(*name)
+                .is_some_and(|now| now.is_up && now.fingerprint == found.fingerprint);
+            deployed.contains(*name) || found.is_up && !is_intact
         });
         let services = Vec::from_iter(affected.map(|(name, _)| name.clone()));
+        // An empty selection would mean all services.
+        if services.is_empty() {
+            return Err(Error::conflict("it has changed no existing service"));
+        }
         let has_run = |revision: &&Revision| {
             services.iter().all(|name| {
                 revision.services.get(name).is_some_and(|service| {
