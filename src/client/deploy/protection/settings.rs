@@ -267,15 +267,7 @@ impl Protection {
     pub(crate) async fn apply_after_failure(self, context: &ProjectContext<'_>) -> Result<()> {
         match self.policy {
             Some(policy) if !context.options.dry_run && stored_policy(context).await?.is_none() => {
-                context
-                    .connection
-                    .backups()
-                    .await?
-                    .set_policy(Policy {
-                        scope: running_scope(context).await?,
-                        ..policy
-                    })
-                    .await
+                register(context, policy).await
             }
             _ => follow_failed_release(context).await,
         }
@@ -286,20 +278,23 @@ impl Protection {
             return Ok(());
         }
         match self.policy {
-            Some(policy) => context
-                .connection
-                .backups()
-                .await?
-                .set_policy(Policy {
-                    scope: running_scope(context).await?,
-                    ..policy
-                })
+            Some(policy) => register(context, policy)
                 .await
                 .context(|| "the project is up, but its backups are not scheduled")?,
             None => unregister(context).await?,
         }
         self.standbys.apply(context).await
     }
+}
+
+async fn register(context: &ProjectContext<'_>, policy: Policy) -> Result<()> {
+    let scope = running_scope(context).await?;
+    context
+        .connection
+        .backups()
+        .await?
+        .set_policy(Policy { scope, ..policy })
+        .await
 }
 
 fn warn_about_paths(project: &Project, settings: &BackupSettings) {
