@@ -82,7 +82,13 @@ pub(super) async fn order<F: Future<Output = ()>>(
             )
             .await;
         }
-        challenge.set_ready().await.map_err(request_error)?;
+        if let Err(error) = challenge.set_ready().await {
+            // A fast server reports the failed validation in this very response.
+            return Err(match validation_error(&mut order).await {
+                Some(reason) => Error::denied(format!("{reason}; {hint}")),
+                None => request_error(error),
+            });
+        }
     }
     let status = order.poll_ready(&POLLING).await;
     record.clean_up().await;
