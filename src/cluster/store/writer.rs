@@ -26,6 +26,8 @@ pub(crate) struct Writer {
 struct Request {
     records: Vec<Record>,
     callback: Option<Callback>,
+    /// The log is closed after it.
+    is_last: bool,
 }
 
 impl Writer {
@@ -71,13 +73,21 @@ impl Writer {
             log,
             requests,
             failed,
+            is_closed: false,
         };
         (writer, worker)
     }
 
     /// Queues records. `callback` is called once they are durable or the write has failed.
     pub(crate) fn submit(&self, records: Vec<Record>, callback: Option<Callback>) {
-        let request = Request { records, callback };
+        self.send(Request {
+            records,
+            callback,
+            is_last: false,
+        });
+    }
+
+    fn send(&self, request: Request) {
         if let Err(mpsc::error::SendError(Request {
             callback: Some(callback),
             ..
@@ -89,11 +99,25 @@ impl Writer {
 
     /// Writes records and waits until they are durable.
     pub(crate) async fn write(&self, records: Vec<Record>) -> Result<()> {
+        self.call(records, false).await
+    }
+
+    /// Afterwards, the log's files no longer change, even if handles remain.
+    pub(crate) async fn close(&self) {
+        // Errors are reported through `failure`.
+        let _ = self.call(Vec::new(), true).await;
+    }
+
+    async fn call(&self, records: Vec<Record>, is_last: bool) -> Result<()> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let callback: Callback = Box::new(move |result| {
             let _ = sender.send(result);
         });
-        self.submit(records, Some(callback));
+        self.send(Request {
+            records,
+            callback: Some(callback),
+            is_last,
+        });
         receiver
             .await
             .unwrap_or_else(|_| Err(Error::unavailable("the raft log is closed")))
@@ -109,6 +133,7 @@ struct Worker {
     log: Wal,
     requests: mpsc::UnboundedReceiver<Request>,
     failed: watch_channel::Sender<Option<Error>>,
+    is_closed: bool,
 }
 
 impl Worker {
@@ -117,17 +142,26 @@ impl Worker {
         let Request {
             mut records,
             callback,
+            mut is_last,
         } = first;
+        if self.is_closed {
+            if let Some(callback) = callback {
+                callback(Err(Error::unavailable("the raft log is closed")));
+            }
+            return;
+        }
         let mut callbacks = vec![callback];
         while callbacks.len() < MAX_BATCH_SIZE
             && let Ok(next) = self.requests.try_recv()
         {
             records.extend(next.records);
             callbacks.push(next.callback);
+            is_last |= next.is_last;
         }
         let failure = self.failed.borrow().clone();
         let result = match failure {
             Some(error) => Err(error),
+            None if is_last && records.is_empty() => Ok(()),
             None => self.log.write(&records),
         };
         if let Err(error) = &result {
@@ -136,13 +170,17 @@ impl Worker {
                 None => failure.replace(error.clone()).is_none(),
             });
         }
+        if is_last {
+            self.close();
+        }
         for callback in callbacks.into_iter().flatten() {
             callback(result.clone());
         }
     }
 
     fn close(&mut self) {
-        if self.failed.borrow().is_none()
+        if !std::mem::replace(&mut self.is_closed, true)
+            && self.failed.borrow().is_none()
             && let Err(error) = self.log.close()
         {
             self.failed.send_replace(Some(error));

@@ -118,6 +118,10 @@ fn metadata_record(slot: u8, value: &impl Stored) -> Record {
 }
 
 impl LogStore {
+    pub(crate) async fn close(&self) {
+        self.writer.close().await;
+    }
+
     /// `cache` must reflect the log that `writer` appends to.
     pub(crate) fn new(cache: LogCache, writer: Writer) -> Self {
         Self {

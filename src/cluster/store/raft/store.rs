@@ -349,6 +349,8 @@ impl RaftStore {
             let _ = tokio::time::timeout(LEADER_TRANSFER_TIMEOUT, transferred).await;
         }
         let stopped = self.0.raft.shutdown().await;
+        // The caller may remove the directory next.
+        self.0.log.close().await;
         stopped.map_err(|error| Error::internal(format!("stop the store: {error}")))
     }
 
