@@ -14,7 +14,7 @@ use orc_apiserver::port::{self, AlpnHandler};
 use orc_apiserver::server::kubelet::KubeletServer;
 use orc_apiserver::{announce, join};
 use orc_base::task::Tasks;
-use orc_base::{Context as _, Result};
+use orc_base::{Context as _, Kind, Result};
 use orc_controllers::network::NodeAddressing;
 use orc_engine::Engine;
 use orc_host::Containers as _;
@@ -42,12 +42,14 @@ use crate::peers::Peers;
 use crate::record::Identity;
 use crate::task_logs::{self, LogCollector};
 use crate::transition::Transition;
-use crate::{autolock, leader, metrics, network_sync, overlays, vip};
+use crate::{autolock, leader, metrics, network_sync, overlays, renewal, vip};
 
 /// The static pod directory, relative to the data root.
 const MANIFESTS_DIR: &str = "pod-manifests";
 /// The list of images that were fetched for the cluster, relative to the data root.
 const FETCHED_IMAGES_FILE: &str = "cluster-images.json";
+/// How long a restarted manager tries to become a voter before it checks its role.
+const ROLE_CHECK_DELAY: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The running components of a node. Shut them down with [`RunningNode::stop`].
@@ -224,11 +226,10 @@ impl RunningNode {
                 tracing::error!(%error, "serve the cluster port");
             }
         });
+        let mut missed = None;
         if let Some(manager) = &manager {
             if !matches!(mode, StartMode::Init(_)) && !is_voter(manager, &identity) {
-                join::join_raft(&identity.manager_client()?)
-                    .await
-                    .context(|| "join the raft group")?;
+                missed = join_raft(&identity, &mode).await?;
             }
             let (store, transitions) = (manager.store.clone(), transitions.clone());
             tasks.spawn("store failure", async move {
@@ -305,7 +306,10 @@ impl RunningNode {
             heartbeat,
         };
         tasks.spawn("node", async move {
-            let transition = watcher.run().await;
+            let transition = match missed {
+                Some(transition) => transition,
+                None => watcher.run().await,
+            };
             // The receiver is gone if the daemon is shutting down.
             let _ = transitions.send(transition).await;
         });
@@ -430,6 +434,32 @@ fn node_handlers(
         }),
     };
     Ok([rpc, kubelet_api])
+}
+
+/// Makes this manager a voter, or returns the change of its role that it missed while it was down.
+async fn join_raft(identity: &Identity, mode: &StartMode<'_>) -> Result<Option<Transition>> {
+    let client = identity.manager_client()?;
+    let mut joining = Box::pin(join::join_raft(&client));
+    let early = tokio::time::timeout(ROLE_CHECK_DELAY, &mut joining).await;
+    let is_doubtful = match &early {
+        Ok(result) => result
+            .as_ref()
+            .is_err_and(|error| error.kind() == Kind::Denied),
+        Err(_) => true,
+    };
+    if is_doubtful
+        && matches!(mode, StartMode::Restart)
+        && let Ok(outcome) = renewal::renew(identity, &client).await
+        && let Some(transition) = Transition::after_renewal(&outcome)
+    {
+        return Ok(Some(transition));
+    }
+    match early {
+        Ok(result) => result,
+        Err(_) => joining.await,
+    }
+    .map(|()| None)
+    .context(|| "join the raft group")
 }
 
 /// Whether this manager is a raft voter under its current address.
