@@ -121,6 +121,7 @@ impl ClusterVolumes for Disk {
                 project: "shop".into(),
                 services: Vec::new(),
                 claim: String::new(),
+                journal: None,
             });
         Ok(copies.collect())
     }

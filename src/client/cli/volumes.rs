@@ -144,6 +144,7 @@ impl List {
                     project: standby.project.clone(),
                     services: Vec::new(),
                     claim: String::new(),
+                    journal: None,
                 };
                 (row, Some(copy))
             }));

@@ -2,6 +2,7 @@
 
 pub(crate) mod guard;
 pub mod inventory;
+pub(crate) mod journal;
 pub mod outdated;
 pub(crate) mod paths;
 pub(crate) mod standby;

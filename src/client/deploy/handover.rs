@@ -8,7 +8,7 @@
 //! killed or the host reboots, there is at most one copy, and the next `up` completes it. After an error
 //! or Ctrl-C, the same steps run in the opposite direction.
 
-pub(crate) mod journal;
+pub(crate) mod replicas;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +22,11 @@ use orc_compose::plan::{BuildPolicy, Down, Goal, Plan, Recreate, Stop, Up};
 use orc_compose::record::data::Inventory;
 use orc_compose::stack::objects::stack_of;
 use orc_host::container::Container;
+use orc_host::journal::Entry;
 use orc_terminal::out;
 
 use crate::containers::names;
+use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::check_member;
 use crate::deploy::state::RecordedState;
@@ -47,6 +49,7 @@ pub(crate) async fn hand_over(
     let lenient = is_on_both || up.allow_empty_volumes;
     let mut state = RecordedState::open(from, from.observe().await?).await?;
     check_member(to, &state.record)?;
+    journal::check_start(from, up.allow_empty_volumes).await?;
     let data = state.observed.data.clone().filter(|_| !is_on_both);
     let checked = async {
         check_scope(from, &up, &containers)?;
@@ -67,14 +70,15 @@ pub(crate) async fn hand_over(
         return Ok(OK);
     }
     // This fails with a daemon that is too old for a handover.
-    journal::write(
+    replicas::write(
         to.connection,
         name,
-        &journal::read(to.connection, name).await?,
+        &replicas::read(to.connection, name).await?,
     )
     .await?;
     connect::ensure_cluster(&*to.connection.membership().await?).await?;
     state.try_save(from).await?;
+    journal::begin(from, Entry::Handover).await?;
     let previous = last_revision(from, &state).await;
     out::note(&format!(
         "Moving project {name} from {source} to {}",
@@ -123,6 +127,7 @@ pub(crate) async fn hand_over(
             .await?
             .save(from)
             .await;
+        journal::finish(from).await?;
         Ok(OK)
     });
     let state = match returned.await {
@@ -311,7 +316,7 @@ async fn restore(context: &ProjectContext<'_>, containers: &[Container]) -> Resu
         };
         context.apply(&Goal::Up(up), "up").await?;
     }
-    journal::remove_entries(context.connection, &context.project.name, |service| {
+    replicas::remove_entries(context.connection, &context.project.name, |service| {
         scale.contains_key(service)
     })
     .await

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use orc_base::{Clock, Context, Error, Result};
+use orc_host::journal::Entry;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{
@@ -70,14 +71,15 @@ impl Volumes {
         fence::run(&self.cluster, &self.local_node, running, held).await;
     }
 
-    /// Binds the copy on `node`, unless another is bound that is neither lost nor, with `replaces_down`, down.
-    async fn bind(&self, name: &str, node: &str, replaces_down: bool) -> Result<()> {
+    /// Binds the copy on `node`, unless another is bound and not lost. With `replaces`, that one is released too.
+    async fn bind(&self, name: &str, node: &str, replaces: bool) -> Result<()> {
         let adopt = |cache: &Cache, _| {
             let is_lost = |copy: &VolumeRecord<'_>| {
                 copy.is_lost(cache)
-                    || replaces_down
-                        && copy.state() <= VolumeState::Available
-                        && copy.node_status(cache) == NodeStatus::Down
+                    || replaces
+                        && (copy.state() == VolumeState::Bound
+                            || copy.state() == VolumeState::Available
+                                && copy.node_status(cache) == NodeStatus::Down)
             };
             let others = VolumeRecord::copies_of(cache, name)
                 .into_iter()
@@ -168,6 +170,12 @@ impl ClusterVolumes for Volumes {
                 copy.state()
             },
             claim: claim(&cache, copy).unwrap_or_default(),
+            journal: copy
+                .move_lease()
+                .is_ok_and(|lease| lease.is_some())
+                .then(|| Entry::Move {
+                    volume: copy.volume.to_owned(),
+                }),
             node_status: if copy.is_missing(&cache) {
                 "volume-missing".to_owned()
             } else {
@@ -272,6 +280,10 @@ impl ClusterVolumes for Volumes {
     }
 
     async fn bind_volume(&self, name: &str, node: &str) -> Result<()> {
+        // A failover that waits for its node would replace the restored data later.
+        self.cluster
+            .update_standbys(&[name.to_owned()], &|record| record.failover = None)
+            .await?;
         self.bind(name, node, true).await
     }
 

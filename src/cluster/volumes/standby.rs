@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use orc_base::{Context, Error, Kind, Result, Time};
+use orc_host::journal::Entry;
 use orc_host::swarm::standby::{Standby, StandbyCopy, StandbyRequest};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::volume::snapshot::StandbyAction;
@@ -433,6 +434,13 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
             copies: copies.collect(),
             error: record.doubt().or(problem),
             failed_over: failed_over.map(|(_, text)| text),
+            journal: record
+                .failover
+                .as_ref()
+                .filter(|node| node_status(&cache, node).is_reachable())
+                .map(|_| Entry::Failover {
+                    volume: name.clone(),
+                }),
         })
     };
     Ok(records.iter().filter_map(status).collect())

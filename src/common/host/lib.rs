@@ -17,6 +17,7 @@ pub mod exec;
 pub mod fake;
 pub mod image;
 pub mod ingress;
+pub mod journal;
 pub mod label;
 pub mod network;
 pub mod progress;

@@ -13,6 +13,7 @@ use orc_base::task::blocking;
 use orc_base::units::format_bytes;
 use orc_base::{Context, Error, Id, Kind, Result, fs, os};
 use orc_host::backup::{Backup, Deployment, ItemKind, Keep, Location, MAX_DOCUMENT_BYTES, Policy};
+use orc_host::journal::Access;
 use orc_host::progress::Silent;
 use orc_host::stream::Stream;
 use orc_host::volume::snapshot::{Source, copy_windows};
@@ -191,7 +192,7 @@ impl Creation<'_> {
         self.deployments
             .read(&self.policy.scope.subject())
             .await?
-            .check_restored()?;
+            .check(Access::Copy)?;
         let mut inputs = BTreeMap::new();
         for (index, item) in data.manifest.items.iter().enumerate() {
             let input = match (data.snapshots.get(&index), stored_sizes[index]) {

@@ -24,9 +24,13 @@ impl Stored for Deployment {
 impl Records<Deployment> {
     /// Without a record, it continues the backups that release 0.3.0 made here.
     pub(crate) async fn read(&self, subject: &str) -> Result<Deployment> {
-        if let Some(stored) = self.get(subject).await? {
-            return Ok(stored);
-        }
+        Ok(match self.get(subject).await? {
+            Some(stored) => stored,
+            None => self.initial(subject).await,
+        })
+    }
+
+    async fn initial(&self, subject: &str) -> Deployment {
         let cluster = self
             .daemon
             .manager()
@@ -36,16 +40,20 @@ impl Records<Deployment> {
             .nodename()
             .to_string_lossy()
             .into_owned();
-        Ok(Deployment {
+        Deployment {
             subject: subject.to_owned(),
             hosts: cluster.into_iter().chain([hostname]).collect(),
             ..Deployment::default()
-        })
+        }
     }
 
     pub(crate) async fn write(&self, deployment: &Deployment) -> Result<()> {
+        let initial = Deployment {
+            cluster: deployment.cluster,
+            ..self.initial(&deployment.subject).await
+        };
         self.update(&deployment.subject, deployment.cluster, &|_| {
-            Some(deployment.clone())
+            (*deployment != initial).then(|| deployment.clone())
         })
         .await?;
         self.remove(&deployment.subject, !deployment.cluster).await

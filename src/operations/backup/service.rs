@@ -14,6 +14,7 @@ use orc_host::backup::{
     self, Backup, Backups, Deployment, Event, Item, Location, Manifest, Origin, Policy,
     PolicyStatus, Removal, Scope,
 };
+use orc_host::journal::Access;
 use orc_host::stream::{Bytes, Lease, Stream};
 use orc_host::volume::snapshot::Destination;
 use parking_lot::Mutex;
@@ -271,6 +272,10 @@ impl Service {
                 host_paths,
             } => {
                 self.policies.complete_scope(&mut scope).await?;
+                self.deployments
+                    .read(&scope.subject())
+                    .await?
+                    .check(Access::Copy)?;
                 self.finish_pending_hooks().await;
                 let mut data = LiveData::find(&self.daemon, &scope, host_paths, &reporter)
                     .await

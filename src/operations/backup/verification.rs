@@ -6,6 +6,7 @@ use orc_base::schedule::Schedule;
 use orc_base::{Result, Time};
 use orc_compose::model::protection::{BACKUP, BackupSettings};
 use orc_host::backup::{Scope, Verification};
+use orc_host::journal::Access;
 
 use crate::policies::Record;
 use crate::service::Service;
@@ -27,7 +28,7 @@ impl Service {
             .get(&record.policy.scope.subject())
             .await
             .ok()??;
-        deployment.check_restored().ok()?;
+        deployment.check(Access::Copy).ok()?;
         deployment
             .verification
             .attempted

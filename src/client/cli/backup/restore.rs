@@ -14,6 +14,7 @@ use orc_deploy::backup::{restore, session};
 use orc_deploy::connection::Connection as _;
 use orc_deploy::target::location::Location;
 use orc_host::backup::{self, Backup, ItemKind, Origin, Repository, Scope};
+use orc_host::journal::Access;
 use orc_host::swarm::InitSpec;
 use orc_terminal::{escape, out};
 
@@ -77,8 +78,7 @@ impl Restore {
         };
         all.retain(|backup| backup.subject == subject);
         let mut own = series::owner(session, &subject).await?;
-        own.restore
-            .take_if(|pending| !pending.is_replacing && pending.only != self.volume);
+        own.abandon_restore(|pending| pending.only != self.volume);
         let backup = match &named {
             Some(backup) => backup,
             None => series::latest(
@@ -89,8 +89,7 @@ impl Restore {
         };
         let others = series::other_origins(&all, &own);
         if let Some(pending) = own
-            .restore
-            .as_ref()
+            .restore()
             .filter(|pending| named.is_none() && pending.backup == backup.id)
         {
             out::note("Resuming an unfinished restore");
@@ -132,7 +131,7 @@ impl Restore {
             .is_err_and(|failure| failure.code == INTERRUPTED)
             && let Some(Err(error)) = series::deployment(session, &subject)
                 .await?
-                .map(|stored| stored.check_restored())
+                .map(|stored| stored.check(Access::Start))
         {
             out::warning(&format!("{subject} may be stopped, because {error}"));
         }
@@ -293,6 +292,13 @@ impl Restore {
                     .restore(&spec, key, opened.read(0).await?)
                     .await?;
                 out::line("Cluster restored. This node is its only manager.");
+                let subjects = series::inherit(session, backup, self.take_over).await?;
+                if !self.take_over && !subjects.is_empty() {
+                    out::warning(&format!(
+                        "the backups of {} are paused: if this cluster replaces the original, run `orc backup take-over` for each",
+                        subjects.join(", ")
+                    ));
+                }
                 Ok(())
             }
         }

@@ -34,7 +34,7 @@ impl Verify {
         }
         all.retain(|backup| backup.subject == subject);
         let mut own = series::owner(session, &subject).await?;
-        own.restore = None;
+        own.journal = None;
         let latest = series::latest(&all, &own, false);
         let backup = self
             .id

@@ -17,6 +17,7 @@ use orc_compose::model::Project;
 use orc_compose::output::render;
 use orc_compose::plan::{Down, Goal, Start, Stop, Up};
 use orc_host::backup::{ItemKind, ProjectDefinition, Scope};
+use orc_host::journal::Entry;
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::{escape, out};
@@ -27,10 +28,11 @@ use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
 use crate::backup::{images, preflight};
 use crate::connection::Connection;
+use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::{RunOptions, environment};
 use crate::deploy::up;
-use crate::handover::journal;
+use crate::handover::replicas;
 use crate::providers;
 use crate::target::location::{self, Deployment, Location};
 use crate::target::select;
@@ -103,7 +105,11 @@ impl Restore {
                     )
                     .await
             }
-            None => Ok(()),
+            // The next verification removes what is left of this one.
+            None if self.verifies_within.is_some() => Ok(()),
+            None if phase == Phase::Done => journal::finish(context).await,
+            None if phase == Phase::Copying && !self.is_new_clone() => Ok(()),
+            None => journal::begin(context, Entry::Clone).await,
         }
     }
 
@@ -232,13 +238,17 @@ impl Restore {
         if self.start && partly.is_none() {
             preflight::check(&context, &session.manifest).await.context(|| "nothing was changed, because the project could not start (`--no-start` restores only its data)")?;
         }
-        self.claim_directory(definition)?;
         self.record(&context, Phase::Copying).await?;
-        let mut replicas = Vec::new();
+        self.claim_directory(definition)?;
+        let mut staged = Vec::new();
         for placement in &placements {
-            replicas.push(session.stage(placement.item, &placement.node).await?);
+            staged.push(session.stage(placement.item, &placement.node).await?);
         }
-        let install = self.install_all(connection, definition, &placements, &replicas);
+        let volumes = placements
+            .iter()
+            .filter_map(|placement| placement.destination.source.volume_name());
+        journal::check_replace(&context, &Vec::from_iter(volumes)).await?;
+        let install = self.install_all(connection, definition, &placements, &staged);
         if let Some(pending) = partly {
             return self
                 .run_partly(&context, pending.is_replacing, install)
@@ -289,7 +299,7 @@ impl Restore {
             if self.files.is_empty() {
                 directory.write_compose_file(definition, self.clone_id.is_some())?;
             }
-            journal::write(
+            replicas::write(
                 connection,
                 &project.name,
                 &serde_json::from_value(session.manifest.replicas.clone())?,

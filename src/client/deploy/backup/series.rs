@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Kind, Result, Time};
-use orc_host::backup::{self, Backup, Deployment, PendingRestore, Scope};
+use orc_host::backup::{self, Backup, Deployment, Scope};
+use orc_host::journal::{Access, Entry, PendingRestore};
 
 use crate::connection::Connection;
 use crate::deploy::record;
@@ -15,13 +16,51 @@ const ABANDONED_AFTER: Duration = Duration::from_hours(24);
 
 /// `None` for a daemon or a connection that keeps no such record.
 pub async fn deployment(connection: &dyn Connection, subject: &str) -> Result<Option<Deployment>> {
-    if connection.is_scoped() {
-        return Ok(None);
-    }
     match async { connection.backups().await?.deployment(subject).await }.await {
-        Err(error) if error.kind() == Kind::Unsupported => Ok(None),
+        Err(error) if is_unavailable(connection, &error) => Ok(None),
         found => found.map(Some),
     }
+}
+
+/// Whether the daemon is too old to answer a request about backups on this connection.
+pub(crate) fn is_unavailable(connection: &dyn Connection, error: &Error) -> bool {
+    error.kind() == Kind::Unsupported || error.kind() == Kind::Denied && connection.is_scoped()
+}
+
+/// After a restore of a cluster's state, its deployments are copies of those of the original cluster. Returns their subjects.
+pub async fn inherit(
+    connection: &dyn Connection,
+    state: &Backup,
+    takes_over: bool,
+) -> Result<Vec<String>> {
+    let (backups, mut subjects) = (connection.backups().await?, Vec::new());
+    for status in backups
+        .policies()
+        .await?
+        .into_iter()
+        .filter(|status| status.cluster)
+    {
+        let Some(policy) = backups.policy(&status.subject).await? else {
+            continue;
+        };
+        update(connection, &status.subject, |own| {
+            let source = Backup {
+                subject: own.subject.clone(),
+                series: own.series.clone(),
+                ..state.clone()
+            };
+            own.cluster = true;
+            if own.copy_of.is_none() {
+                own.copy_of = Some((policy.repository.location, source));
+                if takes_over {
+                    own.take_over(&[]);
+                }
+            }
+        })
+        .await?;
+        subjects.push(status.subject);
+    }
+    Ok(subjects)
 }
 
 pub async fn update(
@@ -56,9 +95,7 @@ pub async fn owner(connection: &dyn Connection, subject: &str) -> Result<Deploym
             ..Deployment::default()
         });
     };
-    found.restore.take_if(|pending| {
-        !pending.is_replacing && connection.now().since(pending.started) > ABANDONED_AFTER
-    });
+    found.abandon_restore(|pending| connection.now().since(pending.started) > ABANDONED_AFTER);
     if let (None, Some(project)) = (
         &found.series,
         subject.strip_prefix(&Scope::project_subject("")),
@@ -103,7 +140,7 @@ pub fn other_origins(backups: &[Backup], own: &Deployment) -> Vec<String> {
 
 /// The backup for a restore without an ID, among those of one subject.
 pub fn latest<'b>(backups: &'b [Backup], own: &Deployment, needs_own: bool) -> Result<&'b Backup> {
-    if let Some(pending) = &own.restore {
+    if let Some(pending) = own.restore() {
         match find(backups, &pending.backup) {
             Err(_) if !pending.is_replacing => {}
             // The user has moved on since.
@@ -170,12 +207,15 @@ impl RestoreJournal {
         takes_over: bool,
         now: Time,
     ) -> Result<Self> {
-        let unfinished = own.restore.clone().filter(|earlier| earlier.is_replacing);
+        let unfinished = own
+            .restore()
+            .cloned()
+            .filter(|earlier| earlier.is_replacing);
         if unfinished
             .as_ref()
             .is_some_and(|earlier| !only.is_empty() && earlier.only != only)
         {
-            own.check_restored()?;
+            own.check(Access::Start)?;
         }
         let pending = PendingRestore {
             backup: backup.id.clone(),
@@ -208,10 +248,11 @@ impl RestoreJournal {
                 stored.clone_from(outcome);
             }
             stored.cluster = cluster;
-            stored.restore = (phase != Phase::Done).then(|| PendingRestore {
+            let entry = Entry::Restore(PendingRestore {
                 is_replacing: self.pending.is_replacing || phase == Phase::Replacing,
                 ..self.pending.clone()
             });
+            stored.journal = (phase != Phase::Done).then(|| entry.after(stored.journal.take()));
         })
         .await
     }
@@ -271,7 +312,7 @@ mod tests {
             });
             let own = Deployment {
                 series: series("a"),
-                restore,
+                journal: restore.map(Entry::Restore),
                 ..Deployment::default()
             };
             assert_eq!(

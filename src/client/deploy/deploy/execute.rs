@@ -31,7 +31,7 @@ use crate::connection::Connection;
 use crate::deploy::dry_run;
 use crate::deploy::lock::{LockExpiry, ProjectLock};
 use crate::deploy::options::RunOptions;
-use crate::handover::journal;
+use crate::handover::replicas;
 use crate::providers::programs::{self, LocalPrograms};
 use crate::target::location::{self, Deployment, Location};
 
@@ -194,7 +194,7 @@ impl ProjectContext<'_> {
                 self.expiry.clone(),
             )
             .await?;
-            journal::resume(self.connection, project).await?;
+            replicas::resume(self.connection, project).await?;
         }
         Ok(lock)
     }
@@ -203,7 +203,7 @@ impl ProjectContext<'_> {
     pub async fn observe(&self) -> Result<Observed> {
         let (mut observed, inherited) = tokio::try_join!(
             self.target.observe(self),
-            journal::read(self.connection, &self.project.name)
+            replicas::read(self.connection, &self.project.name)
         )?;
         observed.inherited_volumes = inherited;
         programs::observe(self.project, &mut observed).await;

@@ -5,6 +5,7 @@ use orc_compose::plan::{Goal, Recreate, Stop, Up};
 use orc_compose::record::Revision;
 use orc_terminal::out;
 
+use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::replay;
 use crate::deploy::state::RecordedState;
@@ -87,7 +88,7 @@ async fn apply_revision(
     revision: &Revision,
     mut up: Up,
 ) -> Result<()> {
-    settings::check_restored(context, up.allow_empty_volumes).await?;
+    journal::check_start(context, up.allow_empty_volumes).await?;
     // Otherwise a restricted connection would become the author of what was reconciled.
     state.save(context).await;
     let mut connection = None;

@@ -7,11 +7,13 @@ use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_compose::plan::{Goal, Plan, Up};
 use orc_compose::record::Revision;
 use orc_compose::state::observe::Observed;
+use orc_host::journal::Entry;
 
+use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::check_member;
 use crate::deploy::state::RecordedState;
-use crate::handover::journal;
+use crate::handover::replicas;
 use crate::protection::settings::{self, Protection};
 use crate::protection::standby::Standbys;
 use crate::routes;
@@ -84,7 +86,7 @@ pub(crate) async fn deploy(
     observed: Observed,
     verb: &str,
 ) -> Result<()> {
-    settings::check_restored(context, options.allow_empty_volumes).await?;
+    let unfinished = journal::check_start(context, options.allow_empty_volumes).await?;
     let has_journal = !observed.inherited_volumes.is_empty();
     let state = RecordedState::open(context, observed).await?;
     check_member(context, &state.record)?;
@@ -119,15 +121,18 @@ pub(crate) async fn deploy(
     }
     if has_journal && !context.options.dry_run {
         let scope = options.scope(context.project)?;
-        journal::remove_entries(context.connection, &context.project.name, |service| {
+        replicas::remove_entries(context.connection, &context.project.name, |service| {
             scope.contains(service)
         })
         .await?;
     }
-    match protection {
-        Some(protection) => protection.apply(context).await,
-        None => Ok(()),
+    if let Some(protection) = protection {
+        protection.apply(context).await?;
+        if unfinished == Some(Entry::Handover) {
+            journal::finish(context).await?;
+        }
     }
+    Ok(())
 }
 
 /// All steps of `up`, and the keys in which each service differs from what runs. `context` must be in dry-run mode.

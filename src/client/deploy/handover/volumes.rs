@@ -12,7 +12,7 @@ use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::files::transfer::move_volume;
-use crate::handover::journal;
+use crate::handover::replicas;
 use crate::stack::anonymous;
 use crate::stack::services::{deployed, has_cluster};
 use crate::target::location::{Location, active_node};
@@ -53,7 +53,7 @@ async fn anonymous_volumes(context: &ProjectContext<'_>) -> Result<Replicas> {
 /// Writes the journal, and protects its volumes from `volume prune` while nothing mounts them.
 pub(super) async fn write_journal(context: &ProjectContext<'_>) -> Result<()> {
     let (project, replicas) = (&context.project.name, anonymous_volumes(context).await?);
-    journal::write(context.connection, project, &replicas).await?;
+    replicas::write(context.connection, project, &replicas).await?;
     for (name, existing) in replicas {
         let mut spec = ServiceSpec {
             name: name.clone(),

@@ -318,36 +318,6 @@ fn warn_about_paths(project: &Project, settings: &BackupSettings) {
     }
 }
 
-/// Fails if an interrupted restore has left a mix of old and restored data, unless the user accepts that.
-pub(crate) async fn check_restored(context: &ProjectContext<'_>, is_accepted: bool) -> Result<()> {
-    let (connection, subject) = (
-        context.connection,
-        Scope::project_subject(&context.project.name),
-    );
-    match series::deployment(connection, &subject)
-        .await?
-        .map(|stored| stored.check_restored())
-    {
-        Some(Err(error)) if !is_accepted => Err(Error::conflict(format!(
-            "{error}, or use the data as it is with `orc up --allow-empty-volumes`"
-        ))),
-        Some(Err(_)) if !context.options.dry_run => {
-            series::update(connection, &subject, |stored| stored.restore = None).await
-        }
-        _ => Ok(()),
-    }
-}
-
-/// After `down -v`, the project is no longer what was restored.
-pub(crate) async fn forget_restore(context: &ProjectContext<'_>) -> Result<()> {
-    series::update(
-        context.connection,
-        &Scope::project_subject(&context.project.name),
-        |stored| (stored.restore, stored.copy_of) = (None, None),
-    )
-    .await
-}
-
 /// For `stack deploy`.
 pub fn warn_ignored(project: &Project) {
     let has = |path: &[&str]| !render::value(project, path).is_null();

@@ -9,11 +9,12 @@ use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{BuildPolicy, Down, Goal, Restart, Start, Up};
 use orc_terminal::out;
 
+use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::lock::ProjectLock;
 use crate::deploy::state::RecordedState;
 use crate::deploy::{record, up};
-use crate::handover::journal;
+use crate::handover::replicas;
 use crate::protection::{settings, standby};
 use crate::scoped::check::require_socket;
 use crate::target::attached::AttachOptions;
@@ -137,7 +138,7 @@ pub async fn change_state(
         _ => Some(context.lock().await?),
     };
     if let Goal::Start(Start { services, .. }) | Goal::Restart(Restart { services, .. }) = goal {
-        settings::check_restored(context, false).await?;
+        journal::check_start(context, false).await?;
         crate::data::paths::warn_before_start(context, services).await;
     }
     context.apply(goal, verb).await.map(drop)
@@ -285,12 +286,12 @@ pub async fn down(
             named.iter().any(|name| name == service)
                 || named.is_empty() && !context.project.disabled.contains_key(service)
         };
-        journal::remove_entries(context.connection, &context.project.name, is_down).await?;
+        replicas::remove_entries(context.connection, &context.project.name, is_down).await?;
         if removes_host_volumes {
             standby::forget_removed(&context).await?;
         }
         if removes_all {
-            settings::forget_restore(&context).await?;
+            journal::forget(&context).await?;
         }
         if named.is_empty() {
             settings::unregister(&context).await?;

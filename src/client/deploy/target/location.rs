@@ -14,7 +14,7 @@ use orc_host::volume::project_files::is_project_volume;
 
 use crate::connection::Connection;
 use crate::containers::names;
-use crate::handover::journal;
+use crate::handover::replicas;
 
 /// Where a project is currently deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +103,7 @@ async fn has_cluster_leftovers(connection: &dyn Connection, project: &str) -> Re
     };
     let (local_name, inherited) = (
         active_node(connection).await?.name,
-        journal::read(connection, project).await?,
+        replicas::read(connection, project).await?,
     );
     copies.retain(|copy| {
         let is_needed = if has_generated_name(&copy.name) {

@@ -47,6 +47,7 @@ pub fn list(cache: &Cache) -> impl Iterator<Item = ClusterVolume> {
             project: claim.annotations().get(STACK).cloned().unwrap_or_default(),
             services: Vec::from_iter(services),
             claim: title(claim),
+            journal: None,
         }
     })
 }

@@ -9,6 +9,7 @@ use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::policy::Location;
+use crate::journal::{Access, Entry, PendingRestore};
 
 /// A snapshot in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +68,7 @@ pub struct Deployment {
     pub hosts: BTreeSet<String>,
     /// The backup of another deployment that it was restored from.
     pub copy_of: Option<(Location, Backup)>,
-    pub restore: Option<PendingRestore>,
+    pub journal: Option<Entry>,
     pub verification: Verification,
 }
 
@@ -81,18 +82,6 @@ pub struct Verification {
     pub error: Option<String>,
 }
 
-/// A restore that has not finished.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PendingRestore {
-    pub backup: String,
-    /// The volumes and paths that it is limited to.
-    pub only: Vec<String>,
-    /// Part of the names under which it keeps the replaced data.
-    pub started: Time,
-    /// It may have replaced some of the data.
-    pub is_replacing: bool,
-}
-
 impl Deployment {
     pub fn owns(&self, backup: &Backup) -> bool {
         backup.subject == self.subject
@@ -102,16 +91,33 @@ impl Deployment {
             }
     }
 
-    /// Fails while its data may be a mix of old and restored parts.
-    pub fn check_restored(&self) -> Result<()> {
-        Error::all(self.restore.iter().filter(|restore| restore.is_replacing).map(|restore| {
-            Error::conflict(format!("the restore of backup {:.8} has not finished: run `orc backup restore --force`", restore.backup))
-        }))
+    pub fn restore(&self) -> Option<&PendingRestore> {
+        match &self.journal {
+            Some(Entry::Restore(pending)) => Some(pending),
+            _ => None,
+        }
+    }
+
+    /// Forgets a restore that has changed nothing yet, if it `is_abandoned`.
+    pub fn abandon_restore(&mut self, is_abandoned: impl FnOnce(&PendingRestore) -> bool) {
+        if self
+            .restore()
+            .is_some_and(|pending| !pending.is_replacing && is_abandoned(pending))
+        {
+            self.journal = None;
+        }
+    }
+
+    /// See [`Entry::check`].
+    pub fn check(&self, access: Access) -> Result<()> {
+        self.journal
+            .iter()
+            .try_for_each(|entry| entry.check(access))
     }
 
     /// Fails if it must not write to a repository that has `backups`.
     pub fn check_writable(&self, location: &Location, backups: &[Backup]) -> Result<()> {
-        self.check_restored()?;
+        self.check(Access::Copy)?;
         let generation = |series: &Option<Series>| series.as_ref().map(|series| series.generation);
         let successor = backups.iter().find(|backup| {
             self.owns(backup) && generation(&backup.series) > generation(&self.series)

@@ -83,6 +83,9 @@ pub struct Standby {
     /// What a failover has lost, while that is recent or its old node has not returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_over: Option<String>,
+    /// Its unfinished failover.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub journal: Option<crate::journal::Entry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -89,6 +89,9 @@ pub struct ClusterVolume {
     /// `NAMESPACE/NAME` of the PersistentVolumeClaim that it was provisioned for, or empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub claim: String,
+    /// Its unfinished move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub journal: Option<crate::journal::Entry>,
 }
 
 impl ClusterVolume {
@@ -158,7 +161,7 @@ pub trait ClusterVolumes: Send + Sync {
     /// Moves a volume, and those that its services mount with it. Dropping the stream cancels the move.
     async fn move_volume(&self, name: &str, node: &str) -> Result<Stream<MoveEvent>>;
 
-    /// Binds the restored copy on `node`, in place of one whose node is down or lost.
+    /// Binds the restored copy on `node`, and releases the one that was bound.
     async fn bind_volume(&self, name: &str, node: &str) -> Result<()>;
 
     /// The volumes that have standby copies configured.

@@ -45,12 +45,7 @@ pub(super) fn expired(
         counted().filter(|backup| !backup.is_partial),
         now,
     )?);
-    kept.extend(
-        deployment
-            .restore
-            .iter()
-            .map(|restore| restore.backup.clone()),
-    );
+    kept.extend(deployment.restore().map(|restore| restore.backup.clone()));
     let has_periods = Keep { last: 0, ..keep } != Keep::default();
     let is_recent = |backup: &Backup| {
         let age = now.since(backup.time);
