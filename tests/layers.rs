@@ -185,7 +185,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "backup",
         &[
-            "archive", "base", "compose", "host", "kube", "snapshot", "tls",
+            "archive", "base", "compose", "host", "kube", "snapshot", "swarm", "tls",
         ],
     ),
     ("terminal", &["base", "compose", "host", "notation"]),

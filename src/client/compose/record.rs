@@ -10,9 +10,11 @@
 //! command also accounts for a client that was killed, a rollback by the cluster, and changes by other tools.
 
 pub mod data;
+pub mod definition;
 mod document;
 mod history;
 mod location;
+pub mod paths;
 mod reconcile;
 mod release;
 mod replay;

@@ -17,6 +17,7 @@ mod live;
 mod policies;
 mod progress;
 mod records;
+mod release;
 mod restic;
 mod schedules;
 mod secrets;

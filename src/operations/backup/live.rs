@@ -16,8 +16,9 @@ use orc_host::volume::snapshot::{NodeDaemon, SnapshotInfo, SnapshotRequest};
 use crate::daemon::Daemon;
 use crate::hooks::Hooks;
 use crate::inventory::project::ProjectState;
-use crate::inventory::{coverage, namespace};
+use crate::inventory::{coverage, guards, namespace};
 use crate::progress::Reporter;
+use crate::release;
 
 pub(crate) const FORMAT: Format = Format {
     name: "backup",
@@ -60,7 +61,11 @@ impl LiveData {
         let mut containers = Vec::new();
         match scope {
             Scope::Project(project) => {
-                let mut state = ProjectState::read(daemon, project).await?;
+                let (project, missing) = release::definition(daemon, project).await?;
+                (manifest.scope, manifest.missing) =
+                    (Scope::Project(project.clone().into()), missing);
+                manifest.objects = guards::list(daemon, &project).await?;
+                let mut state = ProjectState::read(daemon, &project).await?;
                 state.describe(&mut manifest).await?;
                 coverage::complete(&state, &mut manifest, host_paths, reporter).await?;
                 containers = state.containers;

@@ -182,36 +182,53 @@ impl Record {
         self.push(revision);
     }
 
-    /// `intent` with the definitions of the services that run differently, or `None` if there are none. A version that
-    /// failed counts only if it mounts other data.
-    pub fn as_running(&self, intent: &Revision, running: &Running) -> Result<Option<Revision>> {
+    /// The release that the data belongs to: the last good one, with the services that run differently. A version that
+    /// failed counts only if it is new or mounts other data. The record must be [reconciled](Self::reconcile).
+    pub fn current(&self, running: &Running) -> Result<Option<Revision>> {
+        let exact = self.revisions.iter().filter(|revision| {
+            revision
+                .services
+                .values()
+                .all(|service| service.adopted.is_none())
+        });
+        let Some(base) = exact.max_by_key(|revision| revision.outcome.is_good()) else {
+            return Ok(None);
+        };
         let (mut differing, mut changes) = (Running::default(), BTreeMap::new());
         for (name, service) in &running.services {
-            let is_exact = |version: &&Revision| {
-                version.author.is_none() && version.services[name].adopted.is_none()
-            };
-            let Some(version) = self.version_of(name, running).filter(is_exact) else {
+            let Some(version) = self
+                .version_of(name, running)
+                .filter(|version| version.services[name].adopted.is_none())
+            else {
                 continue;
             };
             let changed = match changes.entry(version.number) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(intent.changed_keys(version)?),
+                Entry::Vacant(new) => new.insert(base.changed_keys(version)?),
             };
             let mut keys = changed.get(name).into_iter().flatten();
-            if intent.services.contains_key(name)
-                && keys.any(|key| version.outcome.is_good() || key.starts_with("volumes"))
+            if !base.services.contains_key(name)
+                || keys.any(|key| version.outcome.is_good() || key.starts_with("volumes"))
             {
                 differing.services.insert(name.clone(), service.clone());
             }
         }
-        if differing.services.is_empty() {
-            return Ok(None);
-        }
-        let same = intent
-            .services
-            .keys()
-            .filter(|name| !differing.services.contains_key(*name));
-        self.combine(intent, &same.cloned().collect(), &differing)
+        // A service that a later release has removed may have left its data to another.
+        let later = [
+            self.good().next(),
+            self.revisions
+                .last()
+                .filter(|_| !differing.services.is_empty()),
+        ];
+        let same = base.services.keys().filter(|name| {
+            !differing.services.contains_key(*name)
+                && (running.services.contains_key(*name)
+                    || later
+                        .iter()
+                        .flatten()
+                        .all(|revision| revision.services.contains_key(*name)))
+        });
+        self.combine(base, &same.cloned().collect(), &differing)
             .map(Some)
     }
 

@@ -56,7 +56,7 @@ impl Revision {
         self.load_text(name, environment, &LocalFiles)
     }
 
-    fn load_text(
+    pub(super) fn load_text(
         &self,
         name: &str,
         environment: &BTreeMap<String, String>,

@@ -31,6 +31,11 @@ impl Files for NoFiles {
     }
 }
 
+/// Loads the project as it was written, without reading any file or variable.
+pub fn definition(revision: &Revision, name: &str) -> Result<Project> {
+    revision.load_text(name, &BTreeMap::new(), &NoFiles)
+}
+
 /// Loads the project at `revision`. `own` is the user's copy of the project, which may have only a name.
 pub fn project(
     revision: &Revision,

@@ -6,6 +6,7 @@ use std::path::Path;
 use orc_base::{Error, Result};
 use orc_compose::model::protection::{BACKUP, STANDBY, STORAGE};
 use orc_compose::record::data::{DataMount, DataSource, overlaps};
+use orc_compose::record::definition::{PRIVATE_DIR, items_mut, members_mut, remove};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, Scope};
@@ -13,8 +14,7 @@ use orc_host::container::SCHEDULE_LABEL;
 use orc_host::swarm::STACK;
 use serde_json::{Value, json};
 
-use crate::backup::isolation;
-use crate::protection::definition::{PRIVATE_DIR, items_mut};
+use crate::backup::{editor, isolation};
 
 /// Scheduled services are in this profile, so they start only on request.
 const SCHEDULED_PROFILE: &str = "scheduled";
@@ -26,24 +26,6 @@ const ROUTING_PREFIXES: [&str; 5] = [
     "VIRTUAL_HOST",
     "LETSENCRYPT_HOST",
 ];
-
-pub(super) fn members_mut<'v>(
-    parent: &'v mut Value,
-    pointer: &str,
-) -> impl Iterator<Item = (&'v String, &'v mut Value)> + use<'v> {
-    parent
-        .pointer_mut(pointer)
-        .and_then(Value::as_object_mut)
-        .into_iter()
-        .flatten()
-}
-
-/// Returns whether any of the keys was present.
-pub(super) fn remove(parent: &mut Value, keys: &[&str]) -> bool {
-    parent
-        .as_object_mut()
-        .is_some_and(|members| keys.iter().filter_map(|key| members.remove(*key)).count() > 0)
-}
 
 /// A path outside the project directory could be the original's.
 fn inside(relative: &str) -> String {
@@ -127,6 +109,7 @@ pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<(Vec<String>, Opti
             ));
         }
     }
+    notes.extend(editor::disarm(definition)?);
     definition.paths = std::mem::take(&mut definition.paths)
         .into_iter()
         .map(|(relative, path)| (inside(&relative), path))

@@ -8,11 +8,10 @@ use orc_archive::local::{UnpackOptions, unpack};
 use orc_base::{Context, Error, Id, Result, fs, os};
 use orc_compose::load::files::join;
 use orc_compose::output::render;
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{ProjectDefinition, ProjectFile};
 use orc_host::stream::{Bytes, Stream};
 use orc_terminal::{escape, out};
-
-use crate::protection::definition::PRIVATE_DIR;
 
 const COMPOSE_FILES: [&str; 4] = [
     "compose.yaml",

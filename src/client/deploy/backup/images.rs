@@ -59,6 +59,7 @@ pub(super) async fn assign(
     host: &dyn Host,
     project: &mut Project,
     images: &BTreeMap<String, String>,
+    may_tag: bool,
 ) -> Result<()> {
     for service in project
         .services
@@ -83,7 +84,7 @@ pub(super) async fn assign(
         if current.as_ref() == Some(&id) {
             continue;
         }
-        if (current.is_none() || is_own) && !name.contains('@') {
+        if may_tag && (current.is_none() || is_own) && !name.contains('@') {
             host.tag_image(&id, &name).await?;
         } else {
             service.image = Some(image.clone());

@@ -6,12 +6,11 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use orc_compose::record::data::overlaps;
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{Item, ItemKind, ProjectDefinition};
 use orc_host::volume::is_data_path;
 use orc_host::volume::snapshot::Source;
 use serde_json::Value;
-
-use crate::protection::definition::PRIVATE_DIR;
 
 /// These and their parents have the daemon's socket, or lead to the files of other containers.
 const SHARED_ROOTS: [&str; 5] = [

@@ -2,6 +2,8 @@
 
 pub mod clone;
 mod directory;
+mod editor;
+mod guards;
 mod images;
 mod isolation;
 pub mod namespace;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orc_apply::{connect, custom, kubeconfig, send};
 use orc_base::{Context, Error, Id, Result};
+use orc_compose::record::definition::{items_mut, members_mut, remove};
 use orc_host::backup::ItemKind;
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
@@ -18,12 +19,10 @@ use orc_kube::{
 use orc_terminal::out;
 use serde_json::{Value, json};
 
-use crate::backup::clone::{members_mut, remove};
 use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_skip};
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::{Session, choose_node};
 use crate::connection::Connection;
-use crate::protection::definition::items_mut;
 use crate::target::location::active_node;
 
 const TIMEOUT: Duration = Duration::from_secs(120);

@@ -6,6 +6,7 @@
 //!
 //! A failure before the third step changes nothing that exists. After it, the command can be repeated, and takes the same backup.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ use crate::backup::directory::ProjectDirectory;
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
 use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
-use crate::backup::{images, preflight};
+use crate::backup::{editor, guards, images, preflight};
 use crate::connection::Connection;
 use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
@@ -39,6 +40,7 @@ use crate::target::select;
 
 const INCOMPLETE: &str =
     "the project is stopped, and its data is incomplete until you repeat the command with --force";
+const NOT_STARTABLE: &str = "nothing was changed, because the project could not start (`--no-start` restores only its data)";
 /// How often, a second apart, to try replacing data that a stopping task still uses.
 const INSTALL_ATTEMPTS: usize = 60;
 
@@ -152,6 +154,49 @@ impl Restore {
             .await
     }
 
+    /// Sets up the guards of the project's namespace, and checks an editor's release against them.
+    async fn secure(
+        &self,
+        context: &ProjectContext<'_>,
+        definition: &ProjectDefinition,
+        guards: &[serde_json::Value],
+        images: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        let is_cluster = context.target.location() == Location::Cluster;
+        if self.verifies_within.is_none() {
+            guards::apply(
+                context,
+                guards,
+                self.clone_id.is_some(),
+                is_cluster && definition.author.is_some(),
+            )
+            .await?;
+        }
+        let Some(author) = &definition.author else {
+            return Ok(());
+        };
+        let origin = format!("{author} deployed this release with a kubeconfig");
+        if self.files.is_empty() {
+            out::warning(&format!(
+                "{origin}: read its Compose file before you run `orc up` on it with your rights"
+            ));
+        }
+        if !self.start {
+            return Ok(());
+        }
+        if !is_cluster {
+            return Err(Error::denied(format!(
+                "{origin}, so it can run only on a cluster"
+            )));
+        }
+        ProjectDirectory(&self.directory).write_files(definition)?;
+        let mut project = self.load(definition)?;
+        images::assign(&*context.host, &mut project, images, false).await?;
+        editor::check(&context.with_project(&project))
+            .await
+            .context(|| origin)
+    }
+
     async fn install_all(
         &self,
         connection: &dyn Connection,
@@ -236,7 +281,9 @@ impl Restore {
             .map(|journal| &journal.pending)
             .filter(|pending| !pending.only.is_empty());
         if self.start && partly.is_none() {
-            preflight::check(&context, &session.manifest).await.context(|| "nothing was changed, because the project could not start (`--no-start` restores only its data)")?;
+            preflight::check(&context, &session.manifest)
+                .await
+                .context(|| NOT_STARTABLE)?;
         }
         self.record(&context, Phase::Copying).await?;
         self.claim_directory(definition)?;
@@ -276,6 +323,9 @@ impl Restore {
                 merged.and(self.claim_directory(definition))?;
             }
         }
+        self.secure(&context, definition, &session.manifest.objects, &images)
+            .await
+            .context(|| NOT_STARTABLE)?;
         failpoint("restore", "copied");
 
         self.record(&context, Phase::Replacing).await?;
@@ -309,8 +359,23 @@ impl Restore {
         replaced.await.context(|| INCOMPLETE)?;
         self.record(&context, Phase::Done).await?;
 
+        self.start(&context, definition, &images).await
+    }
+
+    async fn start(
+        &self,
+        context: &ProjectContext<'_>,
+        definition: &ProjectDefinition,
+        images: &BTreeMap<String, String>,
+    ) -> Result<()> {
         let mut project = self.load(definition)?;
-        images::assign(&*context.host, &mut project, &images).await?;
+        images::assign(
+            &*context.host,
+            &mut project,
+            images,
+            definition.author.is_none(),
+        )
+        .await?;
         if !self.start {
             for (name, image) in images.iter().filter(|(name, image)| {
                 project
@@ -336,12 +401,20 @@ impl Restore {
                     .unwrap_or_else(|| Error::unavailable("interrupted"))
             })?;
         let context = context.with_project(&project);
+        let is_whole = project
+            .services
+            .keys()
+            .all(|name| definition.images.contains_key(name));
         let options = Up {
+            services: Vec::from_iter(definition.images.keys().filter(|_| !is_whole).cloned()),
             wait: self.verifies_within.is_some(),
             wait_timeout: self.verifies_within,
             ..Up::default()
         };
-        let started = up::run_detached(&context, options, context.observe().await?).await;
+        let started = match definition.author {
+            Some(_) => Box::pin(editor::start(&context, definition, options)).await,
+            None => up::run_detached(&context, options, context.observe().await?).await,
+        };
         if self.verifies_within.is_some() {
             return started;
         }
@@ -399,6 +472,7 @@ impl Restore {
                 ));
             }
             (_, Some(location)) | (Deployment::Only(location), None) => location,
+            _ if definition.author.is_some() => Location::Cluster,
             _ if definition.cluster && location::is_manager(connection).await? => Location::Cluster,
             _ => Location::Host,
         };

@@ -9,6 +9,7 @@ use orc_compose::converge::hook;
 use orc_compose::model::Project;
 use orc_compose::model::protection::{BACKUP, BackupHooks};
 use orc_compose::plan::{Down, Goal, HookPhase};
+use orc_compose::record::definition::{HOOK_TIMEOUT, members_mut, remove};
 use orc_host::backup::{Backup, Origin, ProjectDefinition, Repository, Scope};
 use orc_host::exec::ExecSpec;
 use orc_host::volume::is_data_path;
@@ -16,7 +17,7 @@ use orc_terminal::{escape, out};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::backup::clone::{self, members_mut, remove};
+use crate::backup::clone;
 use crate::backup::isolation::written_paths;
 use crate::backup::restore::Restore;
 use crate::backup::series;
@@ -25,7 +26,6 @@ use crate::connection::Connection;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::RunOptions;
 use crate::deploy::record;
-use crate::protection::definition::HOOK_TIMEOUT;
 use crate::target::location::Location;
 use crate::target::select;
 

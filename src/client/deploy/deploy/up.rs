@@ -8,6 +8,7 @@ use orc_compose::plan::{Goal, Plan, Up};
 use orc_compose::record::Revision;
 use orc_compose::state::observe::Observed;
 use orc_host::journal::Entry;
+use orc_terminal::out;
 
 use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
@@ -107,15 +108,18 @@ pub(crate) async fn deploy(
         Err(error) => return Err(state.reject(context, options, verb, error).await),
     };
     let intent = state.describe(context, &plan, verb)?;
+    if !plan.is_empty()
+        && let Err(error) = settings::supply_files(context).await
+    {
+        out::warning(&format!(
+            "backups may lack the secrets of this release: {error}"
+        ));
+    }
     if let Err(failure) = Box::pin(state.execute(context, options, &plan, intent, verb)).await {
-        let followed = match protection {
-            Some(protection) => protection.apply_after_failure(context).await,
-            None => settings::follow_failed_release(context).await,
-        };
-        if let Err(error) = followed {
-            orc_terminal::out::warning(&format!(
-                "backups may not be scheduled, or hold the previous definition of the project: {error}"
-            ));
+        if let Some(protection) = protection
+            && let Err(error) = protection.apply_after_failure(context).await
+        {
+            out::warning(&format!("backups are not scheduled: {error}"));
         }
         return Err(failure);
     }

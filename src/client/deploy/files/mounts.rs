@@ -7,6 +7,7 @@ use orc_base::os;
 use orc_compose::model::Project;
 use orc_compose::model::service::{ImageOptions, Service, ServiceVolume, VolumeOptions};
 use orc_compose::record::data::overlaps;
+pub(crate) use orc_compose::record::paths::{binds, join};
 use orc_compose::state::labels;
 use orc_host::volume::project_files::CONTENT_DIR;
 use orc_notation::digest::Digest;
@@ -40,16 +41,6 @@ pub(super) struct Replacements {
     /// These also apply to paths below them, and are mounted inside any mount of a path above them.
     pub(super) shared: BTreeMap<PathBuf, Replacement>,
     pub(super) read_only: BTreeMap<PathBuf, Replacement>,
-}
-
-/// A service's mounts of project files.
-pub(crate) fn binds<'p>(
-    project: &'p Project,
-    service: &'p Service,
-) -> impl Iterator<Item = (&'p Path, &'p ServiceVolume)> {
-    let binds = service.volumes.iter().filter(|mount| mount.kind == "bind");
-    let sources = binds.filter_map(|mount| Some((Path::new(mount.source.as_ref()?), mount)));
-    sources.filter(|(path, _)| project.relative_binds.contains(*path))
 }
 
 /// The enabled services that mount `root`, or a path above or below it.
@@ -98,16 +89,6 @@ pub(super) fn writable_roots(
         }
     }
     existing
-}
-
-/// `base/rest`, without a trailing slash.
-pub(crate) fn join(base: impl AsRef<Path>, rest: &Path) -> String {
-    let path: PathBuf = base
-        .as_ref()
-        .components()
-        .chain(rest.components())
-        .collect();
-    os::to_slash(path)
 }
 
 impl Replacements {

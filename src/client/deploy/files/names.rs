@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use orc_compose::load::files;
 use orc_compose::model::Project;
+use orc_compose::record::paths::escaped_path;
+pub(crate) use orc_compose::record::paths::volume;
 use orc_compose::stack::position;
 use orc_host::volume::project_files::{BIND_VOLUME, FILE_VOLUME, FILES_IMAGE};
 
@@ -34,14 +36,6 @@ pub(super) fn image_prefix(project: &Project) -> String {
     format!("{FILES_IMAGE}{name}:")
 }
 
-pub(crate) fn volume(project: &Project, path: &Path) -> String {
-    format!(
-        "{}{BIND_VOLUME}{}",
-        project.name,
-        escaped_path(project, path)
-    )
-}
-
 pub(super) fn versioned_volume(project: &Project, path: &Path, fingerprint: &str) -> String {
     format!(
         "{}{FILE_VOLUME}{}.{fingerprint}",
@@ -60,19 +54,6 @@ pub(super) fn is_version_of(project: &Project, path: &Path, volume: &str) -> boo
 pub(crate) fn is_project_volume(project: &Project, volume: &str) -> bool {
     let rest = volume.strip_prefix(&project.name).unwrap_or_default();
     rest.starts_with(BIND_VOLUME) || rest.starts_with(FILE_VOLUME)
-}
-
-fn escaped_path(project: &Project, path: &Path) -> String {
-    let escape = |byte: u8| match byte {
-        b'/' => "__".to_owned(),
-        b'.' | b'-' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).into(),
-        _ => format!("_{byte:02X}"),
-    };
-    relative_path(project, path)
-        .trim_start_matches("./")
-        .bytes()
-        .map(escape)
-        .collect()
 }
 
 /// The inverse of [`volume`].

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use orc_base::{Context, Error, Result, fs, os, text};
 use orc_compose::model::Project;
-use orc_compose::model::protection::{self, BACKUP, BackupSettings, STANDBY};
+use orc_compose::model::protection::{BACKUP, BackupSettings, STANDBY};
 use orc_compose::output::render::{self, Format};
 use orc_compose::record::Revision;
 use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
@@ -18,7 +18,6 @@ use crate::backup::series;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::environment;
 use crate::deploy::record;
-use crate::deploy::state::RecordedState;
 use crate::protection::definition;
 use crate::protection::standby::Standbys;
 use crate::scoped::check::require_socket;
@@ -112,49 +111,21 @@ fn scope(context: &ProjectContext<'_>) -> Result<Scope> {
     ))
 }
 
-/// The project with its services as they run, if a partial or failed release has made them differ.
-async fn as_running(context: &ProjectContext<'_>) -> Result<Option<Project>> {
-    let (project, state) = (
-        context.project,
-        RecordedState::open(context, context.observe().await?).await?,
-    );
-    let intent = Revision::describe(project, &state.observed, context.connection.now(), "backup")?;
-    let revision = state.record.as_running(&intent, &state.running)?;
-    revision
-        .map(|revision| revision.definition(&project.name, &project.environment))
-        .transpose()
-}
-
-async fn running_scope(context: &ProjectContext<'_>) -> Result<Scope> {
-    scope(
-        &context.with_project(
-            as_running(context)
-                .await?
-                .as_ref()
-                .unwrap_or(context.project),
-        ),
-    )
-}
-
-/// A release that failed may still have moved services to other data, which is then what backups have to restore.
-pub(crate) async fn follow_failed_release(context: &ProjectContext<'_>) -> Result<()> {
-    if context.options.dry_run || stored_policy(context).await?.is_none() {
+/// Gives the policy the secrets of a release before that starts, because it may run without succeeding.
+pub(crate) async fn supply_files(context: &ProjectContext<'_>) -> Result<()> {
+    let project = context.project;
+    if context.options.dry_run || project.secrets.is_empty() && project.configs.is_empty() {
         return Ok(());
     }
-    let mut revisions = record::read(context).await?.revisions.into_iter();
-    let Some(good) =
-        revisions.rfind(|revision| revision.is_deployable_file() && revision.author.is_none())
-    else {
+    let Some(mut policy) = stored_policy(context).await? else {
         return Ok(());
     };
-    let own = context.project;
-    let good = good
-        .in_directory(&own.working_dir)?
-        .definition(&own.name, &own.environment)?;
-    match as_running(&context.with_project(&good)).await? {
-        Some(project) => update_definition(&context.with_project(&project)).await,
-        None => Ok(()),
+    if let Scope::Project(stored) = &mut policy.scope {
+        let mut files = definition::describe(project, stored.cluster)?.files;
+        files.retain(|path, _| stored.compose[BACKUP]["password_file"] != *path);
+        stored.files.append(&mut files);
     }
+    context.connection.backups().await?.set_policy(policy).await
 }
 
 /// The project as it was last deployed, which is what its data belongs to.
@@ -173,7 +144,7 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
             render::render(project, Format::Yaml, &[], true).is_ok_and(|text| text == last.text)
         })
     {
-        return running_scope(context).await;
+        return scope(context);
     }
     if let Some(policy) = stored_policy(context).await? {
         return Ok(policy.scope);
@@ -181,10 +152,9 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     // Another user's revision could name any of this user's files as a secret.
     match last.filter(|last| last.author.is_none() && last.working_dir.is_dir()) {
         Some(last) => {
-            running_scope(&context.with_project(&last.definition(&project.name, &environment())?))
-                .await
+            scope(&context.with_project(&last.definition(&project.name, &environment())?))
         }
-        None if has_files => running_scope(context).await,
+        None if has_files => scope(context),
         None => Err(Error::not_found(format!(
             "the files of project {} were not found: run the command in its directory",
             project.name
@@ -218,7 +188,9 @@ impl Protection {
             standbys: Standbys::prepare(context).await?,
         };
         if let Some(settings) = read(project)? {
-            require_socket(context.connection, BACKUP)?;
+            if context.connection.is_scoped() {
+                return check_unchanged(context).await.map(|()| this);
+            }
             context
                 .connection
                 .backups()
@@ -248,19 +220,15 @@ impl Protection {
             warn_about_paths(project, &settings);
             this.policy = Some(policy);
         }
-        for (key, volume) in &project.volumes {
-            if this.policy.is_some()
-                && volume.storage.is_some()
-                && context.target.location() == Location::Cluster
-                && protection::is_backed_up(&render::value(project, &["volumes", key, BACKUP]))?
-            {
-                return Err(Error::unsupported(format!(
-                    "volume {} has a storage class, so backups cannot copy it: use its driver's snapshots or a dump hook, and give it `{BACKUP}: false`",
-                    volume.name
-                )));
-            }
-        }
         Ok(this)
+    }
+
+    /// For a project that was loaded from an editor's release.
+    pub(crate) fn of_release(mut self, release: &ProjectDefinition) -> Self {
+        if let Some(Scope::Project(own)) = self.policy.as_mut().map(|policy| &mut policy.scope) {
+            (own.author, own.volumes) = (release.author.clone(), release.volumes.clone());
+        }
+        self
     }
 
     /// The services that have started write data, also in a first release that fails.
@@ -269,7 +237,7 @@ impl Protection {
             Some(policy) if !context.options.dry_run && stored_policy(context).await?.is_none() => {
                 register(context, policy).await
             }
-            _ => follow_failed_release(context).await,
+            _ => Ok(()),
         }
     }
 
@@ -287,14 +255,60 @@ impl Protection {
     }
 }
 
-async fn register(context: &ProjectContext<'_>, policy: Policy) -> Result<()> {
-    let scope = running_scope(context).await?;
-    context
-        .connection
-        .backups()
-        .await?
-        .set_policy(Policy { scope, ..policy })
-        .await
+/// Services that the Compose file no longer has may still run, so their secrets stay.
+async fn register(context: &ProjectContext<'_>, mut policy: Policy) -> Result<()> {
+    if let (Scope::Project(new), Some(Scope::Project(mut old))) = (
+        &mut policy.scope,
+        stored_policy(context).await?.map(|stored| stored.scope),
+    ) {
+        old.files.retain(|path, _| !new.files.contains_key(path));
+        if !old.files.is_empty()
+            && let Some(latest) = record::read_or_empty(context).await?.revisions.pop()
+        {
+            old.files.retain(|path, _| {
+                latest
+                    .text
+                    .contains(path.rsplit('/').next().unwrap_or(path))
+                    || new.compose[BACKUP]["password_file"] == *path
+            });
+            new.files.append(&mut old.files);
+        }
+    }
+    context.connection.backups().await?.set_policy(policy).await
+}
+
+/// A kubeconfig cannot change the settings, but can deploy a file that has those in force.
+async fn check_unchanged(context: &ProjectContext<'_>) -> Result<()> {
+    let (connection, mut own) = (
+        context.connection,
+        render::value(context.project, &[BACKUP]),
+    );
+    let stored = match async {
+        connection
+            .backups()
+            .await?
+            .policy(&Scope::project_subject(&context.project.name))
+            .await
+    }
+    .await
+    {
+        Err(error) if series::is_unavailable(connection, &error) => None,
+        stored => stored?,
+    };
+    if let Some(Scope::Project(stored)) = stored.map(|policy| policy.scope) {
+        // These depend on the checkout.
+        let in_force = &stored.compose[BACKUP];
+        if BackupSettings::parse(&own)?.is_some_and(
+            |own| matches!(own.repository.0, backup::Location::Directory(path) if !path.has_root()),
+        ) {
+            own["repository"] = in_force["repository"].clone();
+        }
+        own["password_file"] = in_force["password_file"].clone();
+        if own == *in_force {
+            return Ok(());
+        }
+    }
+    require_socket(connection, &format!("adding or changing {BACKUP}"))
 }
 
 fn warn_about_paths(project: &Project, settings: &BackupSettings) {
@@ -366,20 +380,17 @@ pub fn keep_current(definition: &mut ProjectDefinition, own: &Project) -> Result
     Ok(())
 }
 
-/// After a rollback, backups hold the older definition but keep their settings.
+/// After a rollback, the policy has the older Compose file but keeps its settings.
 pub(crate) async fn update_definition(context: &ProjectContext<'_>) -> Result<()> {
-    let Some(policy) = stored_policy(context).await? else {
+    let Some(mut policy) = stored_policy(context).await? else {
         return Ok(());
     };
-    context
-        .connection
-        .backups()
-        .await?
-        .set_policy(Policy {
-            scope: scope(context)?,
-            ..policy
-        })
-        .await
+    if let Scope::Project(stored) = &mut policy.scope {
+        let mut older = definition::describe(context.project, stored.cluster)?;
+        older.compose[BACKUP] = stored.compose[BACKUP].take();
+        **stored = older;
+    }
+    register(context, policy).await
 }
 
 pub(crate) async fn unregister(context: &ProjectContext<'_>) -> Result<()> {

@@ -8,9 +8,10 @@ use orc_compose::output::render;
 use orc_host::swarm::standby::{StandbyRequest, StandbySettings};
 use orc_terminal::out;
 
+use crate::backup::series;
 use crate::data::standby::belongs_to;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::record::{ignore_unsupported, optional};
+use crate::deploy::record::optional;
 use crate::protection::loss;
 use crate::scoped::check::require_socket;
 use crate::target::location::{self, Location};
@@ -32,15 +33,17 @@ impl Standbys {
             if let Some(settings) =
                 protection::standby(&render::value(project, &["volumes", key, STANDBY]))?
             {
-                require_socket(context.connection, STANDBY)?;
                 volumes.insert(volume.name.clone(), settings);
             }
         }
-        Ok(Self::decide(
-            volumes,
-            current(context).await?,
-            context.target.location(),
-        ))
+        let current = current(context).await?;
+        if volumes
+            .iter()
+            .any(|(name, settings)| current.get(name) != Some(settings))
+        {
+            require_socket(context.connection, &format!("adding or changing {STANDBY}"))?;
+        }
+        Ok(Self::decide(volumes, current, context.target.location()))
     }
 
     /// A setting that is merely absent stays, because a forgotten override file must not delete copies.
@@ -84,7 +87,7 @@ impl Standbys {
 /// What the project has registered.
 async fn current(context: &ProjectContext<'_>) -> Result<Settings> {
     let connection = context.connection;
-    if connection.is_scoped() || !location::is_manager(connection).await? {
+    if !location::is_manager(connection).await? {
         return Ok(Settings::new());
     }
     let list = async {
@@ -99,7 +102,10 @@ async fn current(context: &ProjectContext<'_>) -> Result<Settings> {
     let all = match context.target.location() {
         // A project on the host must not depend on the cluster's quorum.
         Location::Host => optional(list).await.unwrap_or_default(),
-        Location::Cluster => ignore_unsupported(list.await)?,
+        Location::Cluster => match list.await {
+            Err(error) if series::is_unavailable(connection, &error) => Vec::new(),
+            all => all?,
+        },
     };
     Ok(all
         .into_iter()

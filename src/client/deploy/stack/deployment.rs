@@ -11,7 +11,7 @@ use orc_compose::stack::lower::{LowerInputs, lower};
 use orc_compose::stack::model::{Semantics, Stack};
 use orc_compose::stack::volumes::unmounted;
 use orc_compose::stack::{objects, pins, release};
-use orc_host::swarm::volumes::PrepareRequest;
+use orc_host::swarm::volumes::{PrepareRequest, local_volume};
 use orc_host::swarm::{LocalState, Service, ServiceSpec};
 use orc_terminal::out;
 use orc_terminal::progress::Progress;
@@ -153,6 +153,33 @@ pub(super) async fn desired_stack(
         stack.warnings.append(&mut stack.multi_node_warnings);
     }
     Ok(stack)
+}
+
+/// On a connection with a kubeconfig: has the manager check the project's services, and changes nothing.
+pub(crate) async fn check_admission(context: &ProjectContext<'_>) -> Result<()> {
+    let request = DeployRequest {
+        semantics: Semantics::Compose,
+        resolve: Resolve::Never,
+        registry_auth: None,
+        allow_empty_volumes: false,
+        drop_pins: false,
+    };
+    let mut services = desired_stack(context, &request, &[]).await?.services;
+    for spec in &mut services {
+        // They would be assigned to nodes.
+        spec.task
+            .container
+            .mounts
+            .retain(|mount| local_volume(mount).is_none());
+    }
+    let cluster = context.connection.membership().await?.volumes().await?;
+    cluster
+        .prepare_volumes(&PrepareRequest {
+            services,
+            allow_empty: false,
+        })
+        .await
+        .map(drop)
 }
 
 /// Assigns the stack's volumes to nodes, and adds registry credentials to its services.

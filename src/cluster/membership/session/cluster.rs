@@ -117,7 +117,6 @@ restricted! {
         remove_cluster_volume(&str, bool) -> Vec<String>;
         move_volume(&str, &str) -> Stream<MoveEvent>;
         bind_volume(&str, &str) -> ();
-        standbys() -> Vec<Standby>;
         set_standbys(&StandbyRequest) -> ();
         fail_over(&str, Option<&str>, bool) -> Failover;
         export_from(&str, &str) -> Stream<Bytes>;
@@ -129,6 +128,13 @@ restricted! {
         let mut copies = self.daemon.cluster_volumes().await?;
         copies.retain(|copy| label(&copy.project) == self.session.namespace());
         Ok(copies)
+    }
+
+    async fn standbys(&self) -> Result<Vec<Standby>> {
+        self.authorize("list", &POD).await?;
+        let mut all = self.daemon.standbys().await?;
+        all.retain(|standby| label(&standby.project) == self.session.namespace());
+        Ok(all)
     }
 
     async fn prepare_volumes(&self, request: &PrepareRequest) -> Result<PrepareResponse> {

@@ -4,6 +4,7 @@
 //! them. For containers, images, volumes and routes, a [`ScopedDaemon`] checks the corresponding permission, calls
 //! this daemon, and filters the response.
 
+mod backups;
 mod cluster;
 mod host;
 mod view;
@@ -58,6 +59,7 @@ async fn serve(
     });
     let options = Options {
         ingress: Some(view.clone()),
+        backups: Some(view.clone()),
         ..Options::default()
     };
     serve_scoped(connection, view.clone(), view, options).await

@@ -39,7 +39,8 @@ impl Scope {
     }
 }
 
-/// What only the client knows about a Compose project.
+/// A Compose project with its files. In a manifest, it is the release that ran. In a policy, it is the administrator's last
+/// Compose file, which supplies what a release lacks: secrets, backup settings and the services that are not deployed.
 #[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct ProjectDefinition {
     pub name: String,
@@ -56,6 +57,9 @@ pub struct ProjectDefinition {
     /// The image name of each enabled service.
     pub images: BTreeMap<String, String>,
     pub hooks: Vec<Hook>,
+    /// The user who deployed it with a kubeconfig. It never runs with more rights than that gives.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,7 +101,7 @@ pub struct Manifest {
     pub replicas: Value,
     /// For each service whose image came from a registry, the reference with its digest.
     pub digests: BTreeMap<String, String>,
-    /// The objects of a namespace, and the cluster-wide objects that they need.
+    /// The objects of a namespace, and the cluster-wide objects that they need. For a project, the guards of its namespace.
     pub objects: Vec<Value>,
     /// A message for each piece of data that is neither among `items` nor excluded. With any, the backup is partial.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -176,11 +176,8 @@ impl<'a> ProjectState<'a> {
         let is_wanted = |name: &str, project: &str| {
             (self.project.volumes.contains(name)
                 || mounted.contains(name)
-                || self
-                    .replicas
-                    .values()
-                    .flatten()
-                    .any(|replica| replica.has_volume(name))
+                // An editor can write the inventory.
+|| (project.is_empty() || project == self.project.name) && self.replicas.values().flatten().any(|replica| replica.has_volume(name))
                 || is_mounted(name, project))
                 && !self.project.excluded_volumes.contains(name)
                 && !is_project_volume(name)

@@ -1,0 +1,157 @@
+//! Restores and clones a release that was deployed with a kubeconfig, without giving it the administrator's rights.
+//!
+//! A restore passes the cluster's admission again. A clone may run on a host, which has none, so it keeps only the keys
+//! that give no access to anything outside the project.
+
+use orc_base::{Error, Result};
+use orc_compose::model::protection::BACKUP;
+use orc_compose::plan::Up;
+use orc_compose::record::definition::{members_mut, remove};
+use orc_host::backup::ProjectDefinition;
+use serde_json::Value;
+
+use crate::connection::Connection as _;
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::up;
+use crate::handover::replicas;
+use crate::protection::settings::Protection;
+use crate::scoped::confined::ConfinedConnection;
+use crate::stack::deployment;
+
+const HARMLESS_KEYS: [&str; 34] = [
+    "cap_drop",
+    "command",
+    "configs",
+    "cpus",
+    "depends_on",
+    "deploy",
+    "dns",
+    "dns_search",
+    "entrypoint",
+    "environment",
+    "expose",
+    "extra_hosts",
+    "group_add",
+    "healthcheck",
+    "hostname",
+    "image",
+    "init",
+    "links",
+    "mem_limit",
+    "networks",
+    "ports",
+    "profiles",
+    "read_only",
+    "restart",
+    "scale",
+    "secrets",
+    "shm_size",
+    "stop_grace_period",
+    "stop_signal",
+    "tmpfs",
+    "user",
+    "volumes",
+    "working_dir",
+    BACKUP,
+];
+const HARMLESS_DEPLOY_KEYS: [&str; 5] = [
+    "mode",
+    "placement",
+    "replicas",
+    "restart_policy",
+    "resources",
+];
+
+/// For a clone's definition. Returns notes.
+pub(super) fn disarm(definition: &mut ProjectDefinition) -> Result<Vec<String>> {
+    let (Some(author), mut notes) = (definition.author.take(), Vec::new()) else {
+        return Ok(Vec::new());
+    };
+    let compose = &mut definition.compose;
+    let declared = compose.clone();
+    for (_, volume) in members_mut(compose, "/volumes") {
+        remove(volume, &["driver", "driver_opts", "labels"]);
+    }
+    for (name, service) in members_mut(compose, "/services") {
+        for section in ["secrets", "configs"] {
+            let mut keys = service[section]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .filter_map(|reference| reference["source"].as_str());
+            if let Some(key) = keys.find(|key| declared[section][key]["external"] == true) {
+                return Err(Error::denied(format!(
+                    "{author} deployed service {name} with a kubeconfig, so a clone cannot have its external {section}.{key}"
+                )));
+            }
+        }
+        let mut dropped = Vec::new();
+        for (pointer, harmless) in [
+            ("", &HARMLESS_KEYS[..]),
+            ("/deploy", &HARMLESS_DEPLOY_KEYS),
+            ("/deploy/resources", &["limits"]),
+        ] {
+            if let Some(Value::Object(keys)) = service.pointer_mut(pointer) {
+                keys.retain(|key, value| {
+                    let is_kept = harmless.contains(&key.as_str()) || is_restriction(key, value);
+                    dropped.extend((!is_kept).then(|| key.clone()));
+                    is_kept
+                });
+            }
+        }
+        // The restore tags the image, and must not take a name that others use.
+        service["image"] = format!("{}-{name}", definition.name).into();
+        if !dropped.is_empty() {
+            notes.push(format!("service {name}: these keys are removed, because {author} deployed it with a kubeconfig: {}", dropped.join(", ")));
+        }
+    }
+    Ok(notes)
+}
+
+fn is_restriction(key: &str, value: &Value) -> bool {
+    let starts_with =
+        |value: &Value, prefix| value.as_str().is_some_and(|text| text.starts_with(prefix));
+    match key {
+        "network_mode" => *value == "none" || starts_with(value, "service:"),
+        "security_opt" => value.as_array().is_some_and(|all| {
+            all.iter()
+                .all(|option| starts_with(option, "no-new-privileges"))
+        }),
+        _ => false,
+    }
+}
+
+async fn confine<'a>(
+    context: &ProjectContext<'a>,
+    connection: &'a ConfinedConnection,
+) -> Result<ProjectContext<'a>> {
+    let mut confined = context.clone();
+    (confined.connection, confined.host) = (connection, connection.host().await?);
+    Ok(confined)
+}
+
+/// Fails if an editor may not run the project now.
+pub(super) async fn check(context: &ProjectContext<'_>) -> Result<()> {
+    let connection = ConfinedConnection::open(context.connection, &context.project.name).await?;
+    deployment::check_admission(&confine(context, &connection).await?).await
+}
+
+/// Only the backup and standby settings are applied with the administrator's rights.
+pub(super) async fn start(
+    context: &ProjectContext<'_>,
+    release: &ProjectDefinition,
+    options: Up,
+) -> Result<()> {
+    let name = &context.project.name;
+    let protection = Protection::prepare(context).await?.of_release(release);
+    let connection = ConfinedConnection::open(context.connection, name).await?;
+    let confined = confine(context, &connection).await?;
+    let mut observed = confined.observe().await?;
+    observed.inherited_volumes = replicas::read(context.connection, name).await?;
+    let started = up::converge(&confined, options, observed, "restore").await;
+    protection.apply(context).await.and(started)?;
+    replicas::remove_entries(context.connection, name, |service| {
+        release.images.contains_key(service)
+    })
+    .await
+}

@@ -1,0 +1,133 @@
+//! The daemon's copies of a project's secrets and configs: those that the cluster serves, or else those of the policy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use orc_base::Result;
+use orc_compose::record::definition::{Contents, Wanted};
+use orc_compose::stack::sources::mounted_version;
+use orc_compose::state::deployed::Deployed;
+use orc_host::backup::{ProjectDefinition, ProjectFile};
+use orc_host::container::Mount;
+use orc_host::swarm::{Service, SourceKind};
+use orc_kube::{ListOptions, Scope};
+use orc_swarm::{names, source};
+
+use crate::daemon::Daemon;
+
+pub(super) struct Stored<'a> {
+    pub(super) supplied: &'a ProjectDefinition,
+    /// An editor could name any of the supplied files, such as the backup password.
+    pub(super) is_for_editor: bool,
+    /// The volumes that the cluster has created for the project.
+    pub(super) volumes: BTreeSet<String>,
+    services: Vec<Service>,
+    /// Only those in the project's namespace, by name.
+    sources: BTreeMap<(SourceKind, String), Vec<u8>>,
+}
+
+impl<'a> Stored<'a> {
+    pub(super) fn new(supplied: &'a ProjectDefinition) -> Self {
+        Self {
+            supplied,
+            is_for_editor: false,
+            volumes: BTreeSet::new(),
+            services: Vec::new(),
+            sources: BTreeMap::new(),
+        }
+    }
+
+    pub(super) async fn read_cluster(&mut self, daemon: &Daemon, deployed: Deployed) -> Result<()> {
+        let (objects, namespace) = ((daemon.objects)().await?, names::label(&self.supplied.name));
+        for kind in [SourceKind::Secret, SourceKind::Config] {
+            let scope = Scope::namespaced(source::object_kind(kind), &namespace);
+            for object in objects.list(&scope, &ListOptions::default()).await?.items {
+                self.sources.extend(
+                    source::data(&object).map(|data| ((kind, source::name_of(&object)), data)),
+                );
+            }
+        }
+        let copies = daemon.membership.volume_copies().await?.into_iter();
+        self.volumes = copies
+            .filter(|copy| copy.project == self.supplied.name)
+            .map(|copy| copy.name)
+            .collect();
+        self.services = deployed.services;
+        Ok(())
+    }
+
+    /// The mounts that admission has accepted.
+    pub(super) fn mounts(&self) -> impl Iterator<Item = &Mount> {
+        self.services
+            .iter()
+            .flat_map(|service| service.spec.mounts())
+    }
+
+    fn source(&self, kind: SourceKind, name: &str) -> Option<ProjectFile> {
+        Some(ProjectFile {
+            base64: BASE64_STANDARD.encode(self.sources.get(&(kind, name.to_owned()))?),
+            mode: 0o444,
+            owner: (0, 0),
+        })
+    }
+
+    /// The config that stands in for a mounted file or an empty secret.
+    pub(super) fn config_at(&self, service: &str, target: &str) -> Option<ProjectFile> {
+        let name = format!("{}_{service}", self.supplied.name);
+        let spec = &self
+            .services
+            .iter()
+            .find(|found| found.spec.name == name)?
+            .spec;
+        let mount = spec
+            .task
+            .configs
+            .iter()
+            .find(|mount| mount.target == target)?;
+        Some(ProjectFile {
+            mode: mount.mode,
+            owner: (mount.uid, mount.gid),
+            ..self.source(SourceKind::Config, &mount.source)?
+        })
+    }
+}
+
+impl Contents for Stored<'_> {
+    fn read(&self, wanted: &Wanted<'_>) -> Option<ProjectFile> {
+        let served = wanted.source.and_then(|(kind, key, source)| {
+            let name = source
+                .name
+                .clone()
+                .unwrap_or_else(|| format!("{}_{key}", self.supplied.name));
+            let version = mounted_version(&self.services, kind, &name).and_then(|found| found.name);
+            self.source(kind, &version.unwrap_or(name))
+        });
+        let served = served.or_else(|| {
+            wanted
+                .mounts
+                .iter()
+                .find_map(|(service, target)| self.config_at(service, target))
+        });
+        match (
+            served,
+            self.supplied
+                .files
+                .get(&wanted.relative)
+                .filter(|_| !self.is_for_editor),
+        ) {
+            (Some(served), Some(own)) => Some(ProjectFile {
+                base64: served.base64,
+                ..*own
+            }),
+            (served, own) => served.or_else(|| own.cloned()),
+        }
+    }
+
+    fn is_file(&self, relative: &str, path: &Path) -> bool {
+        self.supplied
+            .paths
+            .get(relative)
+            .map_or_else(|| path.is_file(), |known| known.file_name.is_some())
+    }
+}

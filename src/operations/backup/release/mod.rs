@@ -1,0 +1,87 @@
+//! Takes the definition in a backup from the project's record, so that it is what ran, whoever deployed it.
+
+mod contents;
+mod editor;
+mod supplement;
+
+use orc_base::Result;
+use orc_compose::model::Project;
+use orc_compose::record::definition::describe;
+use orc_compose::record::{Running, untrusted};
+use orc_compose::state::deployed::Deployed;
+use orc_compose::state::observe::{Observed, observe};
+use orc_host::backup::ProjectDefinition;
+
+use crate::daemon::Daemon;
+use crate::release::contents::Stored;
+
+/// Returns the definition and what it lacks. Without a usable record, that is the one which the client has `supplied`.
+pub(crate) async fn definition(
+    daemon: &Daemon,
+    supplied: &ProjectDefinition,
+) -> Result<(ProjectDefinition, Vec<String>)> {
+    let (name, mut stored, mut observed) =
+        (&supplied.name, Stored::new(supplied), Observed::default());
+    let running = if supplied.cluster {
+        let cluster = daemon.membership.services().await?;
+        let deployed = Deployed::read(&*cluster, name).await?;
+        let running = Running::on_cluster(&deployed, &cluster.list_networks().await?)?;
+        stored.read_cluster(daemon, deployed).await?;
+        running
+    } else {
+        observed = observe(&*daemon.host, name).await?;
+        Running::on_host(&observed)
+    };
+    // The inventory reports a record that cannot be read.
+    let mut record = daemon
+        .project_record(name, supplied.cluster)
+        .await
+        .unwrap_or_default();
+    let mut derive = || -> Result<_> {
+        let mut named = Project::default();
+        named.name.clone_from(name);
+        record.reconcile(&named, &running, &observed, daemon.clock.now())?;
+        // Only a Windows client can interpret its paths.
+        let Some(release) = record
+            .current(&running)?
+            .filter(|release| release.working_dir.has_root() || release.author.is_some())
+        else {
+            return Ok((supplied.clone(), Vec::new()));
+        };
+        stored.is_for_editor = release.author.is_some();
+        let mut derived = describe(
+            &untrusted::definition(&release, name)?,
+            supplied.cluster,
+            &stored,
+        )?;
+        derived.author.clone_from(&release.author);
+        // Orphans that were stopped, and tools such as a seed job, must not run after a restore.
+        derived.images.retain(|service, _| {
+            supplied.images.contains_key(service)
+                || running
+                    .services
+                    .get(service)
+                    .is_some_and(|found| found.is_up)
+                || derived.compose["services"][service]["profiles"].is_null()
+                    && release
+                        .services
+                        .get(service)
+                        .is_some_and(|found| !found.stopped)
+        });
+        let missing = if derived.author.is_some() {
+            editor::restrict(&mut derived, &stored)
+        } else {
+            Vec::new()
+        };
+        supplement::add(&mut derived, supplied);
+        Ok((derived, missing))
+    };
+    Ok(derive().unwrap_or_else(|error| {
+        (
+            supplied.clone(),
+            vec![format!(
+                "the definition may not be the deployed one: {error}"
+            )],
+        )
+    }))
+}
