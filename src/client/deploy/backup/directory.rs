@@ -11,6 +11,7 @@ use orc_compose::output::render;
 use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{ProjectDefinition, ProjectFile};
 use orc_host::stream::{Bytes, Stream};
+use orc_host::volume::snapshot::UNUSED_EXTENSION;
 use orc_terminal::{escape, out};
 
 const COMPOSE_FILES: [&str; 4] = [
@@ -19,6 +20,17 @@ const COMPOSE_FILES: [&str; 4] = [
     "docker-compose.yaml",
     "docker-compose.yml",
 ];
+
+/// The files that decide on which project a command in the directory acts.
+pub(super) fn selecting_files() -> Vec<String> {
+    let overrides = COMPOSE_FILES.map(|name| name.replace('.', ".override."));
+    COMPOSE_FILES
+        .into_iter()
+        .chain([".env"])
+        .map(str::to_owned)
+        .chain(overrides)
+        .collect()
+}
 
 pub(super) struct ProjectDirectory<'a>(pub(super) &'a Path);
 
@@ -80,13 +92,12 @@ impl ProjectDirectory<'_> {
         replace: bool,
     ) -> Result<()> {
         let text = render::literal_document(definition.compose.clone())?;
-        let overrides = COMPOSE_FILES.map(|name| name.replace('.', ".override."));
-        for name in COMPOSE_FILES
-            .into_iter()
-            .chain(overrides.iter().map(String::as_str))
-            .chain([".env"])
-            .filter(|_| replace)
+        let unused = self.path(".env").with_added_extension(UNUSED_EXTENSION);
+        if replace && std::fs::read_to_string(&unused).is_ok_and(|text| !text.contains("COMPOSE_"))
         {
+            std::fs::rename(unused, self.path(".env"))?;
+        }
+        for name in selecting_files().iter().filter(|_| replace) {
             if std::fs::read_to_string(self.path(name))
                 .is_ok_and(|old| old != text && (name != ".env" || old.contains("COMPOSE_")))
             {
@@ -130,11 +141,12 @@ impl ProjectDirectory<'_> {
         }
     }
 
-    /// Adds what is missing of a directory or a single file.
+    /// Adds what is missing of a directory or a single file. See [`orc_host::volume::snapshot::Destination::preserved`].
     pub(super) async fn merge(
         &self,
         relative: &str,
         is_file: bool,
+        preserved: &[String],
         tar: Stream<Bytes>,
     ) -> Result<()> {
         let (target, staging) = (
@@ -148,17 +160,17 @@ impl ProjectDirectory<'_> {
             &staging,
             UnpackOptions {
                 keep_owners: os::is_root(),
-                rename: None,
+                // An archive's root gets its owner and mode only below the directory.
+                rename: (!is_file).then(|| (Vec::new(), b"root/".to_vec())),
             },
         )
         .await
         .and_then(|()| {
-            let sources = if is_file {
-                fs::list(&staging)?
-            } else {
-                vec![staging.clone()]
-            };
-            sources
+            let unused = preserved.iter().map(|name| staging.join("root").join(name));
+            for path in unused.filter(|path| path.symlink_metadata().is_ok()) {
+                std::fs::rename(&path, path.with_added_extension(UNUSED_EXTENSION))?;
+            }
+            fs::list(&staging)?
                 .iter()
                 .try_for_each(|source| move_missing(source, &target))
         });

@@ -17,13 +17,13 @@ use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::output::render;
 use orc_compose::plan::{Down, Goal, Start, Stop, Up};
-use orc_host::backup::{ItemKind, ProjectDefinition, Scope};
+use orc_host::backup::{Item, ItemKind, ProjectDefinition, Scope};
 use orc_host::journal::Entry;
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::{escape, out};
 
-use crate::backup::directory::ProjectDirectory;
+use crate::backup::directory::{ProjectDirectory, selecting_files};
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
 use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
@@ -83,6 +83,14 @@ impl Restore {
             )));
         }
         Ok(())
+    }
+
+    /// Commands in a clone's directory must never find the original's Compose file, also if this one is killed.
+    fn preserved(&self, item: &Item) -> Vec<String> {
+        if self.clone_id.is_none() || item.title() != "." {
+            return Vec::new();
+        }
+        [selecting_files(), vec![MARKER_FILE.to_owned()]].concat()
     }
 
     /// Makes the directory that of the clone, whatever was copied into it from the original's.
@@ -148,10 +156,18 @@ impl Restore {
                 .collect::<Result<_>>()?,
             kept_at,
         };
-        Planner::observe(request, context, definition, &session.manifest)
+        let mut placements = Planner::observe(request, context, definition, &session.manifest)
             .await?
             .plan()
-            .await
+            .await?;
+        for placement in placements
+            .iter_mut()
+            .filter(|placement| placement.destination.source.volume_name().is_none())
+        {
+            placement.destination.preserved =
+                self.preserved(&session.manifest.items[placement.item]);
+        }
+        Ok(placements)
     }
 
     /// Sets up the guards of the project's namespace, and checks an editor's release against them.
@@ -209,6 +225,7 @@ impl Restore {
                 source, keep_as, ..
             } = &placement.destination;
             let installed = install(connection, placement, &replica.id).await;
+            failpoint("restore", "installed");
             installed
                 .context(|| source.to_string())
                 .and(self.claim_directory(definition))?;
@@ -217,7 +234,6 @@ impl Restore {
                     "Kept what {source} had in volume {kept}"
                 )));
             }
-            failpoint("restore", "installed");
         }
         Ok(())
     }
@@ -318,7 +334,12 @@ impl Restore {
                 && (self.files.is_empty() || !kind(&directory.path(relative))?.has_content())
             {
                 let merged = directory
-                    .merge(relative, *is_file, session.read(index).await?)
+                    .merge(
+                        relative,
+                        *is_file,
+                        &self.preserved(item),
+                        session.read(index).await?,
+                    )
                     .await;
                 merged.and(self.claim_directory(definition))?;
             }

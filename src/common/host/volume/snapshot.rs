@@ -17,6 +17,9 @@ use crate::volume::{VolumeData, VolumeSpec};
 /// How long containers may stay frozen, unless the user sets another limit.
 pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// See [`Destination::preserved`].
+pub const UNUSED_EXTENSION: &str = "original";
+
 /// A directory or a single file on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -102,6 +105,9 @@ pub struct Destination {
     pub replace: bool,
     /// The new volume that gets the replaced data. If it has data, an earlier attempt has filled it.
     pub keep_as: Option<String>,
+    /// For a directory on the host: the names in it that stay as they are. The replica's get [`UNUSED_EXTENSION`].
+    #[serde(default)]
+    pub preserved: Vec<String>,
 }
 
 /// A change to a node's standby copy of a volume. Each complete version of the copy is a generation.

@@ -11,7 +11,7 @@ use orc_archive::limits::Limits;
 use orc_archive::project::kind;
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result, fs, os};
-use orc_host::volume::snapshot::{Destination, Source};
+use orc_host::volume::snapshot::{Destination, Source, UNUSED_EXTENSION};
 use orc_image::archive::volume;
 use orc_linux::root::{Root, fd_path};
 use rustix::fs::{Mode, OFlags};
@@ -78,8 +78,20 @@ pub(crate) fn install(core: &Arc<Core>, data: &Path, destination: &Destination) 
     let (root, disk) = (Root::open(&directory)?, File::open(&directory)?);
     rustix::fs::syncfs(&disk)?;
     failpoint("restore", "staged");
+    let is_preserved = |path: &PathBuf| {
+        destination
+            .preserved
+            .iter()
+            .any(|name| path.ends_with(name))
+    };
+    for new in fs::list(&staging)?.into_iter().filter(is_preserved) {
+        std::fs::rename(&new, new.with_added_extension(UNUSED_EXTENSION))?;
+    }
     if file.is_none() {
-        for old in fs::list(&directory)?.iter().filter(|old| **old != staging) {
+        for old in fs::list(&directory)?
+            .iter()
+            .filter(|old| **old != staging && !is_preserved(old))
+        {
             root.remove_all(old.file_name().unwrap_or_default())?;
         }
     }
