@@ -312,6 +312,12 @@ mod data_loss {
     }
 
     #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn standby_partitioned_manager() {
+        two_servers(1, "standby_partitioned_manager");
+    }
+
+    #[test]
     fn csi_faults() {
         cluster("csi_faults");
     }

@@ -110,6 +110,8 @@ const TABLE: &[(Setter, Impact, &str)] = &[
     (Setter::Writer, Impact::Cluster, "orc.dev/ingress orc.dev/own-namespace"),
     (Setter::Node, Impact::Host, "orc.dev/certified orc.dev/volumes orc.dev/wireguard-key"),
     (Setter::Node, Impact::Network, "orc.dev/attached"),
+    // Counts only for the volumes whose data the node has.
+    (Setter::Node, Impact::Cluster, "orc.dev/taken-over"),
     // An attribute of a user, which only makes admission stricter.
     (Setter::Writer, Impact::Namespace, "orc.dev/session"),
     // Nodes.

@@ -19,6 +19,8 @@ pub const DESIRED_CA_STATE: &str = "orc.dev/roots";
 pub const CURRENT_CA_STATE: &str = "orc.dev/certified";
 /// The node's WireGuard public key. Written by the node, also in an unencrypted cluster.
 pub const WIREGUARD_KEY: &str = "orc.dev/wireguard-key";
+/// The volumes that the node serves outside this cluster, after `up --failover`. Written by the node.
+pub const TAKEN_OVER: Key<Vec<String>> = Key::list("orc.dev/taken-over");
 /// `true` in a cluster whose overlay is encrypted.
 pub const ENCRYPTED: &str = "orc.dev/encrypted";
 /// The cluster's virtual IP, which a manager's certificate must include.

@@ -58,6 +58,7 @@ mod renewal;
 mod running;
 mod session;
 mod settings;
+mod takeover;
 mod task_logs;
 mod telemetry;
 #[cfg(test)]
@@ -93,6 +94,7 @@ use crate::manager::{Manager, check_space, store_directory};
 use crate::manager_context::ManagerContext;
 use crate::record::Identity;
 use crate::running::{RunningNode, StartMode};
+use crate::takeover::FormerCluster;
 use crate::tokens::TokenCache;
 use crate::transition::Transition;
 
@@ -112,6 +114,7 @@ pub struct Member {
     is_shutting_down: AtomicBool,
     /// The cluster has removed this node, so leaving loses nothing.
     is_removed: AtomicBool,
+    former: Arc<FormerCluster>,
     tokens: TokenCache,
     options: ManagerOptions,
     transitions: mpsc::Sender<Transition>,
@@ -172,6 +175,10 @@ impl Member {
         let needs_start = matches!(state, MemberState::Halted(..));
         let (transitions, receiver) = mpsc::channel(MAX_PENDING_TRANSITIONS);
         let member = Arc::new(Self {
+            former: FormerCluster::new(
+                directory.with_file_name(takeover::DIRECTORY),
+                clock.clone(),
+            ),
             directory,
             socket: socket.to_owned(),
             meter: Meter::open(engine.clone(), dirs, clock.clone()),
@@ -192,6 +199,9 @@ impl Member {
         member
             .tasks
             .spawn("resource meter", member.meter.clone().run());
+        member
+            .tasks
+            .spawn("takeover notice", member.former.clone().run());
         Ok(member)
     }
 

@@ -323,6 +323,8 @@ impl Membership for Member {
         if let MemberState::Active(RunningNode { identity, .. }) | MemberState::Halted(identity, _) =
             &*state
             && manager_count != Some(1)
+            // The manager would remove the node, and then refuse its takeover notice.
+            && !self.former.has_kept(identity)
         {
             leaving::notify_managers(identity).await;
         }
@@ -334,6 +336,19 @@ impl Membership for Member {
         leaving::clean_up(&self.engine).await;
         self.is_removed.store(false, Ordering::Relaxed);
         fs::remove_dir_all(&self.directory).context(|| "remove the local cluster state")
+    }
+
+    async fn take_over(&self, volumes: &[String]) -> Result<Option<InitSpec>> {
+        let record = match &*self.state.lock().await {
+            MemberState::Active(RunningNode { identity, .. })
+            | MemberState::Halted(identity, _) => Some(identity.record()),
+            MemberState::Inactive | MemberState::Locked | MemberState::Damaged(_) => None,
+        };
+        if let Some(record) = record.filter(|record| record.role() == Role::Worker) {
+            self.former.keep(record).await?;
+            self.leave(false).await?;
+        }
+        self.former.report(volumes).await
     }
 
     async fn cluster(&self) -> Result<Cluster> {

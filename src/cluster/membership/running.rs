@@ -135,15 +135,15 @@ impl RunningNode {
             ..orc_kubelet::Settings::default()
         };
         let tasks = Tasks::default();
-        // After `swarm recover`, the record still lists the lost managers.
-        if let (Some(manager), StartMode::Restart, 1) = (&manager, &mode, identity.managers().len())
-        {
+        if let Some(manager) = &manager {
             let context = ManagerContext {
                 manager: manager.clone(),
                 identity: identity.clone(),
                 node_client: node_client.clone(),
             };
-            settings.held_volumes = spawn_fence(&tasks, &context, engine).await?;
+            let is_restart = matches!(mode, StartMode::Restart);
+            settings.held_volumes =
+                spawn_fence(&tasks, &context, engine.clone(), is_restart).await?;
         }
         let addressing = NodeAddressing {
             node: record.node.clone(),
@@ -344,22 +344,27 @@ impl RunningNode {
 async fn spawn_fence(
     tasks: &Tasks,
     context: &ManagerContext,
-    host: &Engine,
+    host: Arc<Engine>,
+    is_restart: bool,
 ) -> Result<watch::Receiver<Option<BTreeMap<String, String>>>> {
+    let identity = context.identity.clone();
+    // After `swarm recover`, the record still lists the lost managers.
+    let is_alone = move || identity.managers().len() == 1;
     let containers = host.list_containers(&ContainerFilter::default()).await?;
     let mounts = containers
         .into_iter()
         .flat_map(|container| container.mounts);
-    let running = mounts.filter_map(|mount| mount.name).collect();
+    let running =
+        (is_restart && is_alone()).then(|| mounts.filter_map(|mount| mount.name).collect());
     let volumes = Volumes::new(
         context.manager.objects.clone(),
         context.identity.clock(),
         context.daemon_connector(),
         context.identity.record().node,
     );
-    let (sender, held) = watch::channel(None);
+    let (sender, held) = watch::channel(running.is_none().then(BTreeMap::new));
     tasks.spawn("standby fence", async move {
-        volumes.fence(running, &sender).await;
+        volumes.fence(&*host, &is_alone, running, &sender).await;
     });
     Ok(held)
 }

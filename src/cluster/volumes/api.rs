@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use orc_base::{Clock, Context, Error, Result};
 use orc_host::journal::Entry;
+use orc_host::Host;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{
@@ -61,14 +62,24 @@ impl Volumes {
         standby::run(&self.cluster).await
     }
 
-    /// For the only manager after a restart: publishes the volumes that a worker may have taken over, each with
-    /// the reason, until there are none. `running` are those that containers use already.
+    /// While this manager `is_alone`, publishes the volumes that a worker has or may have taken over, each with the
+    /// reason, and stops the tasks on the former. After a restart, `running` are those that containers use already.
     pub async fn fence(
         &self,
-        running: BTreeSet<String>,
+        host: &dyn Host,
+        is_alone: &(dyn Fn() -> bool + Sync),
+        running: Option<BTreeSet<String>>,
         held: &watch::Sender<Option<BTreeMap<String, String>>>,
     ) {
-        fence::run(&self.cluster, &self.local_node, running, held).await;
+        fence::run(
+            &self.cluster,
+            &self.local_node,
+            host,
+            is_alone,
+            running,
+            held,
+        )
+        .await;
     }
 
     /// Binds the copy on `node`, unless another is bound and not lost. With `replaces`, that one is released too.

@@ -3,12 +3,19 @@
 //! It has a quorum by itself, so its store cannot tell whether a worker has taken over meanwhile. But a worker
 //! leaves the cluster before it does that, so one that still answers has not. Until then, the volumes that the two
 //! share are held: no task starts on them here, and they do not fail over automatically.
+//!
+//! Silence never stops a running task. Only the worker's own report does: see `takeover.rs` of `orc_membership`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use orc_base::{Kind, Result};
+use orc_base::{Error, Kind, Result};
+use orc_host::Host;
+use orc_host::container::ContainerFilter;
+use orc_host::container::stop::StopOptions;
+use orc_host::network::cluster::POD_UID;
+use orc_kube::node_keys::TAKEN_OVER;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::volume::record::NodeStatus;
 use tokio::sync::watch;
@@ -84,29 +91,92 @@ async fn round(
         .await
 }
 
-/// Returns once no volume is held.
+/// The volumes that a node reports to have taken over. It is believed only if it had their data.
+pub(super) fn taken_over(cache: &Cache, records: &StandbyRecords) -> Held {
+    let mut taken = Held::new();
+    for (name, record) in records {
+        // A node whose copy was replaced meanwhile still has to clean up.
+        let replaced = record.cleanup.iter().map(|(node, _)| node);
+        let copies = record.copies.keys().chain(replaced).map(String::as_str);
+        for node in copies.chain(primary(cache, name).map(|copy| copy.node)) {
+            if let Some(object) = cache.nodes.get("", node)
+                && TAKEN_OVER.items(&**object).any(|volume| volume == name)
+            {
+                let reason = format!(
+                    "node {node} has taken over, so the manager's tasks on this outdated data are stopped: run `orc swarm leave --force` here, or `orc node rm --force {node}` to serve it again"
+                );
+                taken.insert(name.clone(), reason);
+            }
+        }
+    }
+    taken
+}
+
+async fn read_taken_over(cluster: &ClusterClient) -> Result<Held> {
+    let records = cluster.standby_records().await?;
+    if records.is_empty() {
+        return Ok(Held::new());
+    }
+    Ok(taken_over(&cluster.read(RECORD_KINDS).await?, &records))
+}
+
+async fn stop_tasks(host: &dyn Host, taken: &Held) -> Result<()> {
+    if taken.is_empty() {
+        return Ok(());
+    }
+    let filter = ContainerFilter {
+        labels: vec![(POD_UID.to_owned(), None)],
+        volumes: taken.keys().cloned().collect(),
+        ..ContainerFilter::default()
+    };
+    let (containers, options) = (host.list_containers(&filter).await?, StopOptions::default());
+    let stops = Vec::from_iter(
+        containers
+            .iter()
+            .map(|container| host.stop_container(&container.id, &options)),
+    );
+    Error::all(join_all(stops).await.into_iter().filter_map(Result::err))
+}
+
+/// Runs until it is dropped.
 pub(super) async fn run(
     cluster: &ClusterClient,
     manager: &str,
-    running: BTreeSet<String>,
+    host: &dyn Host,
+    is_alone: &(dyn Fn() -> bool + Sync),
+    mut running: Option<BTreeSet<String>>,
     held: &watch::Sender<Option<Held>>,
 ) {
-    let mut running = Some(running);
+    // `None` until the first round after a restart.
+    let mut doubted = running.is_none().then(Held::new);
+    let mut taken = Held::new();
     loop {
-        let volumes = match round(cluster, manager, &mut running).await {
-            Ok(volumes) => Some(volumes),
-            Err(error) => {
-                tracing::warn!(%error, "check whether a standby copy has taken over");
-                // An unreadable record must not stop every task of the node.
-                matches!(error.kind(), Kind::Invalid | Kind::Unsupported).then(Held::new)
+        if doubted.as_ref().is_none_or(|volumes| !volumes.is_empty()) {
+            match round(cluster, manager, &mut running).await {
+                Ok(volumes) => doubted = Some(volumes),
+                Err(error) => {
+                    tracing::warn!(%error, "check whether a standby copy has taken over");
+                    // An unreadable record must not stop every task of the node.
+                    if matches!(error.kind(), Kind::Invalid | Kind::Unsupported) {
+                        doubted = Some(Held::new());
+                    }
+                }
             }
-        };
-        if let Some(volumes) = volumes {
-            let is_done = volumes.is_empty();
+        }
+        if is_alone() || !taken.is_empty() {
+            match read_taken_over(cluster).await {
+                Ok(volumes) => taken = volumes,
+                // The leader's loop reads the same, and warns.
+                Err(error) => tracing::debug!(%error, "look for takeover notices"),
+            }
+        }
+        // Before the tasks stop, so that the agent does not restart them.
+        if let Some(mut volumes) = doubted.clone() {
+            volumes.extend(taken.clone());
             held.send_replace(Some(volumes));
-            if is_done {
-                return;
-            }
+        }
+        if let Err(error) = stop_tasks(host, &taken).await {
+            tracing::warn!(%error, "stop the tasks whose volumes were taken over");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

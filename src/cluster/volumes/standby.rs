@@ -23,7 +23,7 @@ use crate::standby_record::{
     StandbyRecord, StandbyRecords, effective_settings, has_data, node_status, primary,
 };
 use crate::standby_sync::{self, SyncPlan};
-use crate::{failover, moving};
+use crate::{failover, fence, moving};
 
 const TICK: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -393,6 +393,7 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
             .await?,
         cluster.clock.now(),
     );
+    let taken = fence::taken_over(&cache, &records);
     let status = |(name, record): (&String, &StandbyRecord)| {
         let settings = effective_settings(&records, name)?;
         let limit = settings.late_after();
@@ -432,7 +433,11 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
             project: record.project.clone(),
             settings,
             copies: copies.collect(),
-            error: record.doubt().or(problem),
+            error: taken
+                .get(name)
+                .cloned()
+                .or_else(|| record.doubt())
+                .or(problem),
             failed_over: failed_over.map(|(_, text)| text),
             journal: record
                 .failover

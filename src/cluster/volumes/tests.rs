@@ -106,3 +106,16 @@ fn a_restarted_manager_waits_for_the_other_node() {
     assert!(fence::confirm(&both, &mut marked("n3", ""), &[]).is_empty());
     automatic("node n1", &marked("n2", ""), 1).unwrap_err();
 }
+
+#[test]
+fn only_the_report_of_a_node_with_the_data_is_a_takeover() {
+    for (nodes, expected) in [
+        ("node n2 annotation:orc.dev/taken-over=db", true),
+        ("node n2", false),
+        ("node n2 annotation:orc.dev/taken-over=other", false),
+        ("node n3 annotation:orc.dev/taken-over=db", false),
+    ] {
+        let taken = fence::taken_over(&cache(&format!("node n1 ready\n{nodes}")), &records());
+        assert_eq!(taken.contains_key("db"), expected, "{nodes}");
+    }
+}

@@ -182,6 +182,14 @@ pub trait Membership: Send + Sync {
         unsupported()
     }
 
+    /// Makes a worker leave its cluster, but keep its certificate. With that, the daemon tells the former manager
+    /// that this host now serves the `volumes` of this and later calls. Returns the name and addresses that the
+    /// worker had, or `None` if the host has not left a cluster in this way.
+    async fn take_over(&self, volumes: &[String]) -> Result<Option<InitSpec>> {
+        let _ = volumes;
+        unsupported()
+    }
+
     /// Changes this node's address and returns the new one. Only the address fields of `spec` are used.
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
         let _ = spec;

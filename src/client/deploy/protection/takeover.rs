@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! manager: recover the quorum, if it is lost ─▶ fail over
-//! worker:  verify its copies ─▶ leave ─▶ promote them ─▶ start a new cluster
+//! worker:  verify its copies ─▶ leave ─▶ promote them ─▶ report that ─▶ start a new cluster
 //! ```
 //!
 //! Each step follows from the daemon's state, so running the command again resumes it. A worker leaves before it
@@ -15,13 +15,14 @@ use orc_base::{Error, Kind, Result, Time};
 use orc_compose::model::Project;
 use orc_docker_api::health::Health;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
-use orc_host::swarm::{LocalNode, LocalState, Membership};
+use orc_host::swarm::{InitSpec, LocalNode, LocalState, Membership};
 use orc_host::volume::snapshot::StandbyAction;
 use orc_terminal::{out, prompt};
 
 use crate::connection::Connection;
 use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::standby::{belongs_to, stranded};
+use crate::deploy::record::ignore_unsupported;
 use crate::protection::loss;
 use crate::scoped::check::require_socket;
 
@@ -50,7 +51,7 @@ impl Takeover<'_> {
                 self.recover(&*membership).await?;
                 self.fail_over(&*membership).await?;
                 if stranded(self.connection, self.project).await?.is_empty() {
-                    return Ok(());
+                    return self.report(&*membership, Vec::new()).await.map(drop);
                 }
                 self.promote(&*membership, None).await
             }
@@ -126,6 +127,21 @@ impl Takeover<'_> {
         Ok(())
     }
 
+    /// Has the daemon tell its former manager, if any, to stop serving the project's volumes and these.
+    async fn report(
+        &self,
+        membership: &dyn Membership,
+        mut names: Vec<String>,
+    ) -> Result<Option<InitSpec>> {
+        names.extend(
+            self.project
+                .volumes
+                .values()
+                .map(|volume| volume.name.clone()),
+        );
+        ignore_unsupported(membership.take_over(&names).await)
+    }
+
     /// Fails unless the worker has lost its only manager.
     async fn check_abandoned(&self, node: &LocalNode) -> Result<()> {
         if node.managers.len() > 1 {
@@ -179,7 +195,7 @@ impl Takeover<'_> {
         if let Some(node) = worker {
             // The verification and the prompt can take any time.
             self.check_abandoned(node).await?;
-            membership.leave(false).await?;
+            membership.take_over(&[]).await?;
         }
         for (volume, &generation) in &copies {
             let name = volume.clone();
@@ -187,11 +203,22 @@ impl Takeover<'_> {
                 .update_standby(volume, &StandbyAction::Promote { generation, name })
                 .await?;
         }
+        let former = self
+            .report(membership, copies.keys().cloned().collect())
+            .await?;
         // Only now, so that a second run would select the same generations.
         for name in copies.keys() {
             daemon
                 .update_standby(name, &StandbyAction::Prune { before: i64::MAX })
                 .await?;
+        }
+        if let Some(spec) = former
+            && matches!(membership.state().await?, LocalState::Inactive)
+            && let Err(error) = membership.init(&spec).await
+        {
+            out::warning(&format!(
+                "the new cluster cannot use the node's former address: {error}"
+            ));
         }
         ensure_cluster(membership).await?;
         local.retain(|volume| volume.owns_data() && belongs_to(project, &volume.name));

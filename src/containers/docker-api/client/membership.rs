@@ -232,6 +232,15 @@ impl Membership for Client {
             .map_err(map_outdated_daemon)
     }
 
+    async fn take_over(&self, volumes: &[String]) -> Result<Option<InitSpec>> {
+        let request = ApiRequest::post(RequestUri::new("/orc/v1/cluster/takeover"))
+            .json(&json!({ "volumes": volumes }))?;
+        request
+            .read(&self.connections)
+            .await
+            .map_err(map_outdated_daemon)
+    }
+
     async fn telemetry(&self) -> Result<Arc<dyn orc_host::telemetry::Telemetry>> {
         Ok(Arc::new(self.clone()))
     }

@@ -117,6 +117,16 @@ pub(crate) async fn set_address(mut call: Call) -> Result<Reply> {
     reply::ok(&call.membership.set_address(&spec).await?)
 }
 
+/// `POST /orc/v1/cluster/takeover`
+pub(crate) async fn take_over(mut call: Call) -> Result<Reply> {
+    #[derive(serde::Deserialize)]
+    struct Body {
+        volumes: Vec<String>,
+    }
+    let Body { volumes } = call.json::<Body>().await?;
+    reply::ok(&call.membership.take_over(&volumes).await?)
+}
+
 /// `POST /orc/cluster/backup`
 pub(crate) async fn back_up(mut call: Call) -> Result<Reply> {
     let body: Value = call.json().await?;

@@ -212,6 +212,7 @@ pub(crate) static ROUTES: &[Route] = &table! {
     GET "/orc/cluster/kubeconfig" clusters::kubeconfig;
     POST "/orc/v1/cluster/kubeconfig" clusters::expiring_kubeconfig;
     POST "/orc/v1/cluster/address" clusters::set_address;
+    POST "/orc/v1/cluster/takeover" clusters::take_over;
     POST "/orc/cluster/invite" clusters::invite;
     POST "/orc/cluster/backup" clusters::back_up;
     POST "/orc/cluster/recover" clusters::recover;
