@@ -92,7 +92,7 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         Impact::Namespace,
         "com.docker.compose.network com.docker.compose.network.* com.docker.compose.volume
          com.docker.network.driver.mtu com.docker.volume.anonymous orc.dev/anonymous orc.dev/compose-history.v1
-         orc.dev/labels orc.dev/per-node orc.dev/seed orc.dev/templating",
+         orc.dev/labels orc.dev/per-node orc.dev/seed orc.dev/slot-mount orc.dev/templating",
     ),
     // Containers. Compose's labels are meaningful only within their project.
     (

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::format::Format;
 use orc_base::{Context, Result, Time};
+use orc_host::swarm::slot_volumes::SlotMount;
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::aside::Aside;
@@ -65,6 +66,9 @@ pub(super) struct StandbyRecord {
     /// The nodes that have not answered since the only manager restarted: see `fence.rs`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) unconfirmed: BTreeSet<String>,
+    /// For an anonymous volume: where a task last mounted it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) slot_mount: Option<SlotMount>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

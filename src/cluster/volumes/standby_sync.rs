@@ -3,16 +3,18 @@
 //! A node stores a new generation of each volume beside the old one. One transaction then records them all, and
 //! only afterwards are the old ones removed, so the recorded generations always exist and match.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::failpoint::failpoint;
 use orc_base::{Context, Error, Result};
+use orc_host::swarm::slot_volumes::{SLOT_MOUNT, SlotMount};
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::StandbyAction;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::volume::inventory::predates_0_3;
+use orc_reconcile::volume::mounts::extras_mounts;
 use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
 
 use crate::moving::{check_fit, co_mounted_volumes, meets_constraints};
@@ -29,6 +31,8 @@ pub(super) struct SyncPlan {
     allowed: Option<BTreeSet<String>>,
     /// The strictest settings in the group.
     settings: StandbySettings,
+    /// By anonymous volume.
+    slot_mounts: BTreeMap<String, SlotMount>,
 }
 
 /// Prefers the nodes that have a copy, and then those with the fewest copies of other volumes.
@@ -82,12 +86,21 @@ pub(super) fn plan(
         )
     });
     targets.truncate(settings.copies.into());
+    let mounts = Vec::from_iter(users.iter().copied().flat_map(extras_mounts));
+    let slot_mounts = BTreeMap::from_iter(volumes.iter().filter_map(|name| {
+        let found = mounts.iter().find_map(|mount| SlotMount::find(mount, name));
+        Some((
+            name.clone(),
+            found.or_else(|| records.get(name)?.slot_mount.clone())?,
+        ))
+    }));
     Ok(SyncPlan {
         volumes,
         from: source.node.to_owned(),
         targets,
         allowed,
         settings,
+        slot_mounts,
     })
 }
 
@@ -180,7 +193,14 @@ impl SyncPlan {
         );
         let (mut transfers, mut origins) = (Vec::new(), Vec::new());
         for name in &self.volumes {
-            transfers.push(Transfer::open(cluster, &*source, &*target, name).await?);
+            let mut transfer = Transfer::open(cluster, &*source, &*target, name).await?;
+            if let Some(mount) = self.slot_mounts.get(name) {
+                transfer
+                    .spec
+                    .labels
+                    .insert(SLOT_MOUNT.to_owned(), serde_json::to_string(mount)?);
+            }
+            transfers.push(transfer);
             origins.push((
                 self.from.clone(),
                 source.inspect_volume(name).await?.created,
@@ -238,6 +258,7 @@ impl SyncPlan {
                     record
                         .unconfirmed
                         .retain(|other| other != node && *other != self.from);
+                    record.slot_mount = self.slot_mounts.get(name).cloned();
                     record.group.clone_from(&self.volumes);
                     record.copies.insert(
                         node.to_owned(),

@@ -1,5 +1,6 @@
 //! Registers a project's backups and standby copies with the daemon.
 
+mod anonymous;
 pub(crate) mod definition;
 pub mod loss;
 pub mod settings;

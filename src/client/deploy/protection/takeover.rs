@@ -23,7 +23,7 @@ use crate::connection::Connection;
 use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::standby::{belongs_to, stranded};
 use crate::deploy::record::ignore_unsupported;
-use crate::protection::loss;
+use crate::protection::{anonymous, loss};
 use crate::scoped::check::require_socket;
 
 /// How long the cluster may take to notice a lost node or a new volume.
@@ -195,6 +195,7 @@ impl Takeover<'_> {
         if let Some(node) = worker {
             // The verification and the prompt can take any time.
             self.check_abandoned(node).await?;
+            anonymous::keep_local(connection, &node.id).await?;
             membership.take_over(&[]).await?;
         }
         for (volume, &generation) in &copies {
@@ -202,6 +203,7 @@ impl Takeover<'_> {
             daemon
                 .update_standby(volume, &StandbyAction::Promote { generation, name })
                 .await?;
+            anonymous::keep_copy(connection, &project.name, volume).await?;
         }
         let former = self
             .report(membership, copies.keys().cloned().collect())

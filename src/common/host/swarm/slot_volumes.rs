@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 use crate::container::{Container, Mount, MountKind};
 
 /// Label on such a volume and on its mount. The value is [`FROM_FILE`] or [`FROM_IMAGE`].
@@ -15,8 +17,31 @@ pub const FROM_FILE: &str = "file";
 /// Declared by a `VOLUME` in the image.
 pub const FROM_IMAGE: &str = "image";
 
+/// Label on the standby copy of such a volume: a [`SlotMount`] as JSON.
+pub const SLOT_MOUNT: &str = "orc.dev/slot-mount";
+
 const SLOT: &str = ".Task.Slot";
 const NODE: &str = ".Node.ID";
+
+/// Where an anonymous volume belongs, for a node that has lost the service's spec with its manager.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotMount {
+    pub service: String,
+    pub slot: u64,
+    pub target: String,
+}
+
+impl SlotMount {
+    /// `None` unless `volume` is one of the mount's, and belongs to a slot.
+    pub fn find(mount: &Mount, volume: &str) -> Option<Self> {
+        let volumes = SlotVolumes::from_mount(mount)?;
+        Some(Self {
+            service: volumes.prefix.rsplit_once('-')?.0.to_owned(),
+            slot: volumes.key_for(volume)?.parse().ok()?,
+            target: normalize(mount.target()),
+        })
+    }
+}
 
 /// The volumes at one mount point of a service. A key is a slot, or a node ID for a global service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,6 +166,18 @@ pub fn container_volumes(container: &Container) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_volume_is_traced_to_its_slot() {
+        let stored = include_str!("../../../../tests/fixtures/optional-members/slot-mount.json");
+        let mut mounts = Vec::new();
+        attach(&mut mounts, "/data/", "shop_my-db-0a1b-{{.Task.Slot}}");
+        assert_eq!(
+            SlotMount::find(&mounts[0], "shop_my-db-0a1b-2"),
+            Some(serde_json::from_str::<SlotMount>(stored).unwrap())
+        );
+        assert_eq!(SlotMount::find(&mounts[0], "shop_data"), None);
+    }
 
     #[test]
     fn stored_templates_round_trip() {
