@@ -318,6 +318,14 @@ mod data_loss {
     }
 
     #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn shared_repository() {
+        let cluster = Cluster::new("project", 1, 1);
+        let script = "tests/e2e/project/shared_repository.sh";
+        script_on(cluster.host(), "cluster", 1200, script, &[]);
+    }
+
+    #[test]
     fn csi_faults() {
         cluster("csi_faults");
     }

@@ -9,15 +9,8 @@ echo password >key
 # Transactions per second.
 rate=15
 if [ -n "${LONG:-}" ]; then
-    address=192.0.2.1
-    ip address add $address/32 dev lo
-    export AWS_ACCESS_KEY_ID=orc AWS_SECRET_ACCESS_KEY=secret-of-the-test
-    RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop BACKUPS=${BACKUPS:-20} rate=200
-    mkdir s3
-    weed server -dir=s3 -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
-    server=$!
-    trap 'kill -9 $server' EXIT
-    retry curl -fs --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY -H x-amz-content-sha256:UNSIGNED-PAYLOAD -X PUT http://$address:8333/backups
+    start_s3
+    BACKUPS=${BACKUPS:-20} rate=200
 fi
 
 for image in postgres flask; do

@@ -30,3 +30,15 @@ drain() {
     retry prints '' "$1" orc ps -q --filter label=com.docker.stack.namespace || fail "tasks stay on $1"
     quiet orc node update --availability active "$1"
 }
+
+# Runs SeaweedFS until the script ends, and exports a repository on it with its credentials.
+start_s3() {
+    local address=192.0.2.1
+    ip address add $address/32 dev lo
+    export AWS_ACCESS_KEY_ID=orc AWS_SECRET_ACCESS_KEY=secret-of-the-test RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop
+    mkdir s3
+    weed server -dir=s3 -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
+    server=$!
+    trap 'kill -9 $server' EXIT
+    retry curl -fs --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY -H x-amz-content-sha256:UNSIGNED-PAYLOAD -X PUT http://$address:8333/backups
+}
