@@ -96,16 +96,20 @@ impl Locker {
         let (held, released) = mpsc::channel();
         let renewal = std::thread::Builder::new().spawn(move || {
             while released.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                match self.backend.check().and_then(|()| self.write()) {
-                    Ok(new) => self.remove(&std::mem::replace(&mut id, new)),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot renew the lock of a backup repository");
-                    }
+                if let Err(error) = self.renew(&mut id) {
+                    tracing::warn!(%error, "cannot renew the lock of a backup repository");
                 }
             }
             self.remove(&id);
         })?;
         Ok(Lock { held, renewal })
+    }
+
+    /// An expired lock stays expired, because another host may have pruned meanwhile.
+    fn renew(&self, id: &mut Id) -> Result<()> {
+        self.backend.check()?;
+        self.remove(&std::mem::replace(id, self.write()?));
+        Ok(())
     }
 
     fn try_lock(&self) -> Result<Id> {
@@ -182,4 +186,43 @@ fn encrypt(key: &MasterKey, plain: &[u8]) -> Result<Vec<u8>> {
         &sealed.map_err(|_| Error::internal("cannot encrypt a lock"))?,
     ]
     .concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_host::backup::{self, Location};
+
+    use super::*;
+    use crate::restic::repository::Repository;
+
+    #[test]
+    fn renewal_replaces_a_lock_unless_it_has_expired() {
+        let directory = tempfile::tempdir().unwrap();
+        let settings = backup::Repository {
+            location: Location::Directory(directory.path().join("repository")),
+            password: "password".into(),
+            region: None,
+            credentials: None,
+        };
+        let repository =
+            Repository::open(&settings, true, Holder::default(), Reporter::default()).unwrap();
+        let backend = &repository.backend;
+        let locker = |exclusive| Locker {
+            backend: backend.clone(),
+            repository: repository.opened().unwrap(),
+            holder: Holder::default(),
+            exclusive,
+        };
+        let (writer, pruner) = (locker(false), locker(true));
+        let first = writer.try_lock().unwrap();
+        let mut id = first;
+        writer.renew(&mut id).unwrap();
+        assert_ne!(id, first);
+        assert_eq!(backend.fetch_locks().unwrap(), [id]);
+        assert_eq!(pruner.try_lock().unwrap_err().kind(), Kind::Conflict);
+
+        let mut expired = backend.write_lock(vec![0], Time::from_nanos(1)).unwrap();
+        writer.renew(&mut expired).unwrap_err();
+        assert_eq!(backend.check().unwrap_err().kind(), Kind::Unavailable);
+    }
 }

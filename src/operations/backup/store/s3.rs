@@ -10,7 +10,8 @@ use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::client::{HttpClient, HttpConnector, HttpError};
 use object_store::path::Path;
 use object_store::{
-    ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload, RetryConfig,
+    BackoffConfig, ClientOptions, GetOptions, ObjectStore, ObjectStoreExt, PutMode, PutPayload,
+    RetryConfig,
 };
 use orc_base::{Error, Kind, Result};
 use orc_host::backup::Repository;
@@ -27,6 +28,7 @@ const CONFIG_TIMEOUT: Duration = Duration::from_secs(30);
 const CONFIG_RETRIES: usize = 4;
 /// A retry reuses the request's signature, which is valid for 15 minutes.
 const RETRY_TIMEOUT: Duration = Duration::from_mins(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(if cfg!(test) { 100 } else { 15_000 });
 /// For the requests that clean up after a cancellation.
 const CANCELLED_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -93,7 +95,10 @@ impl Bucket {
             .with_retry(RetryConfig {
                 max_retries: usize::MAX,
                 retry_timeout: RETRY_TIMEOUT,
-                ..RetryConfig::default()
+                backoff: BackoffConfig {
+                    max_backoff: MAX_BACKOFF,
+                    ..BackoffConfig::default()
+                },
             })
             .with_http_connector(Connector(http));
         if let Some(token) = credentials.and_then(|keys| keys.token.as_ref()) {
@@ -241,5 +246,56 @@ impl Store for Bucket {
 
     fn create(&self) -> Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_host::backup::Location;
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// More than the 10 retries that `object_store` makes by default.
+    const REFUSALS: usize = 12;
+
+    async fn serve(listener: TcpListener) {
+        let refusal = ("503 Slow Down", "<Error><Code>SlowDown</Code></Error>");
+        for (status, body) in std::iter::repeat_n(refusal, REFUSALS).chain([("200 OK", "")]) {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+            let response = format!(
+                "HTTP/1.1 {status}\r\nETag: \"1\"\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            );
+            lines
+                .get_mut()
+                .write_all(response.as_bytes())
+                .await
+                .unwrap();
+        }
+    }
+
+    #[test]
+    fn a_write_outlasts_slow_down() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        let server = runtime.spawn(serve(listener));
+        let repository = Repository {
+            location: Location::S3 {
+                endpoint: endpoint.clone(),
+                bucket: "b".into(),
+                prefix: "p".into(),
+            },
+            password: String::new(),
+            region: None,
+            credentials: None,
+        };
+        let _context = runtime.enter();
+        let bucket = Bucket::new(&endpoint, "b", "p", &repository, Reporter::default()).unwrap();
+        bucket.write("data/pack", Vec::new(), false).unwrap();
+        runtime.block_on(server).unwrap();
     }
 }
