@@ -53,6 +53,9 @@ pub struct DiskUsage {
     pub build_cache_bytes: u64,
     /// Logs, state files and downloads.
     pub other_bytes: u64,
+    /// This node's standby copies, which are requested with `other_bytes`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<VolumeUsage>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -107,7 +107,7 @@ impl Report {
         let used_volume_bytes: u64 = usage.volumes.iter().filter(linked).map(bytes).sum();
         let cache = usage.build_cache.iter();
 
-        vec![
+        let mut rows = vec![
             row(
                 "Images",
                 (usage.images.len(), used_images.count()),
@@ -145,7 +145,17 @@ impl Report {
                 usage.build_cache_bytes,
                 self.reclaimable_cache_bytes(),
             ),
-        ]
+        ];
+        let count = usage.standbys.len();
+        if count > 0 {
+            rows.push(row(
+                "Standby Copies",
+                (count, count),
+                usage.standbys.iter().map(bytes).sum(),
+                0,
+            ));
+        }
+        rows
     }
 
     /// Prints one table per kind of object.
@@ -171,6 +181,13 @@ impl Report {
         let cache = units::format_bytes(self.usage.build_cache_bytes);
         out::line(&format!("Build cache usage: {cache}\n"));
         Format::Table.print(CACHE_COLUMNS, &self.cache_rows())?;
+        if !self.usage.standbys.is_empty() {
+            let sizes = self.usage.standbys.iter().filter_map(|copy| copy.bytes);
+            out::line(&format!(
+                "\nStandby copies: {}",
+                units::format_bytes(sizes.sum::<u64>())
+            ));
+        }
         let other = units::format_bytes(self.usage.other_bytes);
         out::line(&format!("\nLogs, metadata and downloads: {other}"));
         Ok(())

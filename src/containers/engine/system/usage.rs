@@ -11,6 +11,8 @@ use orc_image::store::usage::Usage;
 
 use crate::core::{Core, blocking};
 use crate::state::records::ContainerRecord;
+use crate::state::store::STANDBY_DIR;
+use crate::volume::standby;
 
 /// The IDs of the images that a container runs or mounts.
 pub(crate) fn images_used_by(record: &ContainerRecord) -> Vec<String> {
@@ -55,6 +57,11 @@ pub(crate) async fn disk_usage(core: &Arc<Core>, request: &UsageQuery) -> Result
         }
         if request.other {
             usage.other_bytes = other_usage(core.store.dirs().data())?;
+            let directory = core.store.dirs().volumes().join(STANDBY_DIR);
+            for name in standby::list(&core)?.into_keys() {
+                let bytes = Some(Usage::measure(&directory.join(&name))?.disk_bytes);
+                usage.standbys.push(VolumeUsage { name, bytes });
+            }
         }
         Ok(usage)
     })
@@ -103,6 +110,7 @@ fn other_usage(data: &Path) -> Result<u64> {
             [b"images", b"layers" | b"snapshots" | b"cache-mounts", name] => !hidden(name),
             [b"images", b"blobs", b"sha256" | b"sha512", name] => !hidden(name),
             [b"volumes", _, b"_data"] => true,
+            [b"volumes", directory, _] => *directory == STANDBY_DIR.as_bytes(),
             _ => false,
         }
     };
