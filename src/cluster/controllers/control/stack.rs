@@ -1,4 +1,4 @@
-//! Deletes a namespace that was created for a stack once it is empty.
+//! Deletes a namespace that was created for a stack once it is empty, unless someone has labelled or annotated it.
 //!
 //! An empty namespace is first annotated, and deleted only after a delay, so that an immediate redeployment
 //! can reuse it. Creating an object in it clears the annotation. The deletion is guarded by the resource
@@ -55,9 +55,12 @@ impl Controller for StackController {
             let patch = json!({ "metadata": { "annotations": { EMPTY_SINCE: text } } });
             Action::patch(object_ref.clone(), &**namespace, patch)
         };
-        match (is_empty(cache, object_ref), since) {
+        match (
+            is_unchanged(namespace) && is_empty(cache, object_ref),
+            since,
+        ) {
             (false, None) => {}
-            (false, Some(_)) => decision.push(mark(None), "namespace is not empty"),
+            (false, Some(_)) => decision.push(mark(None), "namespace is in use"),
             (true, None) => decision.push(mark(Some(now.to_string())), "namespace is empty"),
             (true, Some(since)) if now < since.plus(EMPTY_NAMESPACE_TTL) => {
                 decision.schedule_requeue(since.plus(EMPTY_NAMESPACE_TTL));
@@ -87,4 +90,36 @@ fn is_empty(cache: &Cache, object_ref: &Ref) -> bool {
     cache
         .in_namespace(&object_ref.name)
         .all(|(target, _)| is_default(target))
+}
+
+/// Labels and annotations hold an administrator's guards and grants, which the next deployment must find.
+fn is_unchanged(namespace: &Namespace) -> bool {
+    let own = ["kubernetes.io/metadata.name", CREATED_FOR, EMPTY_SINCE.name];
+    let mut keys = namespace
+        .labels()
+        .keys()
+        .chain(namespace.annotations().keys());
+    keys.all(|key| own.contains(&key.as_str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_guard_or_grant_keeps_the_namespace() {
+        let is_removed = |label: &str, annotation: &str| {
+            let object = json!({ "metadata": { "labels": { label: "a" }, "annotations": { annotation: "a" } } });
+            is_unchanged(&serde_json::from_value(object).unwrap())
+        };
+        assert!(is_removed("kubernetes.io/metadata.name", CREATED_FOR));
+        assert!(!is_removed(
+            "pod-security.kubernetes.io/enforce",
+            CREATED_FOR
+        ));
+        assert!(!is_removed(
+            "kubernetes.io/metadata.name",
+            "orc.dev/allowed-ports"
+        ));
+    }
 }
