@@ -175,6 +175,7 @@ pub(crate) fn users(
         .volumes()
         .canonicalize()
         .unwrap_or_default();
+    let paths = [paths.to_vec(), core.volumes.csi.aliases(paths)].concat();
     let overlaps = |mount: &Mount| {
         let (source, read_only) = match mount {
             Mount::Bind {

@@ -140,6 +140,26 @@ impl CsiVolumes {
         plugin.call(proto::EXPAND, &request)
     }
 
+    /// All mount points of the volumes that hold the canonical `paths`. Each pod has its own.
+    pub(crate) fn aliases(&self, paths: &[PathBuf]) -> Vec<PathBuf> {
+        let mounted = Vec::from_iter(self.records.list().iter().filter_map(|volume| {
+            let found = Publication::from_options(&volume.options).ok()?;
+            Some((
+                unique_name(&found.driver, &found.handle),
+                Path::new(&volume.mountpoint).canonicalize().ok()?,
+            ))
+        }));
+        let holders = mounted
+            .iter()
+            .filter(|(_, root)| paths.iter().any(|path| path.starts_with(root)));
+        let handles = BTreeSet::from_iter(holders.map(|(handle, _)| handle));
+        mounted
+            .iter()
+            .filter(|(handle, _)| handles.contains(handle))
+            .map(|(_, root)| root.clone())
+            .collect()
+    }
+
     fn publication(&self, name: &str) -> Result<Publication> {
         Publication::from_options(&self.records.record(name)?.volume.options)
     }
