@@ -16,7 +16,7 @@ use orc_host::volume::csi::{
 use orc_kube::kinds::{CSI_DRIVER, NODE, PERSISTENT_VOLUME_CLAIM, VOLUME_ATTACHMENT};
 use orc_kube::{Patch, Reason, Subresource, Target, WriteOptions};
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::volume::{claims, csi};
+use orc_reconcile::volume::{claims, csi, mounted};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -98,7 +98,7 @@ impl<'a> CsiVolume<'a> {
             Mode::Filesystem
         };
         let mut this = Self::new(deps, desired, volume.name(), source, mode);
-        this.name = naming::volume_name(pod.uid(), &format!("pv.{}", volume.uid()));
+        this.name = mounted::publication_name(pod.uid(), volume.uid());
         this.is_single_node = csi::is_single_node(volume);
         this.capability.access_mode = spec
             .access_modes

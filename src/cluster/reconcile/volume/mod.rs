@@ -7,6 +7,7 @@
 pub mod claims;
 pub mod csi;
 pub mod inventory;
+pub mod mounted;
 pub mod mounts;
 pub mod paths;
 pub mod record;

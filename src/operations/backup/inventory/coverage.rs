@@ -11,11 +11,12 @@ use orc_host::backup::{Item, ItemKind, Manifest};
 use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::normalize;
 use orc_host::swarm::volumes::local_volume;
-use orc_host::volume::is_data_path;
 use orc_host::volume::project_files::{FILE_VOLUME, PathKind};
 use orc_host::volume::snapshot::Source;
+use orc_host::volume::{VolumeSpec, is_data_path};
 
 use crate::inventory::project::{ProjectState, contains};
+use crate::inventory::volumes::claim_item;
 use crate::progress::Reporter;
 
 struct Coverage<'a> {
@@ -23,9 +24,11 @@ struct Coverage<'a> {
     items: &'a mut Vec<Item>,
     settings: Option<BackupSettings>,
     host_paths: bool,
+    /// The volumes of a storage class that are among the items, or named as missing.
+    claims: BTreeSet<String>,
 }
 
-/// Adds the absolute paths that are included, and what is missing.
+/// Adds the absolute paths that are included, the volumes of storage classes, and what is missing.
 pub(crate) async fn complete(
     state: &ProjectState<'_>,
     manifest: &mut Manifest,
@@ -38,8 +41,9 @@ pub(crate) async fn complete(
         items: &mut manifest.items,
         settings,
         host_paths,
+        claims: BTreeSet::new(),
     };
-    let mut missing = BTreeSet::new();
+    let mut missing = this.add_claims().await?;
     for (service, spec) in &state.specs {
         for mount in &spec.mounts {
             missing.extend(
@@ -90,6 +94,46 @@ pub(crate) async fn complete(
 }
 
 impl Coverage<'_> {
+    /// Returns what is missing.
+    async fn add_claims(&mut self) -> Result<BTreeSet<String>> {
+        let (daemon, project) = (self.state.daemon, self.state.project);
+        let mut missing = BTreeSet::new();
+        let Some(declared) = project.compose["volumes"]
+            .as_object()
+            .filter(|_| project.cluster)
+        else {
+            return Ok(missing);
+        };
+        for copy in daemon.membership.volume_copies().await? {
+            let name = &copy.name;
+            let found = declared.iter().find(|(_, volume)| volume["name"] == *name);
+            if copy.has_storage_class()
+                && !self.is_excluded(name)
+                && let Some((key, _)) = found
+                && let Some((namespace, claim)) = copy.claim.split_once('/')
+            {
+                // In a clone and on a single host, it becomes a local volume.
+                let spec = VolumeSpec {
+                    name: name.clone(),
+                    labels: [
+                        (labels::PROJECT.to_owned(), project.name.clone()),
+                        (labels::VOLUME.to_owned(), key.clone()),
+                    ]
+                    .into(),
+                    ..VolumeSpec::default()
+                };
+                match claim_item(daemon, namespace, claim, spec).await? {
+                    Ok(item) => self.items.push(item),
+                    Err(reason) => {
+                        missing.extend([format!("volume {name} is not copied, because {reason}")])
+                    }
+                }
+                self.claims.insert(name.clone());
+            }
+        }
+        Ok(missing)
+    }
+
     fn includes(&self, path: &Path) -> Option<bool> {
         let listed = self
             .settings
@@ -151,7 +195,9 @@ impl Coverage<'_> {
                 }
                 self.includes(source) != Some(false) && !source.is_dir()
             }
-            Mount::Volume { name, .. } if self.is_excluded(name) => false,
+            Mount::Volume { name, .. } if self.is_excluded(name) || self.claims.contains(name) => {
+                false
+            }
             Mount::Volume { name, .. }
                 if state.project.cluster && !name.is_empty() && local_volume(mount).is_none() =>
             {
@@ -287,6 +333,7 @@ impl Coverage<'_> {
                 // A local edit replaces the volume of a file.
                 DataSource::Volume(name) | DataSource::SharedVolume(name) => {
                     self.is_excluded(&name)
+                        || self.claims.contains(&name)
                         || name.contains(FILE_VOLUME)
                         || volumes.iter().any(|volume| {
                             *volume == name

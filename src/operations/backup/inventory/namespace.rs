@@ -2,9 +2,11 @@
 
 use orc_base::{Context, Error, Result};
 use orc_host::backup::Manifest;
+use orc_host::volume::VolumeSpec;
 use orc_kube::kinds::{self, CRD, NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use orc_kube::swarm_keys::EXTRAS;
-use orc_kube::{ListOptions, Object, Scope, Target, custom};
+use orc_kube::{ListOptions, Object, Reason, Scope, Target, custom};
+use orc_reconcile::volume::mounted::is_restore_pod;
 
 use crate::daemon::Daemon;
 use crate::inventory::volumes;
@@ -51,6 +53,7 @@ fn is_derived(object: &Object, all: &[Object]) -> bool {
                 && other.name() == object.name()
                 && other.at(&["spec", "selector"]).is_some()
         }),
+        "Pod" if is_restore_pod(object) => true,
         // It would run again.
         "Job" | "Pod" if is_finished => true,
         _ => object.controller().is_some(),
@@ -105,23 +108,39 @@ pub(crate) async fn describe(
                 .find(|copy| copy.name == volume && !copy.claim.is_empty())
             {
                 claimed.push(copy);
-                manifest.objects.push(
-                    objects
-                        .get(&Target::new(&PERSISTENT_VOLUME, "", volume), "")
-                        .await?
-                        .into_value(),
-                );
             } else if object.label(EXCLUDE_LABEL) != Some("true") {
-                manifest.missing.push(format!(
-                    "the data of claim {} is not copied, because its storage class is not local",
-                    object.name()
-                ));
+                let (claim, spec) = (
+                    object.name(),
+                    VolumeSpec {
+                        name: volume.to_owned(),
+                        ..VolumeSpec::default()
+                    },
+                );
+                match volumes::claim_item(daemon, namespace, claim, spec).await? {
+                    Ok(item) => manifest.items.push(item),
+                    Err(reason) => manifest.missing.push(format!(
+                        "the data of claim {claim} is not copied, because {reason}"
+                    )),
+                }
+            }
+            match objects
+                .get(&Target::new(&PERSISTENT_VOLUME, "", volume), "")
+                .await
+            {
+                Err(status)
+                    if status.reason() == Reason::NotFound
+                        && object.text(&["status", "phase"]) != "Bound" => {}
+                // A pending claim can name any volume.
+                Ok(found) if found.text(&["spec", "claimRef", "namespace"]) != namespace => {}
+                found => manifest.objects.push(found?.into_value()),
             }
         }
         let mut object = object.clone();
         object.remove(&["metadata", "managedFields"]);
         manifest.objects.push(object.into_value());
     }
-    manifest.items = volumes::cluster_items(daemon, &claimed).await?;
+    manifest
+        .items
+        .extend(volumes::cluster_items(daemon, &claimed).await?);
     Ok(())
 }

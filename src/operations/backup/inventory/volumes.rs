@@ -3,7 +3,12 @@
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::backup::{Item, ItemKind};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
+use orc_host::volume::project_files::PathKind;
+use orc_host::volume::snapshot::Source;
 use orc_host::volume::{Volume, VolumeSpec};
+use orc_kube::kinds::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
+use orc_kube::{ListOptions, Scope, Target};
+use orc_reconcile::volume::mounted;
 
 use crate::daemon::Daemon;
 
@@ -36,6 +41,7 @@ pub(super) fn item(volume: Volume, node: &str, per_node: bool) -> Option<Item> {
                 },
                 anonymous,
                 per_node,
+                mounted_at: None,
             },
         })
 }
@@ -90,4 +96,86 @@ pub(super) async fn cluster_items(daemon: &Daemon, copies: &[&ClusterVolume]) ->
         }
     }
     Ok(items)
+}
+
+/// A claim's data as the volume `spec`, read where a pod mounts it, or else the reason why it cannot be copied.
+pub(super) async fn claim_item(
+    daemon: &Daemon,
+    namespace: &str,
+    claim: &str,
+    spec: VolumeSpec,
+) -> Result<std::result::Result<Item, &'static str>> {
+    const UNMOUNTED: &str = "no running pod mounts it";
+    let (api, options) = ((daemon.objects)().await?, ListOptions::default());
+    let pods = api
+        .list(&Scope::namespaced(&POD, namespace), &options)
+        .await?
+        .items;
+    let users = mounted::users(&pods, claim);
+    let Some(node) = users.first().map(|pod| pod.text(&["spec", "nodeName"])) else {
+        return Ok(Err(UNMOUNTED));
+    };
+    if users
+        .iter()
+        .any(|pod| pod.text(&["spec", "nodeName"]) != node)
+    {
+        return Ok(Err(
+            "its pods are on several nodes, and cannot be frozen together",
+        ));
+    }
+    let claim = api
+        .get(&Target::new(&PERSISTENT_VOLUME_CLAIM, namespace, claim), "")
+        .await?;
+    let volume = api
+        .get(
+            &Target::new(&PERSISTENT_VOLUME, "", claim.text(&["spec", "volumeName"])),
+            "",
+        )
+        .await?;
+    let host = daemon.membership.node_daemon(node).await?;
+    for pod in users {
+        let mounted_at = mounted::source(pod.uid(), &volume);
+        let is_directory = match &mounted_at {
+            Some(Source::Volume { name, .. }) => match host.inspect_volume(name).await {
+                // The pod has the claim, but none of its containers mounts it.
+                Err(error) if error.kind() == Kind::NotFound => continue,
+                found => found.map(|_| true),
+            },
+            Some(Source::Path(path)) => host
+                .inspect_path(path.clone(), false)
+                .await
+                .map(|found| matches!(found.kind, PathKind::Directory | PathKind::Empty)),
+            Some(Source::Image { .. }) | None => Ok(false),
+        };
+        if !is_directory.context(|| format!("node {node}"))? {
+            return Ok(Err(
+                "it is neither a CSI file system nor a data directory of its node",
+            ));
+        }
+        return Ok(Ok(Item {
+            path: format!("volumes/{}", spec.name),
+            node: node.to_owned(),
+            kind: ItemKind::Volume {
+                spec,
+                anonymous: false,
+                per_node: false,
+                mounted_at,
+            },
+        }));
+    }
+    Ok(Err(UNMOUNTED))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_claim_keeps_its_name_and_source() {
+        let stored =
+            include_str!("../../../../tests/fixtures/optional-members/backup-claim-item.json");
+        let item: Item = serde_json::from_str(stored).unwrap();
+        assert_eq!(item.title(), "volume disk");
+        assert_eq!(item.source(), Some(Source::Path("/srv/disk".into())));
+    }
 }
