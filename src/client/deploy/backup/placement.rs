@@ -10,6 +10,7 @@ use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
 use orc_host::container::{Container, ContainerFilter, Mount};
 use orc_host::swarm::Node;
+use orc_host::swarm::claims::{CLAIM_DRIVER, StorageRequest};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::aside::Aside;
@@ -17,8 +18,10 @@ use orc_host::volume::snapshot::{Destination, Source};
 use orc_swarm::lower::placement::node_matches;
 use orc_terminal::{escape, out};
 
+use crate::backup::claims::{self, Claim};
 use crate::backup::directory::ProjectDirectory;
-use crate::backup::session::{can_run_tasks, choose_node};
+use crate::backup::objects::connect_api;
+use crate::backup::session::{can_keep_replaced, can_run_tasks, choose_node};
 use crate::data::inventory;
 use crate::deploy::execute::ProjectContext;
 use crate::files::{is_database, names};
@@ -124,7 +127,8 @@ impl<'a> Planner<'a> {
         Ok(planner)
     }
 
-    pub(super) async fn plan(&self) -> Result<Vec<Placement>> {
+    pub(super) async fn plan(&self) -> Result<(Vec<Placement>, Vec<Claim>)> {
+        let mut claims = Vec::new();
         let (mut placements, mut existing) = (Vec::<Placement>::new(), Vec::new());
         let (only, is_deployed) = (&self.request.only, is_deployed(self.context).await?);
         if is_deployed && only.is_empty() {
@@ -186,9 +190,7 @@ impl<'a> Planner<'a> {
                     .kept_at
                     .filter(|_| is_there)
                     .map(|time| self.kept_name(index, time));
-                let is_old = |found: &Node| {
-                    found.name == node && matches!(&*found.engine_version, "0.1.0" | "0.3.0")
-                };
+                let is_old = |found: &Node| found.name == node && !can_keep_replaced(found);
                 if destination.keep_as.is_some() && self.nodes.iter().any(is_old) {
                     return Err(Error::unsupported(format!(
                         "node {node} cannot keep what {} has now: upgrade it, or add `--discard-replaced`",
@@ -196,6 +198,10 @@ impl<'a> Planner<'a> {
                     )));
                 }
                 existing.push(destination.source.to_string());
+            }
+            if let Some(claim) = self.claim(index, &node).await? {
+                claims.push(claim);
+                continue;
             }
             placements.push(Placement {
                 item: index,
@@ -223,7 +229,52 @@ impl<'a> Planner<'a> {
                 existing.join(", ")
             )));
         }
-        Ok(placements)
+        Ok((placements, claims))
+    }
+
+    /// `None` unless the item is a volume that gets a storage class.
+    async fn claim(&self, index: usize, node: &str) -> Result<Option<Claim>> {
+        let (project, item) = (self.context.project, &self.items[index]);
+        let name = match &item.kind {
+            ItemKind::Volume { spec, .. } if self.definition.cluster => &spec.name,
+            _ => return Ok(None),
+        };
+        let declared = project.volumes.values().find(|volume| volume.name == *name);
+        let options = declared.and_then(|volume| {
+            let has_driver = volume.driver.as_deref() == Some(CLAIM_DRIVER);
+            volume
+                .storage
+                .as_ref()
+                .or(has_driver.then_some(&volume.driver_opts))
+        });
+        let current = self
+            .copies
+            .iter()
+            .filter(|copy| copy.name == *name && copy.state <= VolumeState::PerNode);
+        if current.map(ClusterVolume::has_storage_class).max() == Some(options.is_none()) {
+            return Err(Error::conflict(format!(
+                "volume {name} has moved to or from a storage class: remove it first, or restore it with `--volume {name} --as NAME`"
+            )));
+        }
+        let Some(options) = options else {
+            return Ok(None);
+        };
+        let claim = Claim {
+            item: index,
+            name: name.clone(),
+            object: claims::for_project(&project.name, name, &StorageRequest::parse(options)?)?,
+            volume: None,
+            nodes: self
+                .allowed_nodes(item)?
+                .into_iter()
+                .map(|node| node.name)
+                .collect(),
+            preferred: node.to_owned(),
+            force: self.request.force,
+            keep_as: self.request.kept_at.map(|time| self.kept_name(index, time)),
+        };
+        let api = connect_api(self.context.connection).await?;
+        claim.check(&api).await.map(Some)
     }
 
     /// `None` for what the client restores.
@@ -406,19 +457,8 @@ impl<'a> Planner<'a> {
     }
 
     /// Fails if no node could run the item's services.
-    fn node(&self, item: &'a Item, source: &Source) -> Result<String> {
-        if !self.definition.cluster
-            || matches!(
-                (&item.kind, source),
-                (ItemKind::ProjectPath { .. }, Source::Path(_))
-            )
-        {
-            return Ok(String::new());
-        }
-        if is_per_node(item) {
-            return Ok(choose_node(&self.nodes, &item.node, &self.local_node));
-        }
-        let (items, services) = self.group(item);
+    fn allowed_nodes(&self, item: &'a Item) -> Result<Vec<Node>> {
+        let (_, services) = self.group(item);
         let placements = services
             .iter()
             .filter_map(|service| service.deploy.as_ref()?.placement.as_ref());
@@ -441,6 +481,22 @@ impl<'a> Planner<'a> {
                 constraints.join(" and ")
             )));
         }
+        Ok(allowed)
+    }
+
+    fn node(&self, item: &'a Item, source: &Source) -> Result<String> {
+        if !self.definition.cluster
+            || matches!(
+                (&item.kind, source),
+                (ItemKind::ProjectPath { .. }, Source::Path(_))
+            )
+        {
+            return Ok(String::new());
+        }
+        if is_per_node(item) {
+            return Ok(choose_node(&self.nodes, &item.node, &self.local_node));
+        }
+        let (items, allowed) = (self.group(item).0, self.allowed_nodes(item)?);
         let mut current = [&item]
             .into_iter()
             .chain(&items)

@@ -90,11 +90,17 @@ impl Session {
         })
     }
 
-    /// Finds a volume by its key or name, or a bind source by its path.
+    /// Finds a volume by its key, name or claim, or a bind source by its path.
     pub(super) fn find_item(&self, name: &str) -> Result<usize> {
         let declared = match &self.manifest.scope {
             Scope::Project(project) => project.compose["volumes"][name]["name"].as_str(),
-            Scope::Namespace(_) | Scope::ClusterState => None,
+            Scope::Namespace(_) => self
+                .manifest
+                .objects
+                .iter()
+                .filter(|object| object["metadata"]["name"] == name)
+                .find_map(|claim| claim["spec"]["volumeName"].as_str()),
+            Scope::ClusterState => None,
         };
         let titles = [
             name.trim_end_matches('/').to_owned(),
@@ -146,6 +152,11 @@ impl Session {
 
 pub(super) fn can_run_tasks(node: &Node) -> bool {
     node.state == NodeState::Ready && node.spec.availability == Availability::Active
+}
+
+/// Older releases ignore `keep_as`.
+pub(super) fn can_keep_replaced(node: &Node) -> bool {
+    !matches!(&*node.engine_version, "0.1.0" | "0.3.0")
 }
 
 /// The node for data that was on `former`: that one if it can run tasks, or else preferably `local`.
