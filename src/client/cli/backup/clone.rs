@@ -186,6 +186,7 @@ impl CloneNamespace {
             NamespaceRestore {
                 namespace: &self.name,
                 is_clone: true,
+                keeps_replaced: false,
                 force: false,
                 journal: None,
             }

@@ -257,6 +257,7 @@ impl Restore {
                 NamespaceRestore {
                     namespace: &name.clone(),
                     is_clone: false,
+                    keeps_replaced: !self.discard_replaced,
                     force: self.force,
                     journal,
                 }

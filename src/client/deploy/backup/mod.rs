@@ -1,5 +1,6 @@
 //! The client's side of restores and clones.
 
+mod claims;
 pub mod clone;
 mod directory;
 mod editor;
@@ -8,6 +9,9 @@ mod images;
 mod isolation;
 pub mod namespace;
 mod namespace_guards;
+mod namespace_isolation;
+mod namespace_volumes;
+mod objects;
 mod placement;
 mod preflight;
 pub mod restore;

@@ -24,6 +24,7 @@ use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::{escape, out};
 
 use crate::backup::directory::{ProjectDirectory, selecting_files};
+use crate::backup::claims::{Claim, MountedClaims};
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
 use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
@@ -128,7 +129,7 @@ impl Restore {
         context: &ProjectContext<'_>,
         definition: &ProjectDefinition,
         session: &Session,
-    ) -> Result<Vec<Placement>> {
+    ) -> Result<(Vec<Placement>, Vec<Claim>)> {
         let pending = self.journal.as_ref().map(|journal| &journal.pending);
         let mut kept_at = pending
             .filter(|_| self.keeps_replaced)
@@ -290,7 +291,7 @@ impl Restore {
         let location = self.choose_location(connection, definition).await?;
         let context = select::open_at(connection, self.options, &project, location).await?;
         let _lock = context.lock().await?;
-        let placements = self.plan(&context, definition, session).await?;
+        let (placements, claims) = self.plan(&context, definition, session).await?;
         let partly = self
             .journal
             .as_ref()
@@ -311,7 +312,12 @@ impl Restore {
             .iter()
             .filter_map(|placement| placement.destination.source.volume_name());
         journal::check_replace(&context, &Vec::from_iter(volumes)).await?;
-        let install = self.install_all(connection, definition, &placements, &staged);
+        let claims = MountedClaims::prepare(connection, session, claims).await?;
+        let install = async {
+            claims.install(connection).await?;
+            self.install_all(connection, definition, &placements, &staged)
+                .await
+        };
         if let Some(pending) = partly {
             return self
                 .run_partly(&context, pending.is_replacing, install)

@@ -124,6 +124,9 @@ pub enum ItemKind {
         spec: VolumeSpec,
         anonymous: bool,
         per_node: bool,
+        /// Where a pod had it, if it is a claim's and the node has no volume of this name.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        mounted_at: Option<Source>,
     },
     /// A key of [`ProjectDefinition::paths`].
     ProjectPath {
@@ -146,7 +149,11 @@ impl Item {
     /// `None` unless the item is read from a snapshot.
     pub fn source(&self) -> Option<Source> {
         match &self.kind {
-            ItemKind::Volume { spec, .. } => Some(Source::volume(&spec.name)),
+            ItemKind::Volume {
+                spec, mounted_at, ..
+            } => mounted_at
+                .clone()
+                .or_else(|| Some(Source::volume(&spec.name))),
             ItemKind::ProjectPath { source, .. } => Some(source.clone()),
             ItemKind::HostPath { path, .. } => Some(Source::Path(path.clone())),
             ItemKind::Image { .. } | ItemKind::ClusterState { .. } => None,
