@@ -80,7 +80,7 @@ impl Plan {
         let mut context = flags.open_target(session, &project).await?;
         context.options.dry_run = true;
         let copies_images = context.copy_group_images(&options).await?;
-        let (mut plan, changed_keys) =
+        let (mut plan, changed_keys, standbys) =
             orc_deploy::deploy::up::preview(&context, options, self.converge.yes).await?;
         if let Some(member) = &session.member {
             plan = member.without_copied_images(plan);
@@ -89,13 +89,17 @@ impl Plan {
                 format!("volume {name} is separate on each member: its data is not replicated")
             }));
         }
-        let is_current = plan.is_empty() && !copies_images;
+        let is_current = plan.is_empty() && !copies_images && standbys.is_empty();
         out::warnings(&plan.warnings);
-        match (self.quiet, self.json || self.format == Format::Json) {
+        let is_json = self.json || self.format == Format::Json;
+        match (self.quiet, is_json) {
             (true, _) => {}
             (false, true) => {
                 let mut json = plan_json(&project, &plan);
                 json["changed_keys"] = json!(changed_keys);
+                if !standbys.is_empty() {
+                    json["changed_standbys"] = json!(standbys);
+                }
                 if let Some(member) = &session.member {
                     json["member"] = member.name.as_str().into();
                 }
@@ -107,6 +111,13 @@ impl Plan {
                 .summary(&changed_keys)
                 .iter()
                 .for_each(|line| out::line(&escape::line(line))),
+        }
+        if !self.quiet && !is_json {
+            for name in &standbys {
+                out::line(&escape::line(&format!(
+                    "volume {name}: update x-orc-standby"
+                )));
+            }
         }
         Ok(if is_current { OK } else { EXIT_CHANGES_PENDING })
     }

@@ -139,13 +139,13 @@ pub(crate) async fn deploy(
     Ok(())
 }
 
-/// All steps of `up`, and the keys in which each service differs from what runs. `context` must be in dry-run mode.
-/// `yes` confirms all prompts.
+/// All steps of `up`, the keys in which each service differs from what runs, and the volumes with new standby
+/// settings. `context` must be in dry-run mode. `yes` confirms all prompts.
 pub async fn preview(
     context: &ProjectContext<'_>,
     options: Up,
     yes: bool,
-) -> Result<(Plan, BTreeMap<String, Vec<String>>)> {
+) -> Result<(Plan, BTreeMap<String, Vec<String>>, Vec<String>)> {
     let (options, observed) = context.confirm_volume_recreation(options, yes).await?;
     let state = RecordedState::open(context, observed).await?;
     check_member(context, &state.record)?;
@@ -153,8 +153,8 @@ pub async fn preview(
         .target
         .preview(context, &options, &state.observed)
         .await?;
-    plan.warnings
-        .extend(Standbys::prepare(context).await?.warnings);
+    let standbys = Standbys::prepare(context).await?;
+    plan.warnings.extend(standbys.warnings);
     let intent = Revision::describe(
         context.project,
         &state.observed,
@@ -171,5 +171,5 @@ pub async fn preview(
             keys.extend(changed.remove_entry(name));
         }
     }
-    Ok((plan, keys))
+    Ok((plan, keys, standbys.changed))
 }

@@ -23,6 +23,8 @@ pub(crate) struct Standbys {
     /// `None` if there is nothing to tell the cluster.
     volumes: Option<Settings>,
     pub(crate) warnings: Vec<String>,
+    /// The volumes whose settings differ from the registered ones.
+    pub(crate) changed: Vec<String>,
 }
 
 impl Standbys {
@@ -56,6 +58,10 @@ impl Standbys {
                 ));
             }
         }
+        let changed = wanted
+            .iter()
+            .filter(|(name, new)| current.get(*name) != (new.copies > 0).then_some(*new));
+        let changed = changed.map(|(name, _)| name.clone()).collect();
         for (name, settings) in current {
             let copies = wanted.get(&name).map(|new| new.copies);
             if location == Location::Host || copies == Some(0) {
@@ -66,7 +72,11 @@ impl Standbys {
             }
         }
         let volumes = (had_any || !wanted.is_empty()).then_some(wanted);
-        Self { volumes, warnings }
+        Self {
+            volumes,
+            warnings,
+            changed,
+        }
     }
 
     pub(crate) async fn apply(self, context: &ProjectContext<'_>) -> Result<()> {
