@@ -211,6 +211,8 @@ transcripts! {
     partial_backups: host;
     repository: host;
     verified_backups: host;
+    editor_backups: host;
+    interrupted_clone: host;
     attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;

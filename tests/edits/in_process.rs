@@ -181,7 +181,7 @@ impl Daemon {
             }
             Command::Rollback { .. } => rollback::roll_back(context, None, waiting).await.map(drop),
             Command::Plan => {
-                let (plan, _) = up::preview(context, Up::default(), false).await?;
+                let (plan, ..) = up::preview(context, Up::default(), false).await?;
                 orc_terminal::out::warnings(&plan.warnings);
                 Ok(())
             }

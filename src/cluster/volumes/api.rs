@@ -6,8 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use orc_base::{Clock, Context, Error, Result};
-use orc_host::journal::Entry;
 use orc_host::Host;
+use orc_host::journal::Entry;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{

@@ -32,7 +32,7 @@ pub(super) const PARTIAL: u8 = 3;
     after_help = "A project needs no files: without a Compose file, they are written to the current directory if it is empty, and otherwise to a new one."
 )]
 pub(super) struct Restore {
-    /// Replace existing data; a project's is kept in volumes named NAME.replaced-TIME
+    /// Replace existing data, which is kept in volumes named NAME.replaced-TIME
     #[arg(long)]
     force: bool,
     /// Delete the data that is replaced

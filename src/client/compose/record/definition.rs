@@ -126,7 +126,7 @@ impl Builder<'_> {
         let (project, name) = (self.project, &service.name);
         let mut written = self.definition.compose["services"][name].take();
         for (path, mount) in paths::binds(project, service) {
-            let found = self.add_path(files::relative(&project.working_dir, path), path);
+            let found = self.add_path(&files::relative(&project.working_dir, path), path);
             found.mounts.push((name.clone(), mount.target.clone()));
             found.writable |= !mount.read_only;
         }
@@ -268,24 +268,21 @@ impl Builder<'_> {
         };
         match self.contents.read(&wanted) {
             Some(file) => drop(self.definition.files.insert(relative.clone(), file)),
-            None => self
-                .add_path(relative.clone(), path?)
-                .mounts
-                .extend(wanted.mounts),
+            None => self.add_path(&relative, path?).mounts.extend(wanted.mounts),
         }
         Some(relative)
     }
 
-    fn add_path(&mut self, relative: String, path: &Path) -> &mut ProjectPath {
+    fn add_path(&mut self, relative: &str, path: &Path) -> &mut ProjectPath {
         self.definition
             .paths
-            .entry(relative.clone())
+            .entry(relative.to_owned())
             .or_insert_with(|| ProjectPath {
                 path: os::daemon_path(path),
                 volume: paths::volume(self.project, path),
                 file_name: path
                     .file_name()
-                    .filter(|_| self.contents.is_file(&relative, path))
+                    .filter(|_| self.contents.is_file(relative, path))
                     .map(|name| name.to_string_lossy().into_owned()),
                 ..ProjectPath::default()
             })

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use orc_apply::send;
 use orc_base::{Context, Error, Id, Kind, Result};
+use orc_compose::record::definition::remove;
 use orc_host::swarm::claims::{StorageRequest, claim_name};
 use orc_host::swarm::{NodeState, STACK};
 use orc_host::volume::snapshot::{Destination, Source};
@@ -21,7 +22,6 @@ use orc_swarm::names::NamespacedName;
 use orc_terminal::{escape, out};
 use serde_json::{Value, json};
 
-use crate::backup::clone::remove;
 use crate::backup::objects::{
     POLL_INTERVAL, TIMEOUT, connect_api, create, exists, find, merge, pods, text,
 };
@@ -356,7 +356,7 @@ async fn unmount(api: &dyn Objects, namespace: &str) -> Result<()> {
     Ok(())
 }
 
-fn is_provisioned(volume: &Value) -> bool {
+pub(super) fn is_provisioned(volume: &Value) -> bool {
     volume["spec"]["csi"].is_object()
         && (volume["spec"][RECLAIM_POLICY] == "Delete"
             || volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"].is_string())
@@ -404,6 +404,7 @@ pub(super) fn destination(source: Source) -> Destination {
         anonymous: false,
         replace: false,
         keep_as: None,
+        preserved: Vec::new(),
     }
 }
 

@@ -1,12 +1,12 @@
 //! Gives a restored or cloned project the guards of its original's namespace, before anything runs in it.
 
-use orc_apply::{connect, kubeconfig};
 use orc_base::{Context, Error, Result};
 use orc_kube::kinds::{self, NAMESPACE};
 use orc_kube::{Object, Objects as _, Reason, Scope, Target, WriteOptions};
 use orc_terminal::{escape, out};
 use serde_json::Value;
 
+use crate::backup::objects::connect_api;
 use crate::deploy::execute::ProjectContext;
 use crate::target::location::Location;
 
@@ -58,11 +58,7 @@ pub(super) async fn apply(
         );
         return Ok(());
     }
-    let membership = context.connection.membership().await?;
-    let config =
-        connect::with_forwarded_server(connect::local_config(&*membership).await?, &*membership)
-            .await?;
-    let api = connect::objects(&kubeconfig::access(&config.config, None)?).await?;
+    let api = connect_api(context.connection).await?;
     for guard in guards {
         let title = escape::line(&format!("{} {}", guard.kind(), guard.name())).to_string();
         let kind = kinds::by_kind(guard.text(&["apiVersion"]), guard.kind())

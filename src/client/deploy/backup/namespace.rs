@@ -5,6 +5,7 @@
 
 use orc_apply::connect;
 use orc_base::{Context, Error, Result};
+use orc_compose::record::definition::{items_mut, remove};
 use orc_kube::kinds::{self, NAMESPACE, PERSISTENT_VOLUME_CLAIM, POD};
 use orc_kube::{DeleteOptions, ListOptions, Objects, Propagation, Reason, Scope, Target};
 use orc_reconcile::volume::mounted::is_restore_pod;
@@ -12,7 +13,6 @@ use orc_terminal::{escape, out};
 use serde_json::Value;
 
 use crate::backup::claims::MountedClaims;
-use crate::backup::clone::remove;
 use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_skip};
 use crate::backup::namespace_isolation::isolate;
 use crate::backup::objects::{
@@ -22,7 +22,6 @@ use crate::backup::objects::{
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::Session;
 use crate::connection::Connection;
-use crate::protection::definition::items_mut;
 
 const ROUTE_KINDS: [&str; 7] = [
     "Gateway",

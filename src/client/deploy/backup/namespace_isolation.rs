@@ -1,10 +1,9 @@
 //! Cuts the ways from a namespace's clone to its original. Does no I/O.
 
+use orc_compose::record::definition::{items_mut, members_mut, remove};
 use serde_json::Value;
 
-use crate::backup::clone::{members_mut, remove};
 use crate::backup::objects::{pod_spec, text};
-use crate::protection::definition::items_mut;
 
 /// A pod's other volumes may hold the original's data.
 const PRIVATE_VOLUMES: [&str; 8] = [

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Node, PodSpec};
 use orc_base::{Error, Id, Result};
+use orc_compose::record::definition::remove;
 use orc_host::backup::ItemKind;
 use orc_host::stream::Bytes;
 use orc_host::swarm::NodeState;
@@ -18,10 +19,10 @@ use orc_reconcile::volume::record::affinity_by_name;
 use orc_terminal::{escape, out};
 use serde_json::{Value, json};
 
-use crate::backup::claims::{Claim, RECLAIM_POLICY, destination, replace, unbind};
-use crate::backup::clone::remove;
+use crate::backup::claims::{Claim, RECLAIM_POLICY, destination, is_provisioned, replace, unbind};
 use crate::backup::namespace::NamespaceRestore;
 use crate::backup::objects::{builtin_target, exists, find, merge, pod_spec, text, title};
+use crate::backup::series::RestoreJournal;
 use crate::backup::session::{Session, can_keep_replaced, can_run_tasks, choose_node, follow};
 use crate::connection::Connection;
 use crate::target::location::active_node;
@@ -93,6 +94,20 @@ impl NamespaceRestore<'_> {
             let volume = stored
                 .iter()
                 .find(|volume| volume["metadata"]["name"] == old);
+            if volume.is_some_and(|volume| {
+                is_network_storage(volume)
+                    && !(item_of(original).is_some() && is_provisioned(volume))
+            }) && self
+                .journal
+                .as_ref()
+                .is_some_and(RestoreJournal::makes_copy)
+                && !exists(api, &Target::new(&PERSISTENT_VOLUME, "", old)).await?
+            {
+                return Err(Error::conflict(format!(
+                    "{} would use the storage of the original: create persistentvolume {old} with other storage, or add `--take-over` if the original is gone",
+                    title(original)
+                )));
+            }
             let (Some(item), Some(mut volume)) = (item_of(original), volume.cloned()) else {
                 if self.is_clone {
                     unbind(&mut claim);
@@ -214,6 +229,14 @@ impl NamespaceRestore<'_> {
             )));
         }
     }
+}
+
+/// Whether it names the same data on another cluster.
+fn is_network_storage(volume: &Value) -> bool {
+    let spec = &volume["spec"];
+    spec["hostPath"].is_null()
+        && spec["local"].is_null()
+        && spec["csi"]["driver"] != LOCAL_PROVISIONER
 }
 
 /// Moves the data of a local volume that would have been deleted to `kept`. Returns whether it did.

@@ -291,6 +291,7 @@ impl<'a> Planner<'a> {
                     anonymous,
                     replace: self.request.force,
                     keep_as: None,
+                    preserved: Vec::new(),
                 });
             }
             ItemKind::HostPath { path, is_file } => {
@@ -301,6 +302,7 @@ impl<'a> Planner<'a> {
                     anonymous: false,
                     replace: self.request.force,
                     keep_as: None,
+                    preserved: Vec::new(),
                 });
             }
             ItemKind::ProjectPath {
@@ -344,6 +346,7 @@ impl<'a> Planner<'a> {
             spec: VolumeSpec::default(),
             anonymous: false,
             keep_as: None,
+            preserved: Vec::new(),
         })
     }
 

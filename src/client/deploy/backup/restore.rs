@@ -23,8 +23,8 @@ use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
 use orc_terminal::{escape, out};
 
-use crate::backup::directory::{ProjectDirectory, selecting_files};
 use crate::backup::claims::{Claim, MountedClaims};
+use crate::backup::directory::{ProjectDirectory, selecting_files};
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
 use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
@@ -157,10 +157,11 @@ impl Restore {
                 .collect::<Result<_>>()?,
             kept_at,
         };
-        let mut placements = Planner::observe(request, context, definition, &session.manifest)
-            .await?
-            .plan()
-            .await?;
+        let (mut placements, claims) =
+            Planner::observe(request, context, definition, &session.manifest)
+                .await?
+                .plan()
+                .await?;
         for placement in placements
             .iter_mut()
             .filter(|placement| placement.destination.source.volume_name().is_none())
@@ -168,27 +169,17 @@ impl Restore {
             placement.destination.preserved =
                 self.preserved(&session.manifest.items[placement.item]);
         }
-        Ok(placements)
+        Ok((placements, claims))
     }
 
-    /// Sets up the guards of the project's namespace, and checks an editor's release against them.
-    async fn secure(
+    /// Checks an editor's release against the guards of its namespace.
+    async fn admit(
         &self,
         context: &ProjectContext<'_>,
         definition: &ProjectDefinition,
-        guards: &[serde_json::Value],
+
         images: &BTreeMap<String, String>,
     ) -> Result<()> {
-        let is_cluster = context.target.location() == Location::Cluster;
-        if self.verifies_within.is_none() {
-            guards::apply(
-                context,
-                guards,
-                self.clone_id.is_some(),
-                is_cluster && definition.author.is_some(),
-            )
-            .await?;
-        }
         let Some(author) = &definition.author else {
             return Ok(());
         };
@@ -201,7 +192,7 @@ impl Restore {
         if !self.start {
             return Ok(());
         }
-        if !is_cluster {
+        if context.target.location() == Location::Host {
             return Err(Error::denied(format!(
                 "{origin}, so it can run only on a cluster"
             )));
@@ -282,6 +273,43 @@ impl Restore {
         Ok(())
     }
 
+    /// Writes the project's paths that the daemon does not install.
+    async fn merge_files(
+        &self,
+        definition: &ProjectDefinition,
+        session: &Session,
+        placements: &[Placement],
+    ) -> Result<()> {
+        let directory = ProjectDirectory(&self.directory);
+        for (index, item) in session.manifest.items.iter().enumerate() {
+            let ItemKind::ProjectPath {
+                relative, is_file, ..
+            } = &item.kind
+            else {
+                continue;
+            };
+            // `up` tells a file from a directory by the client's copy.
+            let is_installed = placements.iter().any(|placement| {
+                placement.item == index
+                    && !(*is_file && placement.destination.source.volume_name().is_some())
+            });
+            if !is_installed
+                && (self.files.is_empty() || !kind(&directory.path(relative))?.has_content())
+            {
+                let merged = directory
+                    .merge(
+                        relative,
+                        *is_file,
+                        &self.preserved(item),
+                        session.read(index).await?,
+                    )
+                    .await;
+                merged.and(self.claim_directory(definition))?;
+            }
+        }
+        Ok(())
+    }
+
     pub async fn run(&self, connection: &dyn Connection, session: &Session) -> Result<()> {
         let Scope::Project(definition) = &session.manifest.scope else {
             return Err(Error::invalid("not a backup of a project"));
@@ -312,6 +340,16 @@ impl Restore {
             .iter()
             .filter_map(|placement| placement.destination.source.volume_name());
         journal::check_replace(&context, &Vec::from_iter(volumes)).await?;
+        if self.verifies_within.is_none() && partly.is_none() {
+            let is_needed = location == Location::Cluster && definition.author.is_some();
+            guards::apply(
+                &context,
+                &session.manifest.objects,
+                self.clone_id.is_some(),
+                is_needed,
+            )
+            .await?;
+        }
         let claims = MountedClaims::prepare(connection, session, claims).await?;
         let install = async {
             claims.install(connection).await?;
@@ -324,33 +362,8 @@ impl Restore {
                 .await;
         }
         let images = images::fetch(connection, session).await?;
-        for (index, item) in session.manifest.items.iter().enumerate() {
-            let ItemKind::ProjectPath {
-                relative, is_file, ..
-            } = &item.kind
-            else {
-                continue;
-            };
-            // `up` tells a file from a directory by the client's copy.
-            let is_installed = placements.iter().any(|placement| {
-                placement.item == index
-                    && !(*is_file && placement.destination.source.volume_name().is_some())
-            });
-            if !is_installed
-                && (self.files.is_empty() || !kind(&directory.path(relative))?.has_content())
-            {
-                let merged = directory
-                    .merge(
-                        relative,
-                        *is_file,
-                        &self.preserved(item),
-                        session.read(index).await?,
-                    )
-                    .await;
-                merged.and(self.claim_directory(definition))?;
-            }
-        }
-        self.secure(&context, definition, &session.manifest.objects, &images)
+        self.merge_files(definition, session, &placements).await?;
+        self.admit(&context, definition, &images)
             .await
             .context(|| NOT_STARTABLE)?;
         failpoint("restore", "copied");
@@ -536,6 +549,7 @@ pub async fn extract(
         anonymous: false,
         replace: false,
         keep_as: None,
+        preserved: Vec::new(),
     };
     connection
         .backups()

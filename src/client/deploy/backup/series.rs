@@ -237,6 +237,13 @@ impl RestoreJournal {
         })
     }
 
+    /// Whether the original may still be running.
+    pub(super) fn makes_copy(&self) -> bool {
+        self.outcome
+            .as_ref()
+            .is_some_and(|outcome| outcome.copy_of.is_some())
+    }
+
     pub(super) async fn record(
         &self,
         connection: &dyn Connection,

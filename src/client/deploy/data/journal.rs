@@ -15,7 +15,7 @@ fn subject(context: &ProjectContext<'_>) -> String {
 
 pub(crate) async fn begin(context: &ProjectContext<'_>, entry: Entry) -> Result<()> {
     series::update(context.connection, &subject(context), |stored| {
-        stored.journal = Some(entry.after(stored.journal.take()))
+        stored.journal = Some(entry.after(stored.journal.take()));
     })
     .await
 }
@@ -25,7 +25,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>) -> Result<()> {
         return Ok(());
     }
     series::update(context.connection, &subject(context), |stored| {
-        stored.journal = None
+        stored.journal = None;
     })
     .await
 }
@@ -33,7 +33,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>) -> Result<()> {
 /// After `down -v`, nothing is left to finish, and the project is no longer what was restored.
 pub(crate) async fn forget(context: &ProjectContext<'_>) -> Result<()> {
     series::update(context.connection, &subject(context), |stored| {
-        (stored.journal, stored.copy_of) = (None, None)
+        (stored.journal, stored.copy_of) = (None, None);
     })
     .await
 }

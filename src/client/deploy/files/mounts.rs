@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use orc_base::os;
 use orc_compose::model::Project;
 use orc_compose::model::service::{ImageOptions, Service, ServiceVolume, VolumeOptions};
 use orc_compose::record::data::overlaps;

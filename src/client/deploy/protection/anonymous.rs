@@ -14,7 +14,7 @@ use orc_host::swarm::slot_volumes::{ANONYMOUS, SLOT_MOUNT, SlotMount, normalize}
 use orc_terminal::out;
 
 use crate::connection::Connection;
-use crate::handover::journal;
+use crate::handover::replicas;
 
 /// `SERVICE.SLOT.ID`, with the node's ID as the slot of a global service.
 const TASK_NAME: &str = "com.docker.swarm.task.name";
@@ -86,7 +86,7 @@ async fn keep(
     mount: SlotMount,
     volume: String,
 ) -> Result<()> {
-    let mut all = journal::read(connection, project).await?;
+    let mut all = replicas::read(connection, project).await?;
     let replicas = all.entry(mount.service).or_default();
     if let Some(replica) = replicas
         .iter_mut()
@@ -101,5 +101,5 @@ async fn keep(
         });
         replicas.sort_by_key(|replica| replica.number);
     }
-    journal::write(connection, project, &all).await
+    replicas::write(connection, project, &all).await
 }

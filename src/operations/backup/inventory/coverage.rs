@@ -55,7 +55,9 @@ pub(crate) async fn complete(
     }
     for data in &state.data.mounts {
         let service = &data.service;
-        if state.project.images.contains_key(service) && !state.specs.contains_key(service) {
+        if state.project.compose["services"][service].is_object()
+            && !state.specs.contains_key(service)
+        {
             missing.extend(
                 this.check_recorded(data)
                     .await?
@@ -125,7 +127,7 @@ impl Coverage<'_> {
                 match claim_item(daemon, namespace, claim, spec).await? {
                     Ok(item) => self.items.push(item),
                     Err(reason) => {
-                        missing.extend([format!("volume {name} is not copied, because {reason}")])
+                        missing.extend([format!("volume {name} is not copied, because {reason}")]);
                     }
                 }
                 self.claims.insert(name.clone());

@@ -110,10 +110,10 @@ impl<'a> ProjectState<'a> {
             )),
         }
         // An anonymous volume outlives a container that was removed.
-        for service in self
-            .project
-            .images
-            .keys()
+        for service in self.project.compose["services"]
+            .as_object()
+            .into_iter()
+            .flat_map(|all| all.keys())
             .filter(|service| !self.specs.contains_key(*service))
         {
             let key = format!("{}_{service}", self.project.name);
