@@ -3,37 +3,36 @@
 use std::collections::BTreeSet;
 
 use crate::model::{Data, Fault, Model, Service};
-use crate::{Command, System};
+use crate::{Command, ROWS, System};
 
 const MAX_SERVICES: usize = 3;
 
-struct Sequence<'s, S> {
-    system: &'s mut S,
-    model: Model,
+/// Small, and without `fsync`, because only processes are killed. As PID 1, the server cannot mistake another
+/// process for the owner of a restored `postmaster.pid`.
+const POSTGRES: &str = "command: [sh, -ec, 'cd $$PGDATA; [ -e PG_VERSION ] || { initdb -N --wal-segsize 1; \
+    echo \"create table rows (id serial, n int)\" | postgres --single -F; rm -r base/1 base/4; }; \
+    exec postgres -F -k /tmp -c autovacuum=off']";
+
+pub(crate) struct Sequence<'s, S> {
+    pub(crate) system: &'s mut S,
+    pub(crate) model: Model,
     random: u64,
     /// Names, versions and rows are never used twice.
     counter: u32,
-    directory: String,
+    pub(crate) directory: String,
     /// Whether the user moves the project's directory, or else makes new checkouts.
     renames: bool,
     has_internal_network: bool,
+    pub(crate) has_cluster: bool,
+    /// The top-level `x-orc-backup`.
+    pub(crate) backup_settings: Option<String>,
     commands: u32,
-    log: String,
+    pub(crate) log: String,
 }
 
 /// Runs at least `steps` commands. Panics with all of them at the first difference from the model.
 pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
-    let mut sequence = Sequence {
-        directory: format!("{}/checkout0", system.root()),
-        system,
-        model: Model::default(),
-        random: seed,
-        counter: 0,
-        renames: seed.is_multiple_of(2),
-        has_internal_network: false,
-        commands: 0,
-        log: format!("FIRST_SEED={seed} SEEDS=1\n"),
-    };
+    let mut sequence = Sequence::new(system, seed);
     sequence.add_service();
     sequence.add_service();
     sequence.release(None);
@@ -46,15 +45,31 @@ pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
     sequence.check(&Command::Down);
 }
 
-impl<S: System> Sequence<'_, S> {
+impl<'s, S: System> Sequence<'s, S> {
+    pub(crate) fn new(system: &'s mut S, seed: u64) -> Self {
+        Self {
+            directory: format!("{}/checkout0", system.root()),
+            system,
+            model: Model::default(),
+            random: seed,
+            counter: 0,
+            renames: seed.is_multiple_of(2),
+            has_internal_network: false,
+            has_cluster: true,
+            backup_settings: None,
+            commands: 0,
+            log: format!("FIRST_SEED={seed} SEEDS=1\n"),
+        }
+    }
+
     /// SplitMix64.
-    fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         ((mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) >> 33) as usize % bound
     }
 
-    fn number(&mut self) -> u32 {
+    pub(crate) fn number(&mut self) -> u32 {
         self.counter += 1;
         self.counter
     }
@@ -69,7 +84,7 @@ impl<S: System> Sequence<'_, S> {
             .clone()
     }
 
-    fn service(&mut self, name: &str) -> &mut Service {
+    pub(crate) fn service(&mut self, name: &str) -> &mut Service {
         self.model.file.entry(name.to_owned()).or_default()
     }
 
@@ -85,7 +100,7 @@ impl<S: System> Sequence<'_, S> {
         .copied()
     }
 
-    fn add_service(&mut self) {
+    pub(crate) fn add_service(&mut self) {
         let name = format!("s{}", self.number());
         self.service(&name).data = self.new_data();
     }
@@ -93,9 +108,17 @@ impl<S: System> Sequence<'_, S> {
     fn edit(&mut self) {
         let (name, other, number) = (self.pick(), self.pick(), self.number());
         let (old, others) = (self.service(&name).clone(), self.service(&other).clone());
+        // The database changes its name and its service, but stays in the project, and never alone.
+        let is_database = |service: &Service| service.data == Some(Data::Database);
+        let plain = self
+            .model
+            .file
+            .values()
+            .filter(|service| !is_database(service))
+            .count();
         match self.below(9) {
-            0 if self.model.file.len() < MAX_SERVICES => self.add_service(),
-            1 if self.model.file.len() > 1 => drop(self.model.file.remove(&name)),
+            0 if plain < MAX_SERVICES => self.add_service(),
+            1 if plain > 1 && !is_database(&old) => drop(self.model.file.remove(&name)),
             2 => {
                 self.model.file.remove(&name);
                 *self.service(&format!("s{number}")) = old;
@@ -103,15 +126,16 @@ impl<S: System> Sequence<'_, S> {
             3 => self.service(&name).port = old.port.xor(Some(8000 + number as u16)),
             4 => (self.service(&name).port, self.service(&other).port) = (others.port, old.port),
             5 => (self.service(&name).data, self.service(&other).data) = (others.data, old.data),
-            6 => self.service(&name).data = self.new_data(),
+            6 if !is_database(&old) => self.service(&name).data = self.new_data(),
             7 => self.service(&name).network ^= 1,
             _ => self.service(&name).version = number,
         }
     }
 
-    fn step(&mut self) {
+    pub(crate) fn step(&mut self) {
         let name = self.pick();
         match self.below(if S::IS_LAB { 20 } else { 18 }) {
+            16 | 17 | 19 if !self.has_cluster => self.step(),
             0..=5 => {
                 self.edit();
                 self.edit();
@@ -164,7 +188,10 @@ impl<S: System> Sequence<'_, S> {
 
     /// Whatever came before, an edit that hides a service's data without naming other data must be announced.
     fn plan_hazard(&mut self, name: &str) {
-        let Some(data) = self.model.file[name].data else {
+        let Some(data) = self.model.file[name]
+            .data
+            .filter(|data| *data != Data::Database)
+        else {
             return;
         };
         let (file, mut missing) = (self.file(), None);
@@ -203,14 +230,14 @@ impl<S: System> Sequence<'_, S> {
         name
     }
 
-    fn hand_over(&mut self) {
+    pub(crate) fn hand_over(&mut self) {
         self.change_version(None);
         self.check(&Command::HandOver {
             to_cluster: !self.model.is_on_cluster,
         });
     }
 
-    fn release_all(&mut self) {
+    pub(crate) fn release_all(&mut self) {
         self.change_version(None);
         self.check(&Command::Up {
             service: None,
@@ -241,7 +268,7 @@ impl<S: System> Sequence<'_, S> {
         let is_in_the_way = running.iter().any(|(name, old)| {
             !file.contains_key(name) && (old.port.is_some() || old.network == 1)
         });
-        let can_scale = file[&name].port.is_none();
+        let can_scale = file[&name].port.is_none() && file[&name].data != Some(Data::Database);
         let remove_orphans = is_in_the_way || self.below(2) == 0;
         let scale = (can_scale && self.below(4) == 0).then_some((name, 2));
         self.check(&Command::Up {
@@ -286,18 +313,31 @@ impl<S: System> Sequence<'_, S> {
         self.change_version(Some(name));
     }
 
-    fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
         let (mut text, mut volumes) = ("name: shop\nservices:\n".to_owned(), BTreeSet::new());
         for (name, service) in &self.model.file {
+            let is_database = service.data == Some(Data::Database);
             let image = if service.fault == Fault::NoImage {
                 "missing, pull_policy: never"
+            } else if is_database {
+                "example/postgres"
             } else {
                 "'example/busybox:1'"
             };
+            let process = if is_database {
+                POSTGRES
+            } else {
+                "command: sleep 9999, init: true"
+            };
             text += &format!(
-                "  {name}: {{image: {image}, command: sleep 9999, init: true, environment: [V={}]",
+                "  {name}: {{image: {image}, {process}, environment: [V={}]",
                 service.version
             );
+            if self.backup_settings.is_some() && service.data.is_some() {
+                // The row must never reach the original.
+                let hook = format!("{ROWS}; rows | grep -q . && append 0").replace('$', "$$");
+                text += &format!(", x-orc-backup: {{verify: {hook:?}}}");
+            }
             if service.fault == Fault::RolledBack {
                 text += ", deploy: {update_config: {failure_action: rollback}}";
             }
@@ -306,16 +346,26 @@ impl<S: System> Sequence<'_, S> {
             }
             text.extend((service.network == 1).then_some(", networks: [default, back]"));
             text.extend(service.port.map(|port| format!(", ports: ['{port}:80']")));
-            let source = service.data.map(|data| match data {
-                Data::Volume(key) => {
-                    volumes.insert(format!("v{key}: {{}}"));
-                    format!("v{key}")
-                }
-                Data::Relative(key) => format!("./d{key}"),
-                Data::Absolute(key) => format!("{}/a{key}", self.system.root()),
-            });
-            text.extend(source.map(|source| format!(", volumes: ['{source}:/data']")));
+            if let Some(data) = service.data {
+                let source = data.source(&self.system.root());
+                volumes.extend(match data {
+                    Data::Database if self.has_cluster => {
+                        Some(format!("{source}: {{x-orc-standby: {{interval: 5s}}}}"))
+                    }
+                    Data::Database | Data::Volume(_) => Some(format!("{source}: {{}}")),
+                    Data::Relative(_) | Data::Absolute(_) => None,
+                });
+                let target = if is_database {
+                    "/var/lib/postgresql/data"
+                } else {
+                    "/data"
+                };
+                text += &format!(", volumes: ['{source}:{target}']");
+            }
             text += "}\n";
+        }
+        if let Some(settings) = &self.backup_settings {
+            text += &format!("x-orc-backup: {settings}\n");
         }
         let volumes = Vec::from_iter(volumes).join(", ");
         text + &format!(
@@ -324,7 +374,7 @@ impl<S: System> Sequence<'_, S> {
         )
     }
 
-    fn check(&mut self, command: &Command) {
+    pub(crate) fn check(&mut self, command: &Command) {
         let (file, before, row) = (self.file(), self.model.clone(), self.number());
         let (has_succeeded, output) = self.system.execute(&self.directory, &file, command);
         self.commands += 1;

@@ -2,6 +2,7 @@
 //!
 //! The model uses none of orc's code. It says which version of each service runs, and which rows that must see.
 
+pub mod data;
 mod generator;
 mod model;
 
@@ -9,6 +10,16 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use generator::run;
+
+/// Defines the shell functions `rows` and `append ROW` in the container of any service.
+pub const ROWS: &str = "if [ -n \"$PGDATA\" ]; then \
+        for _ in $(seq 1000); do pg_isready -qh /tmp && break; sleep 0.1; done; \
+        rows() { psql -h /tmp -Atc \"select n from rows order by id\"; }; \
+        append() { psql -h /tmp -qc \"insert into rows (n) values ($1)\"; }; \
+    else \
+        rows() { [ ! -e /data/rows ] || cat /data/rows; }; \
+        append() { [ ! -d /data ] || echo $1 >>/data/rows; }; \
+    fi";
 
 #[derive(Debug, Clone)]
 pub enum Command {
@@ -50,7 +61,7 @@ pub struct Seen {
     pub version: u32,
     pub replicas: u64,
     pub port: Option<u16>,
-    /// The content of `/data/rows`.
+    /// The content of `/data/rows`, or of the database's table.
     pub rows: Vec<u32>,
 }
 

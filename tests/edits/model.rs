@@ -9,6 +9,29 @@ pub(crate) enum Data {
     Volume(u32),
     Relative(u32),
     Absolute(u32),
+    /// A volume. The service that mounts it runs PostgreSQL.
+    Database,
+}
+
+impl Data {
+    /// The volume's key, or the last component of the path.
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Volume(key) => format!("v{key}"),
+            Self::Relative(key) => format!("d{key}"),
+            Self::Absolute(key) => format!("a{key}"),
+            Self::Database => "pg".into(),
+        }
+    }
+
+    /// As the Compose file has it.
+    pub(crate) fn source(self, root: &str) -> String {
+        match self {
+            Self::Volume(_) | Self::Database => self.name(),
+            Self::Relative(_) => format!("./{}", self.name()),
+            Self::Absolute(_) => format!("{root}/{}", self.name()),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -35,6 +58,13 @@ pub(crate) type Services = BTreeMap<String, Service>;
 
 /// A source, and for a relative path the checkout that has it.
 type Store = (Data, u32);
+
+/// What a backup or a clone must hold.
+#[derive(Debug, Clone)]
+pub(crate) struct Snapshot {
+    pub(crate) services: Services,
+    pub(crate) rows: BTreeMap<Data, Vec<u32>>,
+}
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Model {
@@ -70,6 +100,8 @@ impl Model {
                 self.running = target.clone();
                 self.finish();
             }
+            // A one-off container has no database server.
+            Command::Run { service, .. } if self.file[service].data == Some(Data::Database) => {}
             Command::Run { service, row } => self.append(service, *row),
             Command::Down => self.running.clear(),
             Command::Plan | Command::Prune | Command::LoseNode => {}
@@ -103,11 +135,8 @@ impl Model {
             service.extra_replicas = scale
                 .filter(|(scaled, _)| scaled == name)
                 .map_or(0, |(_, count)| count - 1);
-            // On a host, another checkout has other data, as in Compose.
-            if let Some(data @ Data::Relative(_)) = service.data
-                && !(self.is_on_cluster && self.homes.contains_key(&data))
-            {
-                self.homes.insert(data, self.checkout);
+            if let Some(data) = service.data {
+                self.mount(data);
             }
         }
         self.running.extend(deployed.clone());
@@ -115,6 +144,53 @@ impl Model {
         deployed
             .values()
             .all(|service| service.fault == Fault::None)
+    }
+
+    /// On a host, another checkout has other data, as in Compose.
+    fn mount(&mut self, data: Data) {
+        if matches!(data, Data::Relative(_))
+            && !(self.is_on_cluster && self.homes.contains_key(&data))
+        {
+            self.homes.insert(data, self.checkout);
+        }
+    }
+
+    /// The services as they run, whatever the file says. One that has failed has its last good definition, unless it is
+    /// new or mounts other data.
+    pub(crate) fn snapshot(&self) -> Snapshot {
+        let mut services = self.running.clone();
+        for (name, service) in &mut services {
+            if service.fault != Fault::None
+                && let Some(good) = self.good.last().and_then(|good| good.get(name))
+                && good.data == service.data
+            {
+                service.clone_from(good);
+            }
+        }
+        let mounted = services.values().filter_map(|service| service.data);
+        let rows = mounted
+            .map(|data| (data, self.rows[&self.locate(data)].clone()))
+            .collect();
+        Snapshot { services, rows }
+    }
+
+    /// Returns the rows of the mounted data that it replaces.
+    pub(crate) fn restore(&mut self, snapshot: &Snapshot, only: Option<Data>) -> Vec<Vec<u32>> {
+        let mounted = Vec::from_iter(self.running.keys().filter_map(|name| self.store(name)));
+        if only.is_none() {
+            snapshot.rows.keys().for_each(|data| self.mount(*data));
+            self.running.clone_from(&snapshot.services);
+            self.finish();
+        }
+        let mut replaced = Vec::new();
+        for (data, rows) in &snapshot.rows {
+            if only.is_none_or(|only| only == *data) {
+                let store = self.locate(*data);
+                let old = self.rows.insert(store, rows.clone());
+                replaced.extend(old.filter(|_| mounted.contains(&store)));
+            }
+        }
+        replaced
     }
 
     fn finish(&mut self) {
@@ -128,8 +204,11 @@ impl Model {
     }
 
     pub(crate) fn store(&self, service: &str) -> Option<Store> {
-        let data = self.running.get(service)?.data?;
-        Some((data, self.homes.get(&data).copied().unwrap_or(0)))
+        Some(self.locate(self.running.get(service)?.data?))
+    }
+
+    fn locate(&self, data: Data) -> Store {
+        (data, self.homes.get(&data).copied().unwrap_or(0))
     }
 
     fn append(&mut self, service: &str, row: u32) {
