@@ -284,6 +284,17 @@ mod data_loss {
         cluster("standby_damage");
     }
 
+    #[test]
+    fn generated_backups_on_a_host() {
+        super::edits::data::on_a_host();
+    }
+
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn generated_backups_on_a_cluster() {
+        super::edits::data::on_a_cluster();
+    }
+
     fn two_servers(managers: usize, name: &str) {
         let cluster = Cluster::new("project", managers, 2 - managers);
         run_transcript(cluster.host(), "cluster", name);

@@ -1,18 +1,35 @@
 //! Runs the generated edits of `tests/edits` on the manager of a real cluster.
 
+pub(super) mod data;
+
 use std::collections::BTreeMap;
 
-use orc_edits::{Command, Seen, System};
+use orc_edits::{Command, ROWS, Seen, System};
 
 use crate::support::cluster::Cluster;
+use crate::support::lab::Lab;
 
-struct Manager(Cluster);
+/// The node of an `orc lab` on which the user works.
+#[derive(Clone, Copy)]
+struct Node<'l> {
+    host: &'l Lab,
+    name: &'static str,
+    workers: &'static [&'static str],
+}
 
-impl Manager {
+impl<'l> Node<'l> {
+    fn manager(cluster: &'l Cluster) -> Self {
+        Self {
+            host: cluster.host(),
+            name: "n1",
+            workers: &["n2", "n3"],
+        }
+    }
+
     fn sh(&self, script: &str) -> (bool, String) {
         let script = format!("exec 2>&1 </dev/null; {script}");
-        let mut command = self.0.host().command([
-            "timeout", "300", "orc", "lab", "exec", "n1", "--", "bash", "-ec",
+        let mut command = self.host.command([
+            "timeout", "300", "orc", "lab", "exec", self.name, "--", "bash", "-ec",
         ]);
         let output = command.arg(script).output().expect("run the script");
         (
@@ -26,11 +43,52 @@ impl Manager {
         assert!(has_succeeded, "{script}: {output}");
         output
     }
+
+    /// See [`System::observe`].
+    fn observe_project(&self, project: &str, row: u32) -> BTreeMap<String, Seen> {
+        let mut all: BTreeMap<String, Seen> = BTreeMap::new();
+        for line in self
+            .ok(&format!(
+                "cd /; orc compose -p {project} --progress quiet ps --format json"
+            ))
+            .lines()
+        {
+            let container: serde_json::Value = serde_json::from_str(line).expect(line);
+            let text = |key: &str| container[key].as_str().expect(line);
+            let seen = all.entry(text("Service").to_owned()).or_default();
+            let append = if seen.replicas == 0 {
+                format!("append {row}")
+            } else {
+                "true".into()
+            };
+            let output = self.ok(&format!(
+                "orc exec {} sh -c 'echo $V; {ROWS}; rows | grep -vx {row}; {append}'",
+                text("ID")
+            ));
+            let mut numbers = output.lines().map(|line| line.parse().expect(&output));
+            let found = Seen {
+                version: numbers.next().expect("a version"),
+                replicas: seen.replicas,
+                port: serde_json::from_value(container["Publishers"][0]["PublishedPort"].clone())
+                    .expect(line),
+                rows: numbers.collect(),
+            };
+            assert!(
+                seen.replicas == 0 || *seen == found,
+                "the replicas differ: {seen:?}, {found:?}"
+            );
+            *seen = Seen {
+                replicas: found.replicas + 1,
+                ..found
+            };
+        }
+        all
+    }
 }
 
 const COMPOSE: &str = "orc compose -p shop --progress quiet";
 
-impl System for Manager {
+impl System for Node<'_> {
     const IS_LAB: bool = true;
 
     fn root(&self) -> String {
@@ -86,13 +144,14 @@ impl System for Manager {
             Command::Plan => format!("{COMPOSE} plan"),
             Command::Down => format!("{COMPOSE} down --remove-orphans"),
             Command::Prune => {
-                self.0
-                    .host()
-                    .script("for n in n2 n3; do orc lab exec $n -- orc volume prune -af; done");
+                for worker in self.workers {
+                    self.host
+                        .script(&format!("orc lab exec {worker} -- orc volume prune -af"));
+                }
                 "orc system prune -af; orc volume prune -af".into()
             }
             Command::LoseNode => {
-                self.0.host().script("orc lab kill n2; orc lab start n2");
+                self.host.script("orc lab kill n2; orc lab start n2");
                 let responds = until(&format!("{COMPOSE} exec -T $s true"));
                 format!("for s in $({COMPOSE} config --services); do {responds}; done; {up}")
             }
@@ -103,47 +162,13 @@ impl System for Manager {
     }
 
     fn observe(&mut self, row: u32) -> BTreeMap<String, Seen> {
-        let mut all: BTreeMap<String, Seen> = BTreeMap::new();
-        for line in self
-            .ok(&format!("cd /; {COMPOSE} ps --format json"))
-            .lines()
-        {
-            let container: serde_json::Value = serde_json::from_str(line).expect(line);
-            let text = |key: &str| container[key].as_str().expect(line);
-            let seen = all.entry(text("Service").to_owned()).or_default();
-            let append = if seen.replicas == 0 {
-                format!("echo {row} >>/data/rows")
-            } else {
-                "true".into()
-            };
-            let output = self.ok(&format!(
-                "orc exec {} sh -c 'echo $V; [ ! -d /data ] || {{ touch /data/rows; grep -vx {row} /data/rows; {append}; }}'",
-                text("ID")
-            ));
-            let mut numbers = output.lines().map(|line| line.parse().expect(&output));
-            let found = Seen {
-                version: numbers.next().expect("a version"),
-                replicas: seen.replicas,
-                port: serde_json::from_value(container["Publishers"][0]["PublishedPort"].clone())
-                    .expect(line),
-                rows: numbers.collect(),
-            };
-            assert!(
-                seen.replicas == 0 || *seen == found,
-                "the replicas differ: {seen:?}, {found:?}"
-            );
-            *seen = Seen {
-                replicas: found.replicas + 1,
-                ..found
-            };
-        }
-        all
+        self.observe_project("shop", row)
     }
 }
 
 #[test]
 fn edits_match_the_model() {
     for seed in orc_edits::seeds(1) {
-        orc_edits::run(&mut Manager(Cluster::new("edits", 1, 2)), seed, 20);
+        orc_edits::run(&mut Node::manager(&Cluster::new("edits", 1, 2)), seed, 20);
     }
 }
