@@ -142,7 +142,7 @@ impl DataSystem for Node<'_> {
 /// The main steps, on plain daemons.
 pub(crate) fn on_a_host() {
     // If the generator changes, choose another seed that passes the assertions below.
-    const SEED: u64 = 9815;
+    const SEED: u64 = 6845;
     let host = Lab::new("edits");
     host.script(&format!("orc lab create {PLAIN_DAEMON}"));
     let node = Node {
