@@ -5,7 +5,7 @@
 
 use orc_base::{Error, Result};
 use orc_compose::model::protection::BACKUP;
-use orc_compose::plan::Up;
+use orc_compose::plan::{Goal, Up};
 use orc_compose::record::definition::{members_mut, remove};
 use orc_host::backup::ProjectDefinition;
 use serde_json::Value;
@@ -146,10 +146,13 @@ pub(super) async fn start(
     let protection = Protection::prepare(context).await?.of_release(release);
     let connection = ConfinedConnection::open(context.connection, name).await?;
     let confined = confine(context, &connection).await?;
-    let mut observed = confined.observe().await?;
+    let (options, mut observed) = confined
+        .refresh_images(options, confined.observe().await?, "restore")
+        .await?;
     observed.inherited_volumes = replicas::read(context.connection, name).await?;
-    let started = up::converge(&confined, options, observed, "restore").await;
+    let started = Box::pin(up::deploy(&confined, &options, observed, "restore")).await;
     protection.apply(context).await.and(started)?;
+    confined.finish(&Goal::Up(options)).await?;
     replicas::remove_entries(context.connection, name, |service| {
         release.images.contains_key(service)
     })

@@ -382,6 +382,13 @@ impl Restore {
             crate::data::inventory::forget_restored(&context, &Vec::from_iter(paths)).await?;
             failpoint("restore", "stopped");
             install.await?;
+            if placements
+                .iter()
+                .any(|placement| session.manifest.items[placement.item].title() == ".")
+            {
+                // That has replaced the whole directory.
+                self.merge_files(definition, session, &placements).await?;
+            }
             if let Some(path) = &self.withheld {
                 directory.remove_inside(path)?;
             }
@@ -441,12 +448,17 @@ impl Restore {
                     .unwrap_or_else(|| Error::unavailable("interrupted"))
             })?;
         let context = context.with_project(&project);
-        let is_whole = project
-            .services
-            .keys()
-            .all(|name| definition.images.contains_key(name));
+        let is_deployed = |name: &String| {
+            definition.images.contains_key(name) || !definition.undeployed.contains(name)
+        };
+        let (deployed, others): (Vec<_>, Vec<_>) =
+            project.services.keys().cloned().partition(is_deployed);
         let options = Up {
-            services: Vec::from_iter(definition.images.keys().filter(|_| !is_whole).cloned()),
+            services: if others.is_empty() {
+                Vec::new()
+            } else {
+                deployed
+            },
             wait: self.verifies_within.is_some(),
             wait_timeout: self.verifies_within,
             ..Up::default()

@@ -57,6 +57,9 @@ pub struct ProjectDefinition {
     /// The image name of each enabled service.
     pub images: BTreeMap<String, String>,
     pub hooks: Vec<Hook>,
+    /// The services that a restore does not start.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub undeployed: BTreeSet<String>,
     /// The user who deployed it with a kubeconfig. It never runs with more rights than that gives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,

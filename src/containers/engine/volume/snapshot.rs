@@ -175,7 +175,8 @@ pub(crate) fn users(
         .volumes()
         .canonicalize()
         .unwrap_or_default();
-    let paths = [paths.to_vec(), core.volumes.csi.aliases(paths)].concat();
+    let published = core.volumes.csi.aliases(paths);
+    let is_published = |path: &PathBuf| published.iter().any(|root| path.starts_with(root));
     let overlaps = |mount: &Mount| {
         let (source, read_only) = match mount {
             Mount::Bind {
@@ -193,9 +194,8 @@ pub(crate) fn users(
         !(only_writers && *read_only)
             && source.canonicalize().is_ok_and(|source| {
                 !data_root.starts_with(&source)
-                    && paths
-                        .iter()
-                        .any(|path| path.starts_with(&source) || source.starts_with(path))
+                    // A CSI driver mounts the parent of all its volumes, and has to keep serving them.
+&& (is_published(&source) || paths.iter().any(|path| !is_published(path) && path.starts_with(&source) || source.starts_with(path)))
             })
     };
     let mut containers = core.containers.all();

@@ -49,11 +49,22 @@ pub(crate) async fn definition(
             return Ok((supplied.clone(), Vec::new()));
         };
         stored.is_for_editor = release.author.is_some();
-        let mut derived = describe(
-            &untrusted::definition(&release, name)?,
-            supplied.cluster,
-            &stored,
-        )?;
+        let project = untrusted::definition(&release, name)?;
+        let mut derived = describe(&project, supplied.cluster, &stored)?;
+        for (name, service) in &project.services {
+            if let Some(count) = release
+                .services
+                .get(name)
+                .and_then(|recorded| recorded.replicas)
+                .filter(|count| *count != service.replicas())
+            {
+                let written = &mut derived.compose["services"][name];
+                written["scale"] = count.into();
+                if let Some(replicas) = written.pointer_mut("/deploy/replicas") {
+                    *replicas = count.into();
+                }
+            }
+        }
         derived.author.clone_from(&release.author);
         // Orphans that were stopped, and tools such as a seed job, must not run after a restore.
         derived.images.retain(|service, _| {
