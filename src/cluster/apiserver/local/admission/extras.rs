@@ -93,9 +93,15 @@ fn is_in(words: &str, word: &str) -> bool {
 fn without_adopted(mount: &Mount, name: &str) -> Option<String> {
     let mut volumes =
         SlotVolumes::from_mount(mount).filter(|volumes| volumes.to_string() == name)?;
+    let is_hex = |text: &str, length| {
+        text.len() == length && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+    };
+    // After a restore, a service adopts its own earlier volumes: `SERVICE-TOKEN-KEY`.
+    let service = volumes.prefix.rsplit_once('-').map(|(service, _)| service);
+    let is_earlier = |name: &str| matches!(Vec::from_iter(name.rsplitn(3, '-'))[..], [key, token, owner] if key.chars().all(|c| c.is_ascii_alphanumeric()) && is_hex(token, 12) && Some(owner) == service);
     volumes
         .adopted
-        .retain(|_, name| name.len() != 64 || !name.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        .retain(|_, name| !is_hex(name, 64) && !is_earlier(name));
     Some(volumes.to_string())
 }
 
