@@ -213,6 +213,7 @@ transcripts! {
     verified_backups: host;
     editor_backups: host;
     interrupted_clone: host;
+    hurried_restore: host;
     attributes: host, cluster;
     commands: host, cluster;
     releases: host, cluster;

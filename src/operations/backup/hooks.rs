@@ -108,7 +108,7 @@ impl Hooks {
                     name: container.name.clone(),
                     cluster: project.cluster,
                 }));
-                if calls.len() == count {
+                if calls.len() == count && !project.undeployed.contains(&hook.service) {
                     reporter.warn(format!(
                         "service {} is not running, so its `{}` hook is skipped",
                         hook.service,

@@ -8,6 +8,7 @@ use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_commands::input;
 use orc_compose::load::files::join;
 use orc_compose::load::{self, LoadOptions};
+use orc_compose::model::Project;
 use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::restore::Restore;
 use orc_deploy::backup::{clone, session};
@@ -93,6 +94,23 @@ pub(super) fn rewrite(source: &mut session::Session, name: &str) -> Result<Optio
         out::note(&escape::line(&format!("In the clone, {note}")));
     }
     Ok(withheld)
+}
+
+/// Fails if a restored `copy` would write to what its original has on this daemon.
+pub(super) async fn check_separate(
+    session: &Session,
+    subject: &str,
+    source: &session::Session,
+    copy: &Restore,
+) -> Result<()> {
+    let mut original = Project::default();
+    original.name = subject.replacen(&Scope::project_subject(""), "", 1);
+    let original = select::open(session, copy.options, &original, None).await?;
+    clone::check_separate(
+        &source.manifest,
+        &copy.directory,
+        &inventory::list(&original).await?,
+    )
 }
 
 /// Copy a running project with its data

@@ -163,10 +163,7 @@ impl Backup {
                 let selection = selection.await?;
                 let mut all = backups.list(selection.repository()?).await?;
                 all.retain(|backup| selection.includes(backup));
-                let full = ids
-                    .iter()
-                    .map(|id| Ok(series::find(&all, id)?.id.clone()))
-                    .collect::<Result<_>>()?;
+                let full = series::removable(session, &all, &ids).await?;
                 follow(
                     backups
                         .prune(selection.repository()?, Removal::Backups(full))

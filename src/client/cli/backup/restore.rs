@@ -210,7 +210,9 @@ impl Restore {
                 self.force,
             )?;
             (copy.location, copy.start) = (target, !self.no_start);
+            copy.keeps_replaced = !self.discard_replaced;
             copy.withheld = clone::rewrite(&mut opened, &project.name)?;
+            clone::check_separate(session, &backup.subject, &opened, &copy).await?;
             return copy.run(session, &opened).await;
         }
         match &mut opened.manifest.scope {

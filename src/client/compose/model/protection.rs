@@ -43,7 +43,7 @@ pub struct BackupSettings {
     #[serde(default)]
     include: Vec<String>,
     #[serde(default)]
-    exclude: Vec<String>,
+    pub exclude: Vec<String>,
 }
 
 impl BackupSettings {

@@ -1,4 +1,4 @@
-//! Writes a restored project's files to its directory on the client. No existing file is lost.
+//! Writes a restored project's files to its directory on the client. Only a refreshed clone loses files.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -141,12 +141,13 @@ impl ProjectDirectory<'_> {
         }
     }
 
-    /// Adds what is missing of a directory or a single file. See [`orc_host::volume::snapshot::Destination::preserved`].
+    /// Adds what is missing of a directory or a single file. For a clone, which has `preserved` names as in
+    /// [`orc_host::volume::snapshot::Destination`], it also updates the files that are older.
     pub(super) async fn merge(
         &self,
         relative: &str,
         is_file: bool,
-        preserved: &[String],
+        preserved: Option<Vec<String>>,
         tar: Stream<Bytes>,
     ) -> Result<()> {
         let (target, staging) = (
@@ -166,13 +167,16 @@ impl ProjectDirectory<'_> {
         )
         .await
         .and_then(|()| {
-            let unused = preserved.iter().map(|name| staging.join("root").join(name));
+            let unused = preserved
+                .iter()
+                .flatten()
+                .map(|name| staging.join("root").join(name));
             for path in unused.filter(|path| path.symlink_metadata().is_ok()) {
                 std::fs::rename(&path, path.with_added_extension(UNUSED_EXTENSION))?;
             }
             fs::list(&staging)?
                 .iter()
-                .try_for_each(|source| move_missing(source, &target))
+                .try_for_each(|source| move_missing(source, &target, preserved.is_some()))
         });
         moved
             .and(fs::remove_dir_all(&staging))
@@ -180,13 +184,25 @@ impl ProjectDirectory<'_> {
     }
 }
 
-fn move_missing(source: &Path, target: &Path) -> Result<()> {
+fn move_missing(source: &Path, target: &Path, updates: bool) -> Result<()> {
     match target.symlink_metadata() {
         Err(_) => std::fs::rename(source, target)?,
         Ok(existing) if existing.is_dir() && source.symlink_metadata()?.is_dir() => {
             for child in fs::list(source)? {
-                move_missing(&child, &target.join(child.file_name().unwrap_or_default()))?;
+                move_missing(
+                    &child,
+                    &target.join(child.file_name().unwrap_or_default()),
+                    updates,
+                )?;
             }
+        }
+        Ok(existing)
+            if updates
+                && existing.is_file()
+                && source.symlink_metadata()?.is_file()
+                && source.metadata()?.modified()? > existing.modified()? =>
+        {
+            std::fs::rename(source, target)?
         }
         Ok(_) => {}
     }

@@ -1,15 +1,19 @@
 //! Gives a restored or cloned project the guards of its original's namespace, before anything runs in it.
 
+use std::collections::BTreeMap;
+
 use orc_base::{Context, Error, Result};
 use orc_kube::kinds::{self, NAMESPACE};
 use orc_kube::{Object, Objects as _, Reason, Scope, Target, WriteOptions};
 use orc_terminal::{escape, out};
 use serde_json::Value;
 
-use crate::backup::objects::connect_api;
+use crate::backup::editor;
+use crate::backup::objects::{connect_api, find, violates_pod_security};
 use crate::deploy::execute::ProjectContext;
 use crate::target::location::Location;
 
+pub(super) const ALLOWED_PORTS: &str = "orc.dev/allowed-ports";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/";
 
 /// The objects for the namespace `name`. Empty if the original had no guard. Grants are left out: they may be revoked.
@@ -26,7 +30,21 @@ fn convert(stored: &[Value], name: &str) -> Result<Vec<Object>> {
             {
                 new.set(&["metadata", "labels", key], value);
             }
-            all.extend((stored.len() > 1 || !new.labels().is_empty()).then_some(new));
+            let ports = old.annotation(ALLOWED_PORTS);
+            if let Some(list) = ports {
+                let is_default = |range: &&str| {
+                    range
+                        .split('-')
+                        .all(|port| port.trim().parse().is_ok_and(|port: u16| port >= 1024))
+                };
+                new.set(
+                    &["metadata", "annotations", ALLOWED_PORTS],
+                    Vec::from_iter(list.split(',').filter(is_default)).join(","),
+                );
+            }
+            all.extend(
+                (stored.len() > 1 || ports.is_some() || !new.labels().is_empty()).then_some(new),
+            );
         } else {
             let mut new = Object::new(old.text(&["apiVersion"]), old.kind(), name, old.name());
             new.set(&["spec"], old.get(&["spec"]).clone());
@@ -77,7 +95,7 @@ pub(super) async fn apply(
             Err(status) if status.reason() != Reason::AlreadyExists => {
                 return Err(Error::from(status)).context(|| format!("create {title}"));
             }
-            Err(_) if !is_clone => break,
+
             Err(_) => {
                 let existing = api.get(&target, "").await?;
                 if guard
@@ -89,8 +107,50 @@ pub(super) async fn apply(
                         "{title} has another Pod Security level than the original's"
                     ));
                 }
+                if !is_clone {
+                    break;
+                }
             }
         }
     }
     Ok(())
+}
+
+/// Fails if the namespace's level would keep an administrator's services from getting tasks.
+pub(super) async fn check_pod_security(
+    context: &ProjectContext<'_>,
+    images: &BTreeMap<String, String>,
+) -> Result<()> {
+    if context.target.location() == Location::Host {
+        return Ok(());
+    }
+    let target = Target::new(
+        &NAMESPACE,
+        "",
+        &orc_swarm::names::label(&context.project.name),
+    );
+    let namespace = async { find(&connect_api(context.connection).await?, &target).await }.await;
+    if namespace
+        .ok()
+        .flatten()
+        .is_none_or(|found| found.label(&format!("{POD_SECURITY}enforce")).is_none())
+    {
+        return Ok(());
+    }
+    // Its files are not in place yet.
+    let mut project = context.project.clone();
+    (project.secrets, project.configs) = Default::default();
+    for (name, service) in &mut project.services {
+        (
+            service.secrets,
+            service.configs,
+            service.volumes,
+            service.route,
+        ) = Default::default();
+        service.image = images.get(name).cloned().or(service.image.take());
+    }
+    match editor::check(&context.with_project(&project)).await {
+        Err(error) if violates_pod_security(&error.to_string()) => Err(error),
+        _ => Ok(()),
+    }
 }

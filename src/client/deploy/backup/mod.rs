@@ -10,6 +10,7 @@ mod isolation;
 pub mod namespace;
 mod namespace_guards;
 mod namespace_isolation;
+mod namespace_preflight;
 mod namespace_volumes;
 mod objects;
 mod placement;

@@ -13,11 +13,13 @@ use orc_terminal::{escape, out};
 use serde_json::Value;
 
 use crate::backup::claims::MountedClaims;
+use crate::backup::guards::ALLOWED_PORTS;
 use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_skip};
 use crate::backup::namespace_isolation::isolate;
+use crate::backup::namespace_preflight::{self, workloads};
 use crate::backup::objects::{
-    POLL_INTERVAL, TIMEOUT, builtin_target, connect_api, create, exists, is_workload, pod_spec,
-    pods, target, text, title,
+    POLL_INTERVAL, TIMEOUT, builtin_target, connect_api, create, exists, find, is_workload,
+    pod_spec, pods, target, text, title,
 };
 use crate::backup::series::{Phase, RestoreJournal};
 use crate::backup::session::Session;
@@ -65,6 +67,10 @@ impl NamespaceRestore<'_> {
         let volumes = self
             .plan_volumes(connection, &api, session, &mut objects)
             .await?;
+        namespace_preflight::check(&api, namespace, &mut objects, &volumes.claims)
+            .await
+            .context(|| "nothing was changed")?;
+        self.remove_abandoned(&api, &volumes.claims).await?;
         record(Phase::Copying).await?;
         volumes.create_local(connection, session).await?;
         // Workloads and custom objects come last, so that nothing provisions an empty volume first.
@@ -72,6 +78,7 @@ impl NamespaceRestore<'_> {
             (
                 object["metadata"].get("namespace").is_some(),
                 is_workload(object) || builtin_target(object).is_none(),
+                object["kind"] != "ServiceAccount",
             )
         });
         if !has_objects && !volumes.mounted.is_empty() {
@@ -111,12 +118,24 @@ impl NamespaceRestore<'_> {
         has_objects: bool,
         stored: &[Value],
     ) -> Result<Vec<Value>> {
-        let uid = api
-            .get(&Target::new(&NAMESPACE, "", self.namespace), "")
-            .await
-            .map(|namespace| namespace.get(&["metadata", "uid"]).clone());
-        let deployment = has_objects
-            || uid.is_ok_and(|uid| stored.iter().any(|object| object["metadata"]["uid"] == uid));
+        let current = find(api, &Target::new(&NAMESPACE, "", self.namespace)).await?;
+        let former = stored
+            .iter()
+            .find(|object| object["kind"] == NAMESPACE.kind)
+            .map_or(&Value::Null, |object| &object["metadata"]);
+        // On a new cluster, the administrator may have prepared some objects.
+        let deployment = current
+            .as_ref()
+            .is_some_and(|current| former["uid"] == current.uid())
+            || has_objects
+                && !(self
+                    .journal
+                    .as_ref()
+                    .is_some_and(RestoreJournal::is_foreign)
+                    && workloads(api, self.namespace).await?.is_empty());
+        let other_ports = current.is_some_and(|current| {
+            current.annotation(ALLOWED_PORTS) != former["annotations"][ALLOWED_PORTS].as_str()
+        });
         let network_policies = !api
             .list(
                 &Scope::namespaced(&kinds::NETWORK_POLICY, self.namespace),
@@ -137,6 +156,7 @@ impl NamespaceRestore<'_> {
                     object: is_there,
                     deployment,
                     network_policies,
+                    other_ports,
                 },
             ) {
                 Some(reason) => out::note(&format!("{} {reason}", title(&object))),
@@ -237,6 +257,13 @@ impl NamespaceRestore<'_> {
         if self.is_clone && ROUTE_KINDS.contains(&kind.as_str()) {
             out::note(&format!(
                 "{} is left out, because it would take over host names or ports",
+                title(&object)
+            ));
+            return None;
+        }
+        if self.is_clone && matches!(&*kind, "Endpoints" | "EndpointSlice") {
+            out::note(&format!(
+                "{} is left out, because it could reach the original",
                 title(&object)
             ));
             return None;

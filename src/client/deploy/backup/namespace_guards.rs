@@ -13,6 +13,8 @@ pub(super) struct Existing {
     /// The namespace that was backed up, or one with some of its objects.
     pub(super) deployment: bool,
     pub(super) network_policies: bool,
+    /// The namespace may open other ports than at the time of the backup.
+    pub(super) other_ports: bool,
 }
 
 /// Why an object of the backup is not applied.
@@ -35,6 +37,13 @@ pub(super) fn reason_to_skip(object: &Value, existing: Existing) -> Option<&'sta
         }
         "Role" | "RoleBinding" if existing.deployment => {
             Some("is left out, because it was removed after the backup")
+        }
+        "Service"
+            if existing.other_ports
+                && (object["spec"]["type"] == "LoadBalancer"
+                    || object["spec"]["externalIPs"].is_array()) =>
+        {
+            Some("is left out, because the namespace's allowed ports have changed")
         }
         // Beside others, it can allow more.
         "NetworkPolicy" if existing.network_policies => {

@@ -12,7 +12,7 @@ use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::Source;
 use orc_kube::kinds::{NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
 use orc_kube::volume_keys::{INITIALIZED, LOCAL_PROVISIONER, NODE_LABEL};
-use orc_kube::{ListOptions, Object, Objects, Scope, Target};
+use orc_kube::{DeleteOptions, ListOptions, Object, Objects, Scope, Target};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::predicates::matches_node_affinity;
 use orc_reconcile::volume::record::affinity_by_name;
@@ -164,6 +164,37 @@ impl NamespaceRestore<'_> {
             }
         }
         Ok(volumes)
+    }
+
+    /// An interrupted restore may have left volumes that wait for these claims, which a later claim would get.
+    pub(super) async fn remove_abandoned(&self, api: &dyn Objects, claims: &[Value]) -> Result<()> {
+        if !self
+            .journal
+            .as_ref()
+            .is_some_and(|journal| journal.pending.is_replacing)
+        {
+            return Ok(());
+        }
+        for volume in api
+            .list(&Scope::all(&PERSISTENT_VOLUME), &ListOptions::default())
+            .await?
+            .items
+        {
+            let spec = volume.get(&["spec"]);
+            if volume.text(&["status", "phase"]) == "Available"
+                && spec["csi"]["driver"] == LOCAL_PROVISIONER
+                && spec[RECLAIM_POLICY] == "Delete"
+                && spec["claimRef"]["namespace"] == self.namespace
+                && claims.contains(&spec["claimRef"]["name"])
+            {
+                api.delete(
+                    &Target::for_object(&PERSISTENT_VOLUME, &volume),
+                    &DeleteOptions::default(),
+                )
+                .await?;
+            }
+        }
+        Ok(())
     }
 
     fn kept_name(&self, claim: &str) -> Option<String> {

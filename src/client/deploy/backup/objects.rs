@@ -5,7 +5,9 @@ use std::time::Duration;
 use orc_apply::{connect, custom, kubeconfig, send};
 use orc_base::{Error, Result};
 use orc_kube::kinds::{self, CRD, POD};
-use orc_kube::{ListOptions, Object, Objects, Patch, Reason, Scope, Target, WriteOptions};
+use orc_kube::{
+    DeleteOptions, ListOptions, Object, Objects, Patch, Reason, Scope, Target, WriteOptions,
+};
 use orc_terminal::out;
 use serde_json::Value;
 
@@ -105,10 +107,38 @@ pub(super) async fn merge(api: &dyn Objects, target: &Target, patch: Value) -> R
     Ok(())
 }
 
+/// The Kubernetes API tells the refusals of its admission plugins apart only by their text.
+pub(super) fn violates_pod_security(message: &str) -> bool {
+    message.contains("violates PodSecurity")
+}
+
+/// Applying a Secret or ConfigMap would keep its newer keys, and fail if it is immutable.
+async fn remove_other_data(api: &dyn Objects, target: &Target, object: &Value) -> Result<()> {
+    if !matches!(target.kind.kind, "Secret" | "ConfigMap") || object["data"].is_null() {
+        return Ok(());
+    }
+    let Some(current) = find(api, target)
+        .await?
+        .filter(|current| *current.get(&["data"]) != object["data"])
+    else {
+        return Ok(());
+    };
+    if *current.get(&["immutable"]) == true {
+        return Ok(api
+            .delete(target, &DeleteOptions::default())
+            .await
+            .map(drop)?);
+    }
+    let keys = current.get(&["data"]).as_object().into_iter().flatten();
+    let data = Value::from_iter(keys.map(|(key, _)| (key.clone(), object["data"][key].clone())));
+    merge(api, target, Value::from_iter([("data", data)])).await
+}
+
 pub(super) async fn create(api: &dyn Objects, object: Value) -> Result<()> {
     let target = target(api, &object)
         .await?
         .ok_or_else(|| Error::not_found("the cluster does not serve this kind and version"))?;
+    remove_other_data(api, &target, &object).await?;
     let is_definition = object["kind"] == CRD.kind;
     // Other namespaces depend on the cluster's own definition.
     if !(is_definition && exists(api, &target).await?) {

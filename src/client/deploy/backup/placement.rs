@@ -154,6 +154,7 @@ impl<'a> Planner<'a> {
             let Some(mut destination) = destination else {
                 continue;
             };
+            self.check_directory(item, &destination.source)?;
             let node = self.node(item, &destination.source)?;
             if placements
                 .iter()
@@ -181,9 +182,9 @@ impl<'a> Planner<'a> {
                 // A copy on another node stays there.
                 let is_there = node.is_empty()
                     || destination.source.volume_name().is_none_or(|name| {
-                        self.copies
-                            .iter()
-                            .any(|copy| copy.name == name && copy.node == node)
+                        self.copies.iter().any(|copy| {
+                            copy.name == name && copy.node == node && copy.is_available()
+                        })
                     });
                 destination.keep_as = self
                     .request
@@ -275,6 +276,26 @@ impl<'a> Planner<'a> {
         };
         let api = connect_api(self.context.connection).await?;
         claim.check(&api).await.map(Some)
+    }
+
+    /// Otherwise the next `up` in the project's real directory would return to the data that was not restored.
+    fn check_directory(&self, item: &Item, destination: &Source) -> Result<()> {
+        match self
+            .located
+            .iter()
+            .find(|found| found.title() == item.title())
+            .and_then(Item::source)
+        {
+            Some(current @ Source::Path(_))
+                if current != *destination && self.is_local && !self.request.is_users_directory =>
+            {
+                Err(Error::conflict(format!(
+                    "the project has {} in {current}: run the command in its directory, or `orc down` first",
+                    item.title()
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// `None` for what the client restores.
@@ -530,7 +551,10 @@ impl<'a> Planner<'a> {
     async fn has_data(&self, node: &str, destination: &Destination) -> Result<bool> {
         let (host, project) = (&self.context.host, &self.definition.name);
         let is_foreign = |user: &&Container| {
-            user.spec.sandbox.is_none() && user.labels.get(labels::PROJECT) != Some(project)
+            // A restore of single volumes stops only the services.
+            let stays = !self.request.only.is_empty() && crate::containers::names::is_one_off(user);
+            user.spec.sandbox.is_none()
+                && (stays || user.labels.get(labels::PROJECT) != Some(project))
         };
         let path = match &destination.source {
             Source::Volume { name, .. } => {

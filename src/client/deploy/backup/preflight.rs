@@ -1,6 +1,7 @@
 //! Checks that what a restored project needs from outside its backup is there, before anything stops.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use orc_base::{Error, Kind, Result};
 use orc_compose::state::labels;
@@ -41,7 +42,7 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
             .filter_map(Item::source)
             .filter_map(|source| source.volume_name().map(str::to_owned)),
     );
-    // Each is the port, its protocol and its user.
+    // Each is the port, its protocol, its user, and its address unless it has all.
     let mut ports = Vec::new();
     if context.target.location() == Location::Cluster {
         let cluster = context.services().await?;
@@ -83,7 +84,12 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
                     .iter()
                     .filter(|port| !port.on_host)
                     .filter_map(|port| {
-                        Some((port.published?, port.protocol, other.spec.name.clone()))
+                        Some((
+                            port.published?,
+                            port.protocol,
+                            other.spec.name.clone(),
+                            None,
+                        ))
                     }),
             );
         }
@@ -94,13 +100,14 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
             .iter()
             .filter(|other| other.labels.get(labels::PROJECT) != Some(&project.name))
         {
-            ports.extend(
-                other
-                    .published
-                    .iter()
-                    .filter(|port| port.host_ip.is_unspecified())
-                    .map(|port| (port.host_port, port.port.protocol, other.name.clone())),
-            );
+            ports.extend(other.published.iter().map(|port| {
+                (
+                    port.host_port,
+                    port.port.protocol,
+                    other.name.clone(),
+                    Some(port.host_ip).filter(|address| !address.is_unspecified()),
+                )
+            }));
         }
     }
     for (key, volume) in project
@@ -117,15 +124,62 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
         }
     }
     for own in services().flat_map(|service| &service.ports) {
-        let taken = ports.iter().find(|(port, protocol, _)| {
-            own.published == Some(port.to_string())
+        let taken = ports.iter().find(|(port, protocol, _, address)| {
+            let wanted = own
+                .host_ip
+                .as_deref()
+                .and_then(|text| text.parse::<IpAddr>().ok())
+                .filter(|wanted| !wanted.is_unspecified());
+            wanted
+                .zip(*address)
+                .is_none_or(|(wanted, address)| wanted == address)
+                && own.published == Some(port.to_string())
                 && own.protocol.as_deref().unwrap_or("tcp") == protocol.to_string()
         });
-        errors.extend(
-            taken.map(|(port, _, user)| {
-                Error::conflict(format!("port {port} is published by {user}"))
-            }),
-        );
+        errors.extend(taken.map(|(port, _, user, _)| {
+            Error::conflict(format!("port {port} is published by {user}"))
+        }));
     }
+    errors.extend(check_names(context).await);
+    errors.extend(check_variables(context));
     Error::all(errors)
+}
+
+async fn check_names(context: &ProjectContext<'_>) -> Vec<Error> {
+    let (project, mut errors) = (context.project, Vec::new());
+    for name in project
+        .services
+        .values()
+        .filter_map(|service| service.container_name.as_ref())
+    {
+        if context.target.location() == Location::Host
+            && context
+                .host
+                .inspect_container(name)
+                .await
+                .is_ok_and(|other| {
+                    other.name == *name && other.labels.get(labels::PROJECT) != Some(&project.name)
+                })
+        {
+            errors.push(Error::conflict(format!(
+                "another container has the name {name}"
+            )));
+        }
+    }
+    errors
+}
+
+/// A backup names the variable of a secret only if it lacks the value.
+fn check_variables(context: &ProjectContext<'_>) -> Vec<Error> {
+    let project = context.project;
+    let used = project
+        .services
+        .values()
+        .flat_map(|service| &service.secrets);
+    let variables =
+        used.filter_map(|reference| project.secrets.get(&reference.source)?.environment.as_ref());
+    variables
+        .filter(|name| !project.environment.contains_key(*name))
+        .map(|name| Error::not_found(format!("a secret needs the variable {name}")))
+        .collect()
 }

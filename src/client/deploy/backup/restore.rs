@@ -131,9 +131,9 @@ impl Restore {
         session: &Session,
     ) -> Result<(Vec<Placement>, Vec<Claim>)> {
         let pending = self.journal.as_ref().map(|journal| &journal.pending);
-        let mut kept_at = pending
-            .filter(|_| self.keeps_replaced)
-            .map(|pending| pending.started);
+        let mut kept_at = self
+            .keeps_replaced
+            .then(|| pending.map_or(context.connection.now(), |pending| pending.started));
         if kept_at.is_some()
             && series::deployment(context.connection, &session.manifest.scope.subject())
                 .await?
@@ -172,7 +172,7 @@ impl Restore {
         Ok((placements, claims))
     }
 
-    /// Checks an editor's release against the guards of its namespace.
+    /// Checks the release against the guards of its namespace.
     async fn admit(
         &self,
         context: &ProjectContext<'_>,
@@ -181,7 +181,10 @@ impl Restore {
         images: &BTreeMap<String, String>,
     ) -> Result<()> {
         let Some(author) = &definition.author else {
-            return Ok(());
+            if !self.start || self.clone_id.is_some() {
+                return Ok(());
+            }
+            return guards::check_pod_security(context, images).await;
         };
         let origin = format!("{author} deployed this release with a kubeconfig");
         if self.files.is_empty() {
@@ -300,7 +303,7 @@ impl Restore {
                     .merge(
                         relative,
                         *is_file,
-                        &self.preserved(item),
+                        self.clone_id.as_ref().map(|_| self.preserved(item)),
                         session.read(index).await?,
                     )
                     .await;
@@ -448,9 +451,7 @@ impl Restore {
                     .unwrap_or_else(|| Error::unavailable("interrupted"))
             })?;
         let context = context.with_project(&project);
-        let is_deployed = |name: &String| {
-            definition.images.contains_key(name) || !definition.undeployed.contains(name)
-        };
+        let is_deployed = |name: &String| !definition.undeployed.contains(name);
         let (deployed, others): (Vec<_>, Vec<_>) =
             project.services.keys().cloned().partition(is_deployed);
         let options = Up {

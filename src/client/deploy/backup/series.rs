@@ -126,6 +126,27 @@ pub fn find<'b>(backups: &'b [Backup], id: &str) -> Result<&'b Backup> {
     }
 }
 
+/// The full IDs of backups. Fails for one that an unfinished restore needs.
+pub async fn removable(
+    connection: &dyn Connection,
+    backups: &[Backup],
+    ids: &[String],
+) -> Result<Vec<String>> {
+    let mut full = Vec::new();
+    for id in ids {
+        let backup = find(backups, id)?;
+        if let Some(own) = deployment(connection, &backup.subject).await?
+            && own
+                .restore()
+                .is_some_and(|pending| pending.backup == backup.id)
+        {
+            own.check(Access::Start)?;
+        }
+        full.push(backup.id.clone());
+    }
+    Ok(full)
+}
+
 /// The origins of the series that are not those of `own`. Backups of 0.3.0 belong to a later series of their host.
 pub fn other_origins(backups: &[Backup], own: &Deployment) -> Vec<String> {
     let others = || backups.iter().filter(|backup| !own.owns(backup));
@@ -235,6 +256,11 @@ impl RestoreJournal {
             subject: own.subject.clone(),
             outcome: changes.then_some(own),
         })
+    }
+
+    /// Whether the backup is of another deployment.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.outcome.is_some()
     }
 
     /// Whether the original may still be running.

@@ -110,11 +110,19 @@ impl Verify<'_> {
         let mut hooks = Vec::new();
         if let Scope::Project(definition) = &mut session.manifest.scope {
             seal(definition)?;
-            for service in definition.images.keys() {
-                hooks.extend(
-                    BackupHooks::parse(&definition.compose["services"][service][BACKUP])?
-                        .map(|found| (service.clone(), found)),
-                );
+            for (service, written) in members_mut(&mut definition.compose, "/services") {
+                match BackupHooks::parse(&written[BACKUP])?.filter(|found| found.verify.is_some()) {
+                    Some(found)
+                        if definition.images.contains_key(service)
+                            && !definition.undeployed.contains(service) =>
+                    {
+                        hooks.push((service.clone(), found))
+                    }
+                    Some(_) => out::warning(&format!(
+                        "service {service} does not run, so its `verify` hook is skipped"
+                    )),
+                    None => {}
+                }
             }
         }
         *failure = "did not restore to a healthy project";
@@ -133,6 +141,18 @@ impl Verify<'_> {
         };
         restore.run(connection, &session).await?;
         drop(session);
+        if hooks.is_empty()
+            && context
+                .observe()
+                .await?
+                .containers
+                .iter()
+                .all(|container| container.health.is_none())
+        {
+            out::warning(
+                "the backup has no health check and no `verify` hook, so this shows only that its services start",
+            );
+        }
         *failure = "failed its `verify` command";
         for (service, hooks) in hooks {
             run_hook(context, &service, hooks)

@@ -8,7 +8,9 @@ use orc_compose::model::Project;
 use orc_compose::model::protection::{BACKUP, BackupSettings, STANDBY};
 use orc_compose::output::render::{self, Format};
 use orc_compose::record::Revision;
-use orc_host::backup::{self, Policy, ProjectDefinition, Repository, S3Credentials, Scope};
+use orc_host::backup::{
+    self, Deployment, Policy, ProjectDefinition, Repository, S3Credentials, Scope,
+};
 use orc_host::volume::is_data_path;
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 use orc_terminal::out;
@@ -130,6 +132,10 @@ pub(crate) async fn supply_files(context: &ProjectContext<'_>) -> Result<()> {
 
 /// The project as it was last deployed, which is what its data belongs to.
 pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
+    // It has the deployed secrets, and this shell may have others.
+    if let Some(policy) = stored_policy(context).await? {
+        return Ok(policy.scope);
+    }
     let (project, last) = (
         context.project,
         record::read(context)
@@ -146,9 +152,7 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     {
         return scope(context);
     }
-    if let Some(policy) = stored_policy(context).await? {
-        return Ok(policy.scope);
-    }
+
     // Another user's revision could name any of this user's files as a secret.
     match last.filter(|last| last.author.is_none() && last.working_dir.is_dir()) {
         Some(last) => {
@@ -213,7 +217,11 @@ impl Protection {
             out::warnings(&record::ignore_unsupported(probed).context(|| BACKUP)?);
             if let Some(deployment) =
                 series::deployment(context.connection, &policy.scope.subject()).await?
-                && let Err(error) = deployment.check_writable(&policy.repository.location, &[])
+                && let Err(error) = (Deployment {
+                    journal: None,
+                    ..deployment
+                })
+                .check_writable(&policy.repository.location, &[])
             {
                 out::warning(&error.to_string());
             }
@@ -320,6 +328,18 @@ fn warn_about_paths(project: &Project, settings: &BackupSettings) {
     for path in
         BTreeSet::from_iter(mounts.filter_map(|mount| mount.source.as_deref().map(Path::new)))
     {
+        let is_copied =
+            project.relative_binds.contains(path) || settings.includes(path) == Some(true);
+        for inner in settings
+            .exclude
+            .iter()
+            .filter(|inner| is_copied && Path::new(inner).starts_with(path))
+        {
+            out::warning(&format!(
+                "{inner} is not excluded, because {} is backed up and restored as a whole",
+                path.display()
+            ));
+        }
         if is_data_path(path)
             && !project.relative_binds.contains(path)
             && settings.includes(path).is_none()

@@ -166,6 +166,8 @@ pub(crate) async fn check_admission(context: &ProjectContext<'_>) -> Result<()> 
     };
     let mut services = desired_stack(context, &request, &[]).await?.services;
     for spec in &mut services {
+        // A service that exists may keep what a new one is denied.
+        spec.name += "-new";
         // They would be assigned to nodes.
         spec.task
             .container

@@ -211,6 +211,7 @@ pub async fn run(
     quiet_pull: bool,
 ) -> Outcome {
     require_socket(context.connection, "`run`")?;
+    journal::check_start(context, false).await?;
     context.check_location().await?;
     crate::deploy::release::check_member(context, &record::read_or_empty(context).await?)?;
     let needed = Up {

@@ -15,6 +15,7 @@ use orc_host::volume::project_files::{FILE_VOLUME, PathKind};
 use orc_host::volume::snapshot::Source;
 use orc_host::volume::{VolumeSpec, is_data_path};
 
+use crate::inventory::gaps;
 use crate::inventory::project::{ProjectState, contains};
 use crate::inventory::volumes::claim_item;
 use crate::progress::Reporter;
@@ -91,6 +92,9 @@ pub(crate) async fn complete(
             missing.insert(format!("volume {volume} no longer exists"));
         }
     }
+    missing.extend(this.check_undeployed().await?);
+    missing.extend(gaps::secrets(state).await?);
+    missing.extend(gaps::replaced_directories(state));
     manifest.missing.extend(missing);
     Ok(())
 }
@@ -108,7 +112,9 @@ impl Coverage<'_> {
         };
         for copy in daemon.membership.volume_copies().await? {
             let name = &copy.name;
-            let found = declared.iter().find(|(_, volume)| volume["name"] == *name);
+            let found = declared
+                .iter()
+                .find(|(_, volume)| volume["name"] == *name && project.volumes.contains(name));
             if copy.has_storage_class()
                 && !self.is_excluded(name)
                 && let Some((key, _)) = found
@@ -131,6 +137,36 @@ impl Coverage<'_> {
                     }
                 }
                 self.claims.insert(name.clone());
+            }
+        }
+        Ok(missing)
+    }
+
+    /// `compose run` writes to the absolute paths of a service that is not deployed.
+    async fn check_undeployed(&mut self) -> Result<Vec<String>> {
+        let (project, mut missing) = (self.state.project, Vec::new());
+        for service in project.undeployed.iter().filter(|_| !project.cluster) {
+            for mount in project.compose["services"][service]["volumes"]
+                .as_array()
+                .into_iter()
+                .flatten()
+            {
+                let path = Path::new(mount["source"].as_str().unwrap_or_default());
+                if mount["read_only"] != true
+                    && path.has_root()
+                    && is_data_path(path)
+                    && self
+                        .state
+                        .path_kind("", path)
+                        .await
+                        .is_ok_and(PathKind::has_content)
+                {
+                    missing.extend(
+                        self.check_path(path, &[String::new()].into())
+                            .await?
+                            .map(|text| format!("service {service}: {text}")),
+                    );
+                }
             }
         }
         Ok(missing)

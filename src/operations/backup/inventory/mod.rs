@@ -1,6 +1,7 @@
 //! Finds the data of a project or namespace, and the nodes that have it.
 
 pub(crate) mod coverage;
+mod gaps;
 pub(crate) mod guards;
 pub(crate) mod namespace;
 pub(crate) mod project;

@@ -41,7 +41,7 @@ fn is_derived(object: &Object, all: &[Object]) -> bool {
                 || object.controller().is_some_and(|owner| owner.kind == "Pod")
         }
         // An operator would generate another password than the restored data has.
-        "Secret" => object.text(&["type"]) == "kubernetes.io/service-account-token",
+        "Secret" => false,
         "ConfigMap" if object.name() == "kube-root-ca.crt" => true,
         "Service" | "Endpoints" | "EndpointSlice"
             if (object.namespace(), object.name()) == ("default", "kubernetes") =>
@@ -137,6 +137,15 @@ pub(crate) async fn describe(
         }
         let mut object = object.clone();
         object.remove(&["metadata", "managedFields"]);
+        if object.text(&["type"]) == "kubernetes.io/service-account-token" {
+            // The cluster issues a new token.
+            object.remove(&["data"]);
+            object.remove(&[
+                "metadata",
+                "annotations",
+                "kubernetes.io/service-account.uid",
+            ]);
+        }
         manifest.objects.push(object.into_value());
     }
     manifest

@@ -238,7 +238,7 @@ impl<'a> ProjectState<'a> {
             .collect())
     }
 
-    async fn locate(&self, path: &ProjectPath) -> Result<Option<(String, Source)>> {
+    pub(super) async fn locate(&self, path: &ProjectPath) -> Result<Option<(String, Source)>> {
         let mount = path.mounts.iter().find_map(|(service, target)| {
             self.specs
                 .get(service)?
@@ -337,6 +337,9 @@ impl<'a> ProjectState<'a> {
             }
         }
         if let Scope::Project(project) = &mut manifest.scope {
+            project.undeployed.retain(|service| {
+                project.images.contains_key(service) == images.contains_key(service)
+            });
             project.images.clone_from(&images);
         }
         let mut local: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();

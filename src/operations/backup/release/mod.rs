@@ -67,18 +67,24 @@ pub(crate) async fn definition(
         }
         derived.author.clone_from(&release.author);
         // Orphans that were stopped, and tools such as a seed job, must not run after a restore.
-        derived.images.retain(|service, _| {
-            supplied.images.contains_key(service)
-                || running
+        for (name, service) in &project.services {
+            let is_tool = !service.profiles.is_empty()
+                && service
+                    .restart
+                    .as_deref()
+                    .is_none_or(|policy| policy == "no")
+                && record.completed.contains(name);
+            let is_orphan = !supplied.images.contains_key(name)
+                && release
                     .services
-                    .get(service)
-                    .is_some_and(|found| found.is_up)
-                || derived.compose["services"][service]["profiles"].is_null()
-                    && release
-                        .services
-                        .get(service)
-                        .is_some_and(|found| !found.stopped)
-        });
+                    .get(name)
+                    .is_some_and(|found| found.stopped);
+            if (is_tool || is_orphan)
+                && !running.services.get(name).is_some_and(|found| found.is_up)
+            {
+                derived.undeployed.insert(name.clone());
+            }
+        }
         let missing = if derived.author.is_some() {
             editor::restrict(&mut derived, &stored)
         } else {

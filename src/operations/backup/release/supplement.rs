@@ -53,11 +53,7 @@ pub(super) fn add(release: &mut ProjectDefinition, supplied: &ProjectDefinition)
         }
     }
     let names = BTreeSet::from_iter(members(compose, "services").map(|(name, _)| name.clone()));
-    release.undeployed = names
-        .iter()
-        .filter(|name| !release.images.contains_key(*name))
-        .cloned()
-        .collect();
+    release.undeployed.extend(added.iter().copied().cloned());
     for (_, service) in members_mut(compose, "/services") {
         if let Some(Value::Object(dependencies)) = service.get_mut("depends_on") {
             dependencies.retain(|name, _| names.contains(name));
