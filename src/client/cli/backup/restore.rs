@@ -10,7 +10,7 @@ use orc_commands::input;
 use orc_compose::model::protection::BACKUP;
 use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::series::{self, RestoreJournal};
-use orc_deploy::backup::{restore, session};
+use orc_deploy::backup::{editor, restore, session};
 use orc_deploy::connection::Connection as _;
 use orc_deploy::target::location::Location;
 use orc_host::backup::{self, Backup, ItemKind, Origin, Repository, Scope};
@@ -214,6 +214,9 @@ impl Restore {
             copy.withheld = clone::rewrite(&mut opened, &project.name)?;
             clone::check_separate(session, &backup.subject, &opened, &copy).await?;
             return copy.run(session, &opened).await;
+        }
+        if self.volume.is_empty() {
+            editor::rename_anonymous_volumes(&mut opened.manifest)?;
         }
         match &mut opened.manifest.scope {
             Scope::Project(definition) => {

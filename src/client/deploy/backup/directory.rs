@@ -202,7 +202,7 @@ fn move_missing(source: &Path, target: &Path, updates: bool) -> Result<()> {
                 && source.symlink_metadata()?.is_file()
                 && source.metadata()?.modified()? > existing.modified()? =>
         {
-            std::fs::rename(source, target)?
+            std::fs::rename(source, target)?;
         }
         Ok(_) => {}
     }

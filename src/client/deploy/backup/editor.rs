@@ -7,7 +7,9 @@ use orc_base::{Error, Result};
 use orc_compose::model::protection::BACKUP;
 use orc_compose::plan::{Goal, Up};
 use orc_compose::record::definition::{members_mut, remove};
-use orc_host::backup::ProjectDefinition;
+use orc_compose::state::replicas::Replicas;
+use orc_host::backup::{ItemKind, Manifest, ProjectDefinition, Scope};
+use orc_terminal::out;
 use serde_json::Value;
 
 use crate::connection::Connection as _;
@@ -119,6 +121,35 @@ fn is_restriction(key: &str, value: &Value) -> bool {
         }),
         _ => false,
     }
+}
+
+/// An editor cannot give a new service the anonymous volumes that came from a host, so they get the service's name.
+pub fn rename_anonymous_volumes(manifest: &mut Manifest) -> Result<()> {
+    if !matches!(&manifest.scope, Scope::Project(definition) if definition.author.is_some()) {
+        return Ok(());
+    }
+    let mut all: Replicas = serde_json::from_value(manifest.replicas.take())?;
+    for (service, replicas) in &mut all {
+        let volumes = replicas
+            .iter_mut()
+            .flat_map(|replica| replica.volumes.values_mut());
+        for volume in volumes.filter(|volume| !volume.contains('_')) {
+            let new = format!("{service}-{volume:.12}-0");
+            out::note(&format!(
+                "Volume {volume} stays as it is, and is restored as {new}"
+            ));
+            for item in &mut manifest.items {
+                if let ItemKind::Volume { spec, .. } = &mut item.kind
+                    && spec.name == *volume
+                {
+                    spec.name.clone_from(&new);
+                }
+            }
+            *volume = new;
+        }
+    }
+    manifest.replicas = serde_json::to_value(all)?;
+    Ok(())
 }
 
 async fn confine<'a>(

@@ -3,7 +3,7 @@
 mod claims;
 pub mod clone;
 mod directory;
-mod editor;
+pub mod editor;
 mod guards;
 mod images;
 mod isolation;

@@ -6,8 +6,7 @@ use orc_compose::record::definition::{items_mut, remove};
 use orc_kube::kinds::{
     DAEMON_SET, DEPLOYMENT, PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_QUOTA, STATEFUL_SET,
 };
-use orc_kube::quantity::Quantity;
-use orc_kube::{ListOptions, Object, Objects, Scope};
+use orc_kube::{ListOptions, Object, Objects, Quantity, Scope};
 use orc_terminal::out;
 use serde_json::Value;
 

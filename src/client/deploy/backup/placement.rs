@@ -154,7 +154,7 @@ impl<'a> Planner<'a> {
             let Some(mut destination) = destination else {
                 continue;
             };
-            self.check_directory(item, &destination.source)?;
+
             let node = self.node(item, &destination.source)?;
             if placements
                 .iter()
@@ -204,6 +204,7 @@ impl<'a> Planner<'a> {
                 claims.push(claim);
                 continue;
             }
+            self.check_directory(item, &destination.source)?;
             placements.push(Placement {
                 item: index,
                 node,

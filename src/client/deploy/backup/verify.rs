@@ -116,7 +116,7 @@ impl Verify<'_> {
                         if definition.images.contains_key(service)
                             && !definition.undeployed.contains(service) =>
                     {
-                        hooks.push((service.clone(), found))
+                        hooks.push((service.clone(), found));
                     }
                     Some(_) => out::warning(&format!(
                         "service {service} does not run, so its `verify` hook is skipped"

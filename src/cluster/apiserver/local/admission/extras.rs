@@ -89,8 +89,9 @@ fn is_in(words: &str, word: &str) -> bool {
     words.split(' ').any(|item| item == word)
 }
 
-/// The name template of a slot's volumes, without adopted anonymous volumes, whose names are unguessable.
-fn without_adopted(mount: &Mount, name: &str) -> Option<String> {
+/// The name template of a slot's volumes, without the service's own adopted volumes. With `of_host`, also without
+/// those from a host, whose names are unguessable.
+pub(super) fn without_adopted(mount: &Mount, name: &str, of_host: bool) -> Option<String> {
     let mut volumes =
         SlotVolumes::from_mount(mount).filter(|volumes| volumes.to_string() == name)?;
     let is_hex = |text: &str, length| {
@@ -101,7 +102,7 @@ fn without_adopted(mount: &Mount, name: &str) -> Option<String> {
     let is_earlier = |name: &str| matches!(Vec::from_iter(name.rsplitn(3, '-'))[..], [key, token, owner] if key.chars().all(|c| c.is_ascii_alphanumeric()) && is_hex(token, 12) && Some(owner) == service);
     volumes
         .adopted
-        .retain(|_, name| !is_hex(name, 64) && !is_earlier(name));
+        .retain(|_, name| !(is_earlier(name) || of_host && is_hex(name, 64)));
     Some(volumes.to_string())
 }
 
@@ -127,7 +128,7 @@ fn is_confined(container: &ContainerSpec, namespace: &str) -> bool {
                 options,
                 ..
             } => {
-                let name = &without_adopted(mount, name).unwrap_or_else(|| name.clone());
+                let name = &without_adopted(mount, name, true).unwrap_or_else(|| name.clone());
                 let is_own = name.contains('_')
                     && namespaces_of(name).iter().any(|owner| owner == namespace);
                 // A node of release 0.1.0 would pass any other options to the local driver.

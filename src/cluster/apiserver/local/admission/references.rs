@@ -244,7 +244,11 @@ impl Collector {
             if let Mount::Volume { name, labels, .. } = mount {
                 self.visit_labels(labels);
                 if !name.is_empty() {
-                    self.add(key, Reference::Volume(name.clone()));
+                    let template = super::extras::without_adopted(mount, name, false);
+                    self.add(
+                        key,
+                        Reference::Volume(template.unwrap_or_else(|| name.clone())),
+                    );
                 }
             }
         }
