@@ -78,7 +78,7 @@ impl Restore {
         };
         all.retain(|backup| backup.subject == subject);
         let mut own = series::owner(session, &subject).await?;
-        own.abandon_restore(|pending| pending.only != self.volume);
+        own.abandon_restore(|pending| pending.only != self.volume || self.id.is_some());
         let backup = match &named {
             Some(backup) => backup,
             None => series::latest(

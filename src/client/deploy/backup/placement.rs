@@ -32,6 +32,7 @@ pub(super) struct Request<'a> {
     /// It is known to be the project's.
     pub(super) is_users_directory: bool,
     pub(super) is_new_clone: bool,
+    pub(super) starts: bool,
     pub(super) force: bool,
     /// Writable project paths go to volumes, even if the daemon sees the directory.
     pub(super) needs_volumes: bool,
@@ -205,6 +206,12 @@ impl<'a> Planner<'a> {
                 continue;
             }
             self.check_directory(item, &destination.source)?;
+            if !self.request.starts && is_deployed && !self.is_mounted(&destination.source) {
+                out::warning(&format!(
+                    "the project does not write to {} now: make sure that the Compose file mounts it",
+                    item.title()
+                ));
+            }
             placements.push(Placement {
                 item: index,
                 node,

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
 
 use orc_base::{Error, Kind, Result};
 use orc_compose::state::labels;
 use orc_host::backup::{Item, Manifest};
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, SourceKind};
+use orc_host::volume::project_files::PathKind;
+use orc_terminal::out;
 
+use crate::data::paths;
 use crate::deploy::execute::ProjectContext;
 use crate::target::location::Location;
 
@@ -141,8 +145,48 @@ pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> 
         }));
     }
     errors.extend(check_names(context).await);
+    errors.extend(check_paths(context).await);
     errors.extend(check_variables(context));
     Error::all(errors)
+}
+
+/// No backup has the absolute paths that a project only reads.
+async fn check_paths(context: &ProjectContext<'_>) -> Vec<Error> {
+    let (project, mut errors) = (context.project, Vec::new());
+    let binds = Vec::from_iter(
+        project
+            .services
+            .values()
+            .flat_map(|service| &service.volumes)
+            .filter(|mount| mount.kind == "bind")
+            .filter_map(|mount| Some((Path::new(mount.source.as_ref()?), mount))),
+    );
+    for (path, mount) in &binds {
+        if context.target.location() == Location::Host
+            && !project.relative_binds.contains(*path)
+            && binds
+                .iter()
+                .all(|(parent, other)| other.read_only || !path.starts_with(parent))
+            && paths::inspect(context, "", path)
+                .await
+                .is_some_and(|state| state.kind == PathKind::Missing)
+        {
+            let text = format!(
+                "{} does not exist, and is not in the backup",
+                path.display()
+            );
+            if mount
+                .bind
+                .as_ref()
+                .is_some_and(|bind| bind.create_host_path == Some(false))
+            {
+                errors.push(Error::not_found(text));
+            } else {
+                out::warning(&text);
+            }
+        }
+    }
+    errors
 }
 
 async fn check_names(context: &ProjectContext<'_>) -> Vec<Error> {

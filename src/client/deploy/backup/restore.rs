@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use orc_archive::project::kind;
 use orc_base::failpoint::failpoint;
-use orc_base::{Context, Error, Kind, Name, Result, fs};
+use orc_base::{Context, Error, Kind, Name, Result, fs, os};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::output::render;
@@ -33,7 +33,7 @@ use crate::connection::Connection;
 use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::{RunOptions, environment};
-use crate::deploy::up;
+use crate::deploy::{record, up};
 use crate::handover::replicas;
 use crate::providers;
 use crate::target::location::{self, Deployment, Location};
@@ -144,10 +144,21 @@ impl Restore {
             );
             kept_at = None;
         }
+        // The clone's name may have gone to another project since.
+        let is_foreign = self.clone_id.is_some()
+            && record::read_or_empty(context)
+                .await?
+                .revisions
+                .last()
+                .is_some_and(|latest| {
+                    os::canonicalize(&latest.working_dir).ok()
+                        != os::canonicalize(&self.directory).ok()
+                });
         let request = Request {
+            starts: self.start,
             directory: &self.directory,
             is_users_directory: !self.files.is_empty() || self.clone_id.is_some(),
-            is_new_clone: self.is_new_clone(),
+            is_new_clone: self.is_new_clone() || is_foreign,
             force: self.force,
             needs_volumes: self.verifies_within.is_some(),
             only: pending
@@ -329,7 +340,11 @@ impl Restore {
             .map(|journal| &journal.pending)
             .filter(|pending| !pending.only.is_empty());
         if self.start && partly.is_none() {
-            preflight::check(&context, &session.manifest)
+            let mut started = project.clone();
+            started
+                .services
+                .retain(|name, _| !definition.undeployed.contains(name));
+            preflight::check(&context.with_project(&started), &session.manifest)
                 .await
                 .context(|| NOT_STARTABLE)?;
         }
@@ -441,6 +456,9 @@ impl Restore {
                 self.directory.display()
             )));
             return Ok(());
+        }
+        if self.journal.is_some() {
+            out::note("The data is in place: if the start is interrupted, continue with `orc up`");
         }
         let context = context.with_project(&project);
         let project = providers::resolve_variables(&context, &Up::default(), "up")

@@ -9,6 +9,7 @@ use orc_compose::converge::hook;
 use orc_compose::model::Project;
 use orc_compose::model::protection::{BACKUP, BackupHooks};
 use orc_compose::plan::{Down, Goal, HookPhase};
+use orc_compose::record::Running;
 use orc_compose::record::definition::{HOOK_TIMEOUT, members_mut, remove};
 use orc_host::backup::{Backup, Origin, ProjectDefinition, Repository, Scope};
 use orc_host::exec::ExecSpec;
@@ -28,6 +29,9 @@ use crate::deploy::options::RunOptions;
 use crate::deploy::record;
 use crate::target::location::Location;
 use crate::target::select;
+
+/// A service without a health check counts as ready before it has read its data.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 pub struct Verify<'a> {
     pub repository: Repository,
@@ -159,7 +163,15 @@ impl Verify<'_> {
                 .await
                 .context(|| format!("service {service}"))?;
         }
-        Ok(())
+        *failure = "did not stay healthy";
+        tokio::time::sleep(SETTLE_TIME).await;
+        let services = Running::on_host(&context.observe().await?).services;
+        Error::all(
+            services
+                .iter()
+                .filter(|(_, found)| found.is_failing)
+                .map(|(name, _)| Error::conflict(format!("service {name} has failed"))),
+        )
     }
 }
 

@@ -391,11 +391,13 @@ pub fn keep_current(definition: &mut ProjectDefinition, own: &Project) -> Result
         );
     }
     for key in own.volumes.keys() {
-        set(
-            definition.compose.pointer_mut(&format!("/volumes/{key}")),
-            STANDBY,
-            render::value(own, &["volumes", key, STANDBY]),
-        );
+        for setting in [STANDBY, BACKUP] {
+            set(
+                definition.compose.pointer_mut(&format!("/volumes/{key}")),
+                setting,
+                render::value(own, &["volumes", key, setting]),
+            );
+        }
     }
     Ok(())
 }
@@ -408,6 +410,10 @@ pub(crate) async fn update_definition(context: &ProjectContext<'_>) -> Result<()
     if let Scope::Project(stored) = &mut policy.scope {
         let mut older = definition::describe(context.project, stored.cluster)?;
         older.compose[BACKUP] = stored.compose[BACKUP].take();
+        older
+            .volumes
+            .extend(&older.excluded_volumes & &stored.volumes);
+        older.excluded_volumes = &older.excluded_volumes - &older.volumes;
         **stored = older;
     }
     register(context, policy).await

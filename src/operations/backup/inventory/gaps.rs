@@ -40,6 +40,29 @@ pub(super) async fn secrets(state: &ProjectState<'_>) -> Result<Vec<String>> {
     Ok(missing)
 }
 
+/// The project's read-only paths that the host's containers mount, but that are gone.
+pub(super) fn read_only_paths(state: &ProjectState<'_>) -> Vec<String> {
+    let project = state.project;
+    let is_gone = |(service, at): &(String, String)| {
+        let mut mounts = state
+            .specs
+            .get(service)
+            .into_iter()
+            .flat_map(|spec| &spec.mounts);
+        mounts.any(|mount| matches!(mount, Mount::Bind { source, target, .. } if target == at && !source.exists()))
+    };
+    let gone = project
+        .paths
+        .iter()
+        .filter(|(_, path)| !project.cluster && !path.writable && path.mounts.iter().any(is_gone));
+    gone.map(|(relative, _)| {
+        format!(
+            "{relative} no longer exists: if the project's directory has moved, run `orc up` there"
+        )
+    })
+    .collect()
+}
+
 /// The bind sources that are no longer the directories which the host's containers write to, as after a new checkout.
 pub(super) fn replaced_directories(state: &ProjectState<'_>) -> Vec<String> {
     let mut missing = Vec::new();

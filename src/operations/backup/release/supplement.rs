@@ -85,12 +85,10 @@ pub(super) fn add(release: &mut ProjectDefinition, supplied: &ProjectDefinition)
                 .or_insert_with(|| content.clone());
         }
     }
-    release
-        .volumes
-        .extend(&supplied.volumes - &release.excluded_volumes);
-    release
-        .excluded_volumes
-        .extend(&supplied.excluded_volumes - &release.volumes);
+    // Neither a rollback nor an editor takes a volume out of the backups.
+    release.volumes.extend(supplied.volumes.iter().cloned());
+    release.excluded_volumes =
+        &(&release.excluded_volumes | &supplied.excluded_volumes) - &release.volumes;
     release.author = release
         .author
         .take()
