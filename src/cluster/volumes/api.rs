@@ -13,6 +13,8 @@ use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
 use orc_host::swarm::volumes::{
     ClusterVolume, ClusterVolumes, MoveEvent, PrepareRequest, PrepareResponse, VolumeState,
 };
+use orc_host::volume::aside::Aside;
+use orc_host::volume::snapshot::StandbyAction;
 use orc_kube::Objects;
 use orc_kube::kinds::PERSISTENT_VOLUME_CLAIM;
 use orc_reconcile::cache::Cache;
@@ -291,11 +293,27 @@ impl ClusterVolumes for Volumes {
     }
 
     async fn bind_volume(&self, name: &str, node: &str) -> Result<()> {
-        // A failover that waits for its node would replace the restored data later.
+        self.bind(name, node, true).await?;
         self.cluster
-            .update_standbys(&[name.to_owned()], &|record| record.failover = None)
-            .await?;
-        self.bind(name, node, true).await
+            .transact_standbys(RECORD_KINDS, |cache, records, now| {
+                if let Some(record) = records.get_mut(name) {
+                    // Neither a failover that waits for its node, nor a later one, may bring the replaced data back.
+                    (record.failover, record.attempted) = (None, None);
+                    let released = VolumeRecord::copies_of(cache, name)
+                        .into_iter()
+                        .filter(|copy| copy.state() == VolumeState::Released);
+                    record.cleanup.extend(released.map(|copy| {
+                        (
+                            copy.node.to_owned(),
+                            StandbyAction::SetAside {
+                                name: Aside::Diverged.name(name, now),
+                            },
+                        )
+                    }));
+                }
+                Ok((Vec::new(), ()))
+            })
+            .await
     }
 
     async fn standbys(&self) -> Result<Vec<Standby>> {

@@ -42,7 +42,7 @@ enum Job {
     Cleanup(Vec<String>),
     Retire,
     /// A drain first tries to move to this node.
-    Sync(Result<SyncPlan>, Option<String>),
+    Sync(Result<Box<SyncPlan>>, Option<String>),
 }
 
 #[derive(Default)]
@@ -206,7 +206,7 @@ fn sync_job(
     let volumes = plan
         .as_ref()
         .map_or_else(|_| vec![name.to_owned()], |plan| plan.volumes.clone());
-    Some((volumes, Job::Sync(plan, move_to)))
+    Some((volumes, Job::Sync(plan.map(Box::new), move_to)))
 }
 
 /// Records the outcome, and returns the volumes.
@@ -445,6 +445,11 @@ pub(super) async fn list(cluster: &ClusterClient) -> Result<Vec<Standby>> {
                 .filter(|node| node_status(&cache, node).is_reachable())
                 .map(|_| Entry::Failover {
                     volume: name.clone(),
+                })
+                .or_else(|| {
+                    taken.contains_key(name).then(|| Entry::Takeover {
+                        volume: name.clone(),
+                    })
                 }),
         })
     };

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use orc_base::format::Format;
 use orc_base::{Context, Result, Time};
+use orc_host::backup::{self, Deployment};
+use orc_host::journal::Access;
 use orc_host::swarm::slot_volumes::SlotMount;
 use orc_host::swarm::standby::StandbySettings;
 use orc_host::swarm::volumes::VolumeState;
 use orc_host::volume::aside::Aside;
 use orc_host::volume::snapshot::StandbyAction;
-use orc_kube::kinds::CONFIG_MAP;
+use orc_kube::kinds::{CONFIG_MAP, SECRET};
 use orc_kube::{LabelSelector, ListOptions, ObjectKind, Scope};
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
@@ -234,6 +236,30 @@ impl ClusterClient {
             .list(&Scope::namespaced(&CONFIG_MAP, NAMESPACE), &options)
             .await?;
         list.items.iter().map(orc_kube::Object::to).collect()
+    }
+
+    /// Fails while the journal of a project says that its data is incomplete.
+    pub(super) async fn check_journal(&self, project: &str) -> Result<()> {
+        let (label, key) = Deployment::SECRET;
+        let options = ListOptions {
+            labels: LabelSelector::parse(label)?,
+            ..ListOptions::default()
+        };
+        for secret in self
+            .objects
+            .list(&Scope::namespaced(&SECRET, NAMESPACE), &options)
+            .await?
+            .items
+        {
+            // `backup status` reports one that is unreadable.
+            if let Some(json) = secret.to::<Secret>()?.data.unwrap_or_default().get(key)
+                && let Ok(found) = serde_json::from_slice::<Deployment>(&json.0)
+                && found.subject == backup::Scope::project_subject(project)
+            {
+                found.check(Access::Start)?;
+            }
+        }
+        Ok(())
     }
 
     /// Reads this manager's copy of the store, which needs no quorum.

@@ -15,7 +15,7 @@ use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::volume::inventory::predates_0_3;
 use orc_reconcile::volume::mounts::extras_mounts;
-use orc_reconcile::volume::record::{NodeStatus, VolumeRecord};
+use orc_reconcile::volume::record::{NodeStatus, PROJECT, VolumeRecord};
 
 use crate::moving::{check_fit, co_mounted_volumes, meets_constraints};
 use crate::remote::{ClusterClient, RECORD_KINDS};
@@ -26,6 +26,7 @@ use crate::transfer::{self, Transfer};
 pub(super) struct SyncPlan {
     pub(super) volumes: Vec<String>,
     pub(super) from: String,
+    project: String,
     pub(super) targets: Vec<String>,
     /// The nodes that may hold the data. `None` if no task is known.
     allowed: Option<BTreeSet<String>>,
@@ -97,6 +98,12 @@ pub(super) fn plan(
     Ok(SyncPlan {
         volumes,
         from: source.node.to_owned(),
+        project: if record.project.is_empty() {
+            source.annotation(PROJECT)
+        } else {
+            &record.project
+        }
+        .to_owned(),
         targets,
         allowed,
         settings,
@@ -106,6 +113,7 @@ pub(super) fn plan(
 
 impl SyncPlan {
     pub(super) async fn execute(&self, cluster: &ClusterClient) -> Result<()> {
+        cluster.check_journal(&self.project).await?;
         self.check_origins(cluster).await?;
         let mut errors = Vec::new();
         for node in &self.targets {
@@ -226,6 +234,8 @@ impl SyncPlan {
             self.settings.freeze_timeout,
         )
         .await?;
+        // A restore may have begun meanwhile.
+        cluster.check_journal(&self.project).await?;
         for transfer @ Transfer { spec, replica, .. } in &transfers {
             target
                 .update_standby(

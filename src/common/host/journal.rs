@@ -8,6 +8,7 @@
 //! | handover, restore, clone | the project's [`Deployment`](crate::backup::Deployment) | the user's next command |
 //! | move | the volume's record, which switches in the same transaction | its manager; if that dies, the lease expires and undoes it |
 //! | failover | the standby record, for the same reason | the leader |
+//! | takeover | the Node of the worker that has left | `swarm leave` or `node rm` on the former manager |
 
 use orc_base::{Error, Result, Time};
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,10 @@ pub enum Entry {
         volume: String,
     },
     Failover {
+        volume: String,
+    },
+    /// The volume is served outside this cluster, which has yet to give it up.
+    Takeover {
         volume: String,
     },
     Restore(PendingRestore),
@@ -42,7 +47,7 @@ pub struct PendingRestore {
 /// What a command wants to do with the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Start services on it, here or after a handover.
+    /// Start services on it, here, after a handover or from a standby copy.
     Start,
     /// Back it up, or clone it.
     Copy,
@@ -59,8 +64,8 @@ impl Entry {
             }) => true,
             // The data is a mix of old and new parts.
             Self::Restore(_) | Self::Clone => access == Access::Replace,
-            // The data is whole, but a copy could look for it on the wrong target.
-            Self::Handover => access != Access::Copy,
+            // The data is whole, but a copy could look for it in the wrong place.
+            Self::Handover | Self::Takeover { .. } => access != Access::Copy,
             // The switch would take the services away from the new data.
             Self::Move { .. } | Self::Failover { .. } => access != Access::Replace,
         }
@@ -78,6 +83,9 @@ impl Entry {
             }
             Self::Move { volume } => format!("volume {volume} is being moved: wait for that"),
             Self::Failover { volume } => format!("volume {volume} is failing over: wait for that"),
+            Self::Takeover { volume } => format!(
+                "volume {volume} is outdated, because another server has taken over: see `orc doctor`"
+            ),
             Self::Restore(restore) => format!(
                 "the restore of backup {:.8} has not finished: run `orc backup restore --force`",
                 restore.backup
@@ -119,6 +127,7 @@ mod tests {
             (restore(true), &[Access::Start, Access::Copy]),
             (Entry::Clone, &[Access::Start, Access::Copy]),
             (Entry::Handover, &[Access::Copy]),
+            (Entry::Takeover { volume: volume() }, &[Access::Copy]),
             (Entry::Move { volume: volume() }, &[Access::Replace]),
             (Entry::Failover { volume: volume() }, &[Access::Replace]),
         ] {

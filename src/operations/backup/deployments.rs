@@ -13,8 +13,8 @@ impl Stored for Deployment {
     };
     const PREFIX: &str = "backup-deployment";
     const DIRECTORY: &str = "deployments";
-    const LABEL: &str = "orc.dev/backup-deployment";
-    const KEY: &str = "deployment.json";
+    const LABEL: &str = Self::SECRET.0;
+    const KEY: &str = Self::SECRET.1;
 
     fn subject(&self) -> String {
         self.subject.clone()

@@ -266,8 +266,14 @@ impl Restore {
                 .map(|(name, _)| name.clone()),
         );
         self.record(context, Phase::Replacing).await?;
-        if !services.is_empty() {
-            context.apply(&Goal::Stop(Stop::default()), "stop").await?;
+        // Stopping a service fails once if its node is lost. That node's data is not used again.
+        let mut attempts = 0..services.len();
+        while !services.is_empty()
+            && let Err(error) = context.apply(&Goal::Stop(Stop::default()), "stop").await
+        {
+            if error.kind() != Kind::Unavailable || attempts.next().is_none() {
+                return Err(error.within(INCOMPLETE));
+            }
         }
         install.await.context(|| INCOMPLETE)?;
         self.record(context, Phase::Done).await?;

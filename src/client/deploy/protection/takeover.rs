@@ -8,11 +8,15 @@
 //! Each step follows from the daemon's state, so running the command again resumes it. A worker leaves before it
 //! promotes, because its silence is what keeps the returning manager from serving the old data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orc_apply::connect::ensure_cluster;
 use orc_base::{Error, Kind, Result, Time};
 use orc_compose::model::Project;
+use orc_compose::record::paths;
+use orc_compose::stack::volumes::has_generated_name;
+use orc_compose::state::deployed::Deployed;
 use orc_docker_api::health::Health;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{InitSpec, LocalNode, LocalState, Membership};
@@ -22,9 +26,10 @@ use orc_terminal::{out, prompt};
 use crate::connection::Connection;
 use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::standby::{belongs_to, stranded};
-use crate::deploy::record::ignore_unsupported;
+use crate::deploy::record::{ignore_unsupported, optional};
 use crate::protection::{anonymous, loss};
 use crate::scoped::check::require_socket;
+use crate::target::location::is_manager;
 
 /// How long the cluster may take to notice a lost node or a new volume.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -49,8 +54,14 @@ impl Takeover<'_> {
         match membership.state().await? {
             LocalState::Active(node) if node.is_manager => {
                 self.recover(&*membership).await?;
+                self.await_silent_nodes(&*membership).await?;
                 self.fail_over(&*membership).await?;
-                if stranded(self.connection, self.project).await?.is_empty() {
+                // After an earlier takeover, this cluster may not know the project.
+                let deployed =
+                    Deployed::read(&*membership.services().await?, &self.project.name).await?;
+                if !deployed.services.is_empty()
+                    && stranded(self.connection, self.project).await?.is_empty()
+                {
                     return self.report(&*membership, Vec::new()).await.map(drop);
                 }
                 self.promote(&*membership, None).await
@@ -99,6 +110,32 @@ impl Takeover<'_> {
                 .any(|copy| is_lost(copy) && copy.is_available())
         })
         .await
+    }
+
+    /// A node that has just been lost still counts as ready.
+    async fn await_silent_nodes(&self, membership: &dyn Membership) -> Result<()> {
+        let copies = membership.volume_copies().await?.into_iter();
+        let own = copies.filter(|copy| copy.is_available() && belongs_to(self.project, &copy.name));
+        for node in BTreeSet::from_iter(own.map(|copy| copy.node)) {
+            let probe = async {
+                membership
+                    .project_files(&node)
+                    .await?
+                    .inspect_path("/".into(), false)
+                    .await
+            };
+            if optional(probe).await.is_err() {
+                let event = format!("node {node}, which does not respond, to be marked as down");
+                out::note(&format!("Waiting for {event}"));
+                wait(membership, &event, |copies| {
+                    !copies
+                        .iter()
+                        .any(|copy| copy.node == node && copy.is_available())
+                })
+                .await?;
+            }
+        }
+        Ok(())
     }
 
     async fn fail_over(&self, membership: &dyn Membership) -> Result<()> {
@@ -169,15 +206,27 @@ impl Takeover<'_> {
             stranded(connection, project).await?,
         );
         let mut local = connection.host().await?.list_volumes().await?;
-        let has = |name: &str| {
-            copies.contains_key(name) || local.iter().any(|volume| volume.name == name)
-        };
+        let mut names = Vec::from_iter(
+            local
+                .iter()
+                .map(|volume| &volume.name)
+                .chain(copies.keys())
+                .cloned(),
+        );
+        if is_manager(connection).await? {
+            names.extend(
+                membership
+                    .volume_copies()
+                    .await?
+                    .into_iter()
+                    .map(|copy| copy.name),
+            );
+        }
         if !self.allow_empty_volumes
-            && let Some(volume) = project.volumes.values().find(|volume| !has(&volume.name))
+            && let Some(data) = missing_data(project, &names)
         {
             return Err(Error::not_found(format!(
-                "this node has neither volume {} nor a standby copy of it: restore it with `orc volume import`, {OVERRIDE_HINT}",
-                volume.name
+                "this node has neither {data} nor a standby copy of it: restore it with `orc backup restore --take-over` or `orc volume import`, {OVERRIDE_HINT}"
             )));
         }
         let mut effects = Vec::new();
@@ -230,6 +279,39 @@ impl Takeover<'_> {
         })
         .await
     }
+}
+
+/// A volume or writable directory of the project that is none of the `volumes`.
+fn missing_data(project: &Project, volumes: &[String]) -> Option<String> {
+    if let Some(volume) = project
+        .volumes
+        .values()
+        .find(|volume| !volumes.contains(&volume.name))
+    {
+        return Some(format!("volume {}", volume.name));
+    }
+    project.services.values().find_map(|service| {
+        let prefix = format!("{}_{}-", project.name, service.name);
+        // The name of one that came from a host does not tell its service.
+        let has_anonymous = volumes
+            .iter()
+            .any(|name| name.starts_with(&prefix) || has_generated_name(name));
+        let anonymous = service.volumes.iter().filter(|mount| {
+            !has_anonymous
+                && mount.kind == "volume"
+                && mount.source.as_deref().is_none_or(str::is_empty)
+        });
+        let directories = paths::binds(project, service).filter(|(path, _)| {
+            !path.is_file()
+                && !path
+                    .ancestors()
+                    .any(|root| volumes.contains(&paths::volume(project, root)))
+        });
+        let mount = anonymous
+            .chain(directories.map(|(_, mount)| mount))
+            .find(|mount| !mount.read_only)?;
+        Some(format!("{} of service {}", mount.target, service.name))
+    })
 }
 
 async fn is_served(membership: &dyn Membership, name: &str) -> Result<bool> {

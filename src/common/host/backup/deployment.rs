@@ -83,6 +83,9 @@ pub struct Verification {
 }
 
 impl Deployment {
+    /// A cluster stores each in a Secret with this label, under this key.
+    pub const SECRET: (&str, &str) = ("orc.dev/backup-deployment", "deployment.json");
+
     pub fn owns(&self, backup: &Backup) -> bool {
         backup.subject == self.subject
             && match backup.series_id() {

@@ -83,7 +83,7 @@ pub struct Standby {
     /// What a failover has lost, while that is recent or its old node has not returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_over: Option<String>,
-    /// Its unfinished failover.
+    /// Its unfinished failover or takeover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub journal: Option<crate::journal::Entry>,
 }

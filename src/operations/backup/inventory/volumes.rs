@@ -2,6 +2,7 @@
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::backup::{Item, ItemKind};
+use orc_host::journal::Access;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::volume::project_files::PathKind;
 use orc_host::volume::snapshot::Source;
@@ -63,6 +64,15 @@ pub(super) async fn current_copies(daemon: &Daemon) -> Result<Vec<ClusterVolume>
 
 /// Fails if any copy is unavailable, because a backup without it would pass for a complete one.
 pub(super) async fn cluster_items(daemon: &Daemon, copies: &[&ClusterVolume]) -> Result<Vec<Item>> {
+    if !copies.is_empty() {
+        for standby in daemon.membership.volumes().await?.standbys().await? {
+            if let Some(entry) = standby.journal
+                && copies.iter().any(|copy| copy.name == standby.volume)
+            {
+                entry.check(Access::Copy)?;
+            }
+        }
+    }
     let mut items = Vec::new();
     for copy @ ClusterVolume {
         name,
