@@ -12,6 +12,7 @@ use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::series::{self, RestoreJournal};
 use orc_deploy::backup::{editor, restore, session};
 use orc_deploy::connection::Connection as _;
+use orc_deploy::protection::settings;
 use orc_deploy::target::location::Location;
 use orc_host::backup::{self, Backup, ItemKind, Origin, Repository, Scope};
 use orc_host::journal::Access;
@@ -97,6 +98,9 @@ impl Restore {
                 self.volume.clone_from(&pending.only);
             }
         } else if named.is_none() && own.owns(backup) && !others.is_empty() {
+            if self.take_over {
+                return Err(Error::invalid(format!("this deployment has backups of its own: select one of {} by its ID from `orc backup ls`", others.join(", "))).into());
+            }
             out::warning(&format!(
                 "the repository also has backups of {}: see `orc backup ls`",
                 others.join(", ")
@@ -158,7 +162,7 @@ impl Restore {
         let mut opened = session::Session::open(
             backups,
             Origin::Backup {
-                repository,
+                repository: repository.clone(),
                 id: backup.id.clone(),
                 needs_bytes: None,
             },
@@ -225,7 +229,9 @@ impl Restore {
                     .as_ref()
                     .filter(|project| !project.files.is_empty());
                 if let Some(own) = own {
-                    orc_deploy::protection::settings::keep_current(definition, own)?;
+                    settings::keep_current(definition, own)?;
+                } else if let Some(newer) = newer_scope(session, &repository, backup).await? {
+                    settings::keep_retention(definition, &newer);
                 }
                 // On a new host, the repository's disk may be mounted elsewhere.
                 if let (None, backup::Location::Directory(_), Some(configured)) = (
@@ -311,6 +317,37 @@ impl Restore {
     }
 }
 
+/// The stored policy's, or else that of the newest backup of the same deployment, if that can be read.
+async fn newer_scope(
+    session: &Session,
+    repository: &Repository,
+    backup: &Backup,
+) -> Result<Option<Scope>> {
+    let backups = session.backups().await?;
+    if let Some(policy) = backups.policy(&backup.subject).await? {
+        return Ok(Some(policy.scope));
+    }
+    let mut all = backups.list(repository.clone()).await?.into_iter();
+    let is_same = |other: &Backup| {
+        other.subject == backup.subject
+            && backup.series_id().map_or(other.host == backup.host, |id| {
+                other.series_id() == Some(id)
+            })
+    };
+    let Some(newest) = all.rfind(|other| is_same(other) && other.time > backup.time) else {
+        return Ok(None);
+    };
+    let origin = Origin::Backup {
+        repository: repository.clone(),
+        id: newest.id,
+        needs_bytes: None,
+    };
+    Ok(session::Session::open(backups, origin, None)
+        .await
+        .ok()
+        .map(|opened| opened.manifest.scope))
+}
+
 pub(super) fn only_subject(backups: &[Backup], selection: &Selection) -> Result<String> {
     let subjects = Vec::from_iter(BTreeSet::from_iter(
         backups.iter().map(|backup| backup.subject.as_str()),
@@ -343,7 +380,7 @@ fn new_directory(selection: &Selection, project: &str) -> Result<PathBuf> {
     if current.ends_with(project)
         || fs::list(&current)?
             .iter()
-            .all(|path| Some(path) == password.as_ref())
+            .all(|path| Some(path) == password.as_ref() || path.ends_with(".orc"))
     {
         return Ok(current);
     }

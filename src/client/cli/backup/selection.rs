@@ -145,7 +145,8 @@ impl Selection {
         let password = match self.flags.password_file.as_ref().or(self
             .settings
             .as_ref()
-            .map(|settings| &settings.password_file))
+            .map(|settings| &settings.password_file)
+            .filter(|file| file.exists() || self.stored.is_none()))
         {
             Some(file) => settings::read_password(file)?,
             None => self

@@ -104,7 +104,20 @@ impl ProjectDirectory<'_> {
                 set_aside(&self.path(name))?;
             }
         }
-        if COMPOSE_FILES.iter().any(|name| self.path(name).exists()) {
+        if let Some(path) = COMPOSE_FILES
+            .map(|name| self.path(name))
+            .into_iter()
+            .find(|path| path.exists())
+        {
+            // A mounted project directory has brought its own file back.
+            if !definition.paths.contains_key(".")
+                && std::fs::read_to_string(&path).is_ok_and(|old| old != text)
+            {
+                out::warning(&format!(
+                    "{} differs from the restored definition, and the next `orc up` deploys it: remove it and restore again to replace it",
+                    path.display()
+                ));
+            }
             return Ok(());
         }
         // It has the values of all variables.
@@ -141,8 +154,8 @@ impl ProjectDirectory<'_> {
         }
     }
 
-    /// Adds what is missing of a directory or a single file. For a clone, which has `preserved` names as in
-    /// [`orc_host::volume::snapshot::Destination`], it also updates the files that are older.
+    /// Adds what is missing of a directory or a single file, and updates what is older. Only a clone has `preserved`
+    /// names, as in [`orc_host::volume::snapshot::Destination`].
     pub(super) async fn merge(
         &self,
         relative: &str,
@@ -184,7 +197,7 @@ impl ProjectDirectory<'_> {
     }
 }
 
-fn move_missing(source: &Path, target: &Path, updates: bool) -> Result<()> {
+fn move_missing(source: &Path, target: &Path, is_clone: bool) -> Result<()> {
     match target.symlink_metadata() {
         Err(_) => std::fs::rename(source, target)?,
         Ok(existing) if existing.is_dir() && source.symlink_metadata()?.is_dir() => {
@@ -192,16 +205,18 @@ fn move_missing(source: &Path, target: &Path, updates: bool) -> Result<()> {
                 move_missing(
                     &child,
                     &target.join(child.file_name().unwrap_or_default()),
-                    updates,
+                    is_clone,
                 )?;
             }
         }
         Ok(existing)
-            if updates
-                && existing.is_file()
+            if existing.is_file()
                 && source.symlink_metadata()?.is_file()
                 && source.metadata()?.modified()? > existing.modified()? =>
         {
+            if !is_clone && std::fs::read(source)? != std::fs::read(target)? {
+                set_aside(target)?;
+            }
             std::fs::rename(source, target)?;
         }
         Ok(_) => {}

@@ -16,7 +16,6 @@ use crate::connection::Connection as _;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::up;
 use crate::handover::replicas;
-use crate::protection::settings::Protection;
 use crate::scoped::confined::ConfinedConnection;
 use crate::stack::deployment;
 
@@ -167,22 +166,20 @@ pub(super) async fn check(context: &ProjectContext<'_>) -> Result<()> {
     deployment::check_admission(&confine(context, &connection).await?).await
 }
 
-/// Only the backup and standby settings are applied with the administrator's rights.
 pub(super) async fn start(
     context: &ProjectContext<'_>,
     release: &ProjectDefinition,
     options: Up,
 ) -> Result<()> {
     let name = &context.project.name;
-    let protection = Protection::prepare(context).await?.of_release(release);
+
     let connection = ConfinedConnection::open(context.connection, name).await?;
     let confined = confine(context, &connection).await?;
     let (options, mut observed) = confined
         .refresh_images(options, confined.observe().await?, "restore")
         .await?;
     observed.inherited_volumes = replicas::read(context.connection, name).await?;
-    let started = Box::pin(up::deploy(&confined, &options, observed, "restore")).await;
-    protection.apply(context).await.and(started)?;
+    Box::pin(up::deploy(&confined, &options, observed, "restore")).await?;
     confined.finish(&Goal::Up(options)).await?;
     replicas::remove_entries(context.connection, name, |service| {
         release.images.contains_key(service)

@@ -316,7 +316,20 @@ impl NamespaceRestore<'_> {
                     .list(&["spec", "volumes"])
                     .iter()
                     .any(|volume| claims.contains(&volume["persistentVolumeClaim"]["claimName"]));
-                if uses_claim && !is_restore_pod(&pod) && pod.at(&["spec", "nodeName"]).is_some() {
+                // A StatefulSet never replaces a pod that is not ready.
+                let set = pod
+                    .label("statefulset.kubernetes.io/pod-name")
+                    .and_then(|name| name.rsplit_once('-'));
+                let is_orphaned = set.is_some_and(|(set, _)| {
+                    objects.iter().any(|object| {
+                        object["kind"] == "StatefulSet" && object["metadata"]["name"] == set
+                    })
+                });
+                if is_orphaned
+                    || uses_claim
+                        && !is_restore_pod(&pod)
+                        && pod.at(&["spec", "nodeName"]).is_some()
+                {
                     targets.push(Target::for_object(&POD, &pod));
                 }
             }

@@ -4,7 +4,8 @@ use orc_apply::send;
 use orc_base::{Error, Result};
 use orc_compose::record::definition::{items_mut, remove};
 use orc_kube::kinds::{
-    DAEMON_SET, DEPLOYMENT, PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_QUOTA, STATEFUL_SET,
+    CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_QUOTA,
+    STATEFUL_SET,
 };
 use orc_kube::{ListOptions, Object, Objects, Quantity, Scope};
 use orc_terminal::out;
@@ -14,7 +15,7 @@ use crate::backup::objects::{builtin_target, pod_spec, title, violates_pod_secur
 
 pub(super) async fn workloads(api: &dyn Objects, namespace: &str) -> Result<Vec<Object>> {
     let mut all = Vec::new();
-    for kind in [&DEPLOYMENT, &STATEFUL_SET, &DAEMON_SET] {
+    for kind in [&DEPLOYMENT, &STATEFUL_SET, &DAEMON_SET, &JOB, &CRON_JOB] {
         all.extend(
             api.list(&Scope::namespaced(kind, namespace), &ListOptions::default())
                 .await?
@@ -47,15 +48,30 @@ pub(super) async fn check(
                     &send::options(true, false),
                 )
                 .await
-            && violates_pod_security(status.message())
+            && (violates_pod_security(status.message())
+                || status.message().contains("must specify"))
         {
             errors.push(Error::from(status).within(title(object)));
         }
     }
-    let sizes = objects
+    let restored = objects
         .iter()
         .filter(|object| object["kind"] == PERSISTENT_VOLUME_CLAIM.kind);
-    let size = sizes
+    let mut staying = api
+        .list(
+            &Scope::namespaced(&PERSISTENT_VOLUME_CLAIM, namespace),
+            &ListOptions::default(),
+        )
+        .await?
+        .items;
+    staying.retain(|claim| {
+        restored
+            .clone()
+            .all(|own| own["metadata"]["name"] != claim.name())
+    });
+    let size = restored
+        .cloned()
+        .chain(staying.into_iter().map(Object::into_value))
         .filter_map(|claim| Quantity::from_json(&claim["spec"]["resources"]["requests"]["storage"]))
         .reduce(|sum, size| sum + size);
     for quota in api
@@ -114,13 +130,24 @@ fn compare(live: &Object, objects: &mut [Value], claims: &[Value]) -> Result<()>
         }
         return Ok(());
     }
-    let mut volumes = live.list(&["spec", "template", "spec", "volumes"]).iter();
+    let job = live
+        .at(&["spec", "jobTemplate", "spec"])
+        .unwrap_or(live.get(&["spec"]));
+    let mut volumes = job["template"]["spec"]["volumes"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let is_idle = replicas == Some(0)
+        || *live.get(&["spec", "suspend"]) == true
+        || ["Complete", "Failed"]
+            .iter()
+            .any(|name| orc_kube::custom::has_condition(live.get(&["status"]), name));
     if live.controller().is_none()
-        && replicas != Some(0)
+        && !is_idle
         && volumes.any(|volume| claims.contains(&volume["persistentVolumeClaim"]["claimName"]))
     {
         return Err(Error::conflict(format!(
-            "{} {} uses a restored claim, but is not in the backup: delete it or scale it to 0",
+            "{} {} uses a restored claim, but is not in the backup: delete, suspend or scale it to 0",
             live.kind(),
             live.name()
         )));

@@ -114,24 +114,30 @@ pub(super) fn violates_pod_security(message: &str) -> bool {
 
 /// Applying a Secret or ConfigMap would keep its newer keys, and fail if it is immutable.
 async fn remove_other_data(api: &dyn Objects, target: &Target, object: &Value) -> Result<()> {
-    if !matches!(target.kind.kind, "Secret" | "ConfigMap") || object["data"].is_null() {
+    const FIELDS: [&str; 2] = ["data", "binaryData"];
+    if !matches!(target.kind.kind, "Secret" | "ConfigMap")
+        || object["type"] == "kubernetes.io/service-account-token"
+    {
         return Ok(());
     }
-    let Some(current) = find(api, target)
-        .await?
-        .filter(|current| *current.get(&["data"]) != object["data"])
-    else {
+    let Some(current) = find(api, target).await? else {
         return Ok(());
     };
-    if *current.get(&["immutable"]) == true {
-        return Ok(api
-            .delete(target, &DeleteOptions::default())
-            .await
-            .map(drop)?);
+    for field in FIELDS
+        .into_iter()
+        .filter(|field| *current.get(&[field]) != object[field])
+    {
+        if *current.get(&["immutable"]) == true {
+            return Ok(api
+                .delete(target, &DeleteOptions::default())
+                .await
+                .map(drop)?);
+        }
+        let keys = current.get(&[field]).as_object().into_iter().flatten();
+        let data = Value::from_iter(keys.map(|(key, _)| (key.clone(), object[field][key].clone())));
+        merge(api, target, Value::from_iter([(field, data)])).await?;
     }
-    let keys = current.get(&["data"]).as_object().into_iter().flatten();
-    let data = Value::from_iter(keys.map(|(key, _)| (key.clone(), object["data"][key].clone())));
-    merge(api, target, Value::from_iter([("data", data)])).await
+    Ok(())
 }
 
 pub(super) async fn create(api: &dyn Objects, object: Value) -> Result<()> {

@@ -17,6 +17,7 @@ use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::output::render;
 use orc_compose::plan::{Down, Goal, Start, Stop, Up};
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{Item, ItemKind, ProjectDefinition, Scope};
 use orc_host::journal::Entry;
 use orc_host::volume::VolumeSpec;
@@ -35,6 +36,7 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::options::{RunOptions, environment};
 use crate::deploy::{record, up};
 use crate::handover::replicas;
+use crate::protection::settings;
 use crate::providers;
 use crate::target::location::{self, Deployment, Location};
 use crate::target::select;
@@ -211,7 +213,11 @@ impl Restore {
                 "{origin}, so it can run only on a cluster"
             )));
         }
-        ProjectDirectory(&self.directory).write_files(definition)?;
+        let mut deployed = definition.clone();
+        deployed
+            .files
+            .retain(|path, _| path.starts_with(PRIVATE_DIR));
+        ProjectDirectory(&self.directory).write_files(&deployed)?;
         let mut project = self.load(definition)?;
         images::assign(&*context.host, &mut project, images, false).await?;
         editor::check(&context.with_project(&project))
@@ -266,15 +272,7 @@ impl Restore {
                 .map(|(name, _)| name.clone()),
         );
         self.record(context, Phase::Replacing).await?;
-        // Stopping a service fails once if its node is lost. That node's data is not used again.
-        let mut attempts = 0..services.len();
-        while !services.is_empty()
-            && let Err(error) = context.apply(&Goal::Stop(Stop::default()), "stop").await
-        {
-            if error.kind() != Kind::Unavailable || attempts.next().is_none() {
-                return Err(error.within(INCOMPLETE));
-            }
-        }
+        stop(context, &services).await.context(|| INCOMPLETE)?;
         install.await.context(|| INCOMPLETE)?;
         self.record(context, Phase::Done).await?;
         if self.start && !is_resumed && !services.is_empty() {
@@ -490,8 +488,9 @@ impl Restore {
         };
         let started = match definition.author {
             Some(_) => Box::pin(editor::start(&context, definition, options)).await,
-            None => up::run_detached(&context, options, context.observe().await?).await,
+            None => up::converge(&context, options, context.observe().await?, "restore").await,
         };
+        let started = started.and(settings::after_restore(&context, definition).await);
         if self.verifies_within.is_some() {
             return started;
         }
@@ -593,6 +592,34 @@ pub async fn extract(
         .await?
         .install("", &replica.id, destination)
         .await
+}
+
+/// A task on a lost node cannot be stopped, but its data is not used again.
+async fn stop(context: &ProjectContext<'_>, services: &[String]) -> Result<()> {
+    let stop = async |services: Vec<String>| match context
+        .apply(
+            &Goal::Stop(Stop {
+                services,
+                timeout: None,
+            }),
+            "stop",
+        )
+        .await
+    {
+        Err(error)
+            if error.kind() == Kind::Unavailable
+                && context.target.location() == Location::Cluster =>
+        {
+            Ok(false)
+        }
+        result => result.map(|_| true),
+    };
+    if !services.is_empty() && !stop(Vec::new()).await? {
+        for service in services {
+            stop(vec![service.clone()]).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Goes by name, because what runs may differ from the backup's definition.

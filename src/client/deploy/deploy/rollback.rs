@@ -159,7 +159,7 @@ async fn apply_revision(
     state.execute(context, &up, &plan, intent, verb).await?;
     context.finish(&goal).await?;
     if has_definition {
-        settings::update_definition(context).await?;
+        settings::after_rollback(context).await?;
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use orc_compose::model::Project;
 use orc_compose::model::protection::{BACKUP, BackupSettings, STANDBY};
 use orc_compose::output::render::{self, Format};
 use orc_compose::record::Revision;
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{
     self, Deployment, Policy, ProjectDefinition, Repository, S3Credentials, Scope,
 };
@@ -113,7 +114,7 @@ fn scope(context: &ProjectContext<'_>) -> Result<Scope> {
     ))
 }
 
-/// Gives the policy the secrets of a release before that starts, because it may run without succeeding.
+/// Gives the policy the new secrets of a release before that starts, because it may run without succeeding.
 pub(crate) async fn supply_files(context: &ProjectContext<'_>) -> Result<()> {
     let project = context.project;
     if context.options.dry_run || project.secrets.is_empty() && project.configs.is_empty() {
@@ -124,7 +125,10 @@ pub(crate) async fn supply_files(context: &ProjectContext<'_>) -> Result<()> {
     };
     if let Scope::Project(stored) = &mut policy.scope {
         let mut files = definition::describe(project, stored.cluster)?.files;
-        files.retain(|path, _| stored.compose[BACKUP]["password_file"] != *path);
+        files.retain(|path, _| !stored.files.contains_key(path));
+        if files.is_empty() {
+            return Ok(());
+        }
         stored.files.append(&mut files);
     }
     context.connection.backups().await?.set_policy(policy).await
@@ -215,28 +219,11 @@ impl Protection {
                 .probe(policy.clone())
                 .await;
             out::warnings(&record::ignore_unsupported(probed).context(|| BACKUP)?);
-            if let Some(deployment) =
-                series::deployment(context.connection, &policy.scope.subject()).await?
-                && let Err(error) = (Deployment {
-                    journal: None,
-                    ..deployment
-                })
-                .check_writable(&policy.repository.location, &[])
-            {
-                out::warning(&error.to_string());
-            }
+            warn_if_paused(context, &policy).await?;
             warn_about_paths(project, &settings);
             this.policy = Some(policy);
         }
         Ok(this)
-    }
-
-    /// For a project that was loaded from an editor's release.
-    pub(crate) fn of_release(mut self, release: &ProjectDefinition) -> Self {
-        if let Some(Scope::Project(own)) = self.policy.as_mut().map(|policy| &mut policy.scope) {
-            (own.author, own.volumes) = (release.author.clone(), release.volumes.clone());
-        }
-        self
     }
 
     /// The services that have started write data, also in a first release that fails.
@@ -384,6 +371,14 @@ pub fn keep_current(definition: &mut ProjectDefinition, own: &Project) -> Result
         {
             definition.files.remove(path);
         }
+        // It may be in a directory that the restore replaces.
+        let mut current = definition::describe(own, false)?;
+        let password = current.compose[BACKUP]["password_file"]
+            .as_str()
+            .filter(|path| !path.starts_with(PRIVATE_DIR));
+        definition
+            .files
+            .extend(password.and_then(|path| current.files.remove_entry(path)));
         set(
             Some(&mut definition.compose),
             BACKUP,
@@ -402,21 +397,86 @@ pub fn keep_current(definition: &mut ProjectDefinition, own: &Project) -> Result
     Ok(())
 }
 
-/// After a rollback, the policy has the older Compose file but keeps its settings.
-pub(crate) async fn update_definition(context: &ProjectContext<'_>) -> Result<()> {
-    let Some(mut policy) = stored_policy(context).await? else {
-        return Ok(());
-    };
-    if let Scope::Project(stored) = &mut policy.scope {
-        let mut older = definition::describe(context.project, stored.cluster)?;
+/// The stored policy with an older Compose file, but with its own settings.
+async fn with_older_file(context: &ProjectContext<'_>) -> Result<Option<Policy>> {
+    let mut policy = stored_policy(context).await?;
+    if let Some(Scope::Project(stored)) = policy.as_mut().map(|policy| &mut policy.scope) {
+        let mut older = definition::describe(
+            context.project,
+            context.target.location() == Location::Cluster,
+        )?;
         older.compose[BACKUP] = stored.compose[BACKUP].take();
+        older
+            .files
+            .retain(|path, _| older.compose[BACKUP]["password_file"] != *path);
         older
             .volumes
             .extend(&older.excluded_volumes & &stored.volumes);
         older.excluded_volumes = &older.excluded_volumes - &older.volumes;
         **stored = older;
     }
-    register(context, policy).await
+    Ok(policy)
+}
+
+pub(crate) async fn after_rollback(context: &ProjectContext<'_>) -> Result<()> {
+    match with_older_file(context).await? {
+        Some(policy) => register(context, policy).await,
+        None => Ok(()),
+    }
+}
+
+/// The settings of the restored `release` apply only if the daemon has none.
+pub(crate) async fn after_restore(
+    context: &ProjectContext<'_>,
+    release: &ProjectDefinition,
+) -> Result<()> {
+    let mut protection = match with_older_file(context).await? {
+        Some(policy) => {
+            warn_if_paused(context, &policy).await?;
+            Protection {
+                policy: Some(policy),
+                standbys: Standbys::prepare(context).await?,
+            }
+        }
+        None => Protection::prepare(context).await?,
+    };
+    if release.author.is_some()
+        && let Some(Scope::Project(own)) =
+            protection.policy.as_mut().map(|policy| &mut policy.scope)
+    {
+        (own.author, own.volumes) = (release.author.clone(), release.volumes.clone());
+    }
+    protection.apply(context).await
+}
+
+async fn warn_if_paused(context: &ProjectContext<'_>, policy: &Policy) -> Result<()> {
+    if let Some(deployment) =
+        series::deployment(context.connection, &policy.scope.subject()).await?
+        && let Err(error) = (Deployment {
+            journal: None,
+            ..deployment
+        })
+        .check_writable(&policy.repository.location, &[])
+    {
+        out::warning(&error.to_string());
+    }
+    Ok(())
+}
+
+/// Gives a restored project the schedules and the retention of a `newer` one, so that its old ones delete no backup.
+pub fn keep_retention(definition: &mut ProjectDefinition, newer: &Scope) {
+    if let (Some(Value::Object(own)), Scope::Project(newer)) =
+        (definition.compose.get_mut(BACKUP), newer)
+    {
+        for key in ["keep", "schedule", "verify"] {
+            own.remove(key);
+            own.extend(
+                newer.compose[BACKUP]
+                    .get(key)
+                    .map(|value| (key.to_owned(), value.clone())),
+            );
+        }
+    }
 }
 
 pub(crate) async fn unregister(context: &ProjectContext<'_>) -> Result<()> {

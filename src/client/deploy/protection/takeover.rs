@@ -293,9 +293,9 @@ fn missing_data(project: &Project, volumes: &[String]) -> Option<String> {
     project.services.values().find_map(|service| {
         let prefix = format!("{}_{}-", project.name, service.name);
         // The name of one that came from a host does not tell its service.
-        let has_anonymous = volumes
-            .iter()
-            .any(|name| name.starts_with(&prefix) || has_generated_name(name));
+        let has_anonymous = volumes.iter().any(|name| {
+            name.starts_with(&prefix) || has_generated_name(name) && !name.contains('_')
+        });
         let anonymous = service.volumes.iter().filter(|mount| {
             !has_anonymous
                 && mount.kind == "volume"
