@@ -83,6 +83,8 @@ pub const PROXY_PORTS: Key<Vec<u16>> = Key::list("orc.dev/proxy-ports");
 pub const ATTACHED: Key<Vec<AttachedContainer>> = Key::json("orc.dev/attached");
 /// On a namespace: the networks of other namespaces that its users may join.
 pub const ALLOWED_NETWORKS: &str = "orc.dev/allowed-networks";
+/// On a namespace: the ports outside the node port range that its users may open.
+pub const ALLOWED_PORTS: &str = "orc.dev/allowed-ports";
 /// On a PersistentVolume: the project of its volume.
 pub const PROJECT: &str = "orc.dev/project";
 /// The name of orc's IngressClass and GatewayClass.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use orc_base::{Context, Error, Result};
 use orc_kube::kinds::{self, NAMESPACE};
 use orc_kube::{Object, Objects as _, Reason, Scope, Target, WriteOptions};
+use orc_swarm::keys::ALLOWED_PORTS;
 use orc_terminal::{escape, out};
 use serde_json::Value;
 
@@ -13,7 +14,6 @@ use crate::backup::objects::{connect_api, find, violates_pod_security};
 use crate::deploy::execute::ProjectContext;
 use crate::target::location::Location;
 
-pub(super) const ALLOWED_PORTS: &str = "orc.dev/allowed-ports";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/";
 
 /// The objects for the namespace `name`. Empty if the original had no guard. Grants are left out: they may be revoked.

@@ -9,11 +9,11 @@ use orc_compose::record::definition::{items_mut, remove};
 use orc_kube::kinds::{self, NAMESPACE, PERSISTENT_VOLUME_CLAIM, POD};
 use orc_kube::{DeleteOptions, ListOptions, Objects, Propagation, Reason, Scope, Target};
 use orc_reconcile::volume::mounted::is_restore_pod;
+use orc_swarm::keys::ALLOWED_PORTS;
 use orc_terminal::{escape, out};
 use serde_json::Value;
 
 use crate::backup::claims::MountedClaims;
-use crate::backup::guards::ALLOWED_PORTS;
 use crate::backup::namespace_guards::{Existing, outside_addresses, reason_to_skip};
 use crate::backup::namespace_isolation::isolate;
 use crate::backup::namespace_preflight::{self, workloads};

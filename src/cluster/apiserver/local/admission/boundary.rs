@@ -14,7 +14,7 @@ use orc_kube::node_keys::OVERLAY_SELECTOR;
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::{LabelSelector, ListOptions, Object, Result, Scope};
 use orc_store::Consistency;
-use orc_swarm::keys::{ALLOWED_NETWORKS, PROJECT};
+use orc_swarm::keys::{ALLOWED_NETWORKS, ALLOWED_PORTS, PROJECT};
 use orc_swarm::{id, identity, network, ownership};
 use tokio::sync::OnceCell;
 
@@ -24,8 +24,6 @@ use crate::keys::{self, Impact};
 use crate::local::admission::references::{self, PortKind, Reference};
 use crate::local::admission::request::{Plugin, Request};
 
-/// Namespace annotation: the ports outside the node port range that its users may open.
-const ALLOWED_PORTS: &str = "orc.dev/allowed-ports";
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 
 pub(super) struct NamespaceBoundary;
