@@ -298,7 +298,7 @@ impl ClusterVolumes for Volumes {
             .transact_standbys(RECORD_KINDS, |cache, records, now| {
                 if let Some(record) = records.get_mut(name) {
                     // Neither a failover that waits for its node, nor a later one, may bring the replaced data back.
-                    (record.failover, record.attempted) = (None, None);
+                    (record.failover, record.attempted, record.restored) = (None, None, Some(now));
                     let released = VolumeRecord::copies_of(cache, name)
                         .into_iter()
                         .filter(|copy| copy.state() == VolumeState::Released);

@@ -131,6 +131,11 @@ pub(super) fn check_automatic(records: &StandbyRecords, plan: &Failover, lost: T
     if let Some(doubt) = group().find_map(StandbyRecord::doubt) {
         return Err(Error::conflict(doubt));
     }
+    if group().any(|record| record.restored > plan.loses_after) {
+        return Err(Error::conflict(format!(
+            "the copy on node {to} has the data from before the last restore"
+        )));
+    }
     let settings = || group().filter_map(|record| record.settings);
     let limit = settings()
         .filter_map(|settings| settings.failover_max_age)

@@ -65,6 +65,9 @@ pub(super) struct StandbyRecord {
     /// The time of the last failover, and what it lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failed_over: Option<(Time, String)>,
+    /// When a restore last replaced the data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restored: Option<Time>,
     /// The nodes that have not answered since the only manager restarted: see `fence.rs`.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) unconfirmed: BTreeSet<String>,

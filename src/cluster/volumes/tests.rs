@@ -59,6 +59,15 @@ fn an_old_copy_needs_a_person() {
 }
 
 #[test]
+fn a_copy_from_before_a_restore_needs_a_person() {
+    let mut records = records();
+    let record = records.get_mut("db").unwrap();
+    record.restored = Some(record.copies["n2"].time.plus(Duration::from_secs(1)));
+    let error = automatic("node n1", &records, 2).unwrap_err();
+    assert!(error.to_string().contains("before the last restore"));
+}
+
+#[test]
 fn at_most_one_waits_until_the_node_is_removed() {
     let single = format!("{POD} annotation:orc.dev/at-most-one=true");
     automatic(&format!("node n1\n{POD}"), &records(), 1).unwrap();
