@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 
 use crate::exec::ExecSpec;
@@ -15,6 +15,7 @@ use crate::volume::snapshot::Source;
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Scope {
+    #[serde(alias = "restricted-project")]
     Project(Box<ProjectDefinition>),
     Namespace(String),
     ClusterState,
@@ -98,6 +99,7 @@ pub struct Hook {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Manifest {
     pub format: u32,
+    #[serde(serialize_with = "serialize_scope")]
     pub scope: Scope,
     pub items: Vec<Item>,
     /// The anonymous volumes of a project's replicas, as in its handover journal.
@@ -109,6 +111,16 @@ pub struct Manifest {
     /// A message for each piece of data that is neither among `items` nor excluded. With any, the backup is partial.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,
+}
+
+/// 0.3.0 would ignore `author` and restore with an administrator's rights, so it must fail to read such a manifest.
+fn serialize_scope<S: Serializer>(scope: &Scope, serializer: S) -> Result<S::Ok, S::Error> {
+    match scope {
+        Scope::Project(project) if project.author.is_some() => {
+            serializer.collect_map([("restricted-project", project)])
+        }
+        _ => scope.serialize(serializer),
+    }
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
