@@ -206,9 +206,23 @@ impl Record {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(new) => new.insert(base.changed_keys(version)?),
             };
+            let data = |revision: &Revision| -> Result<Vec<serde_json::Value>> {
+                let document = Document::of(revision)?.in_directory(&base.working_dir);
+                let mounts = document.get("services", name)["volumes"]
+                    .as_array()
+                    .into_iter()
+                    .flatten();
+                Ok(mounts
+                    .filter(|mount| mount["type"] == "volume" || mount["read_only"] != true)
+                    .cloned()
+                    .collect())
+            };
             let mut keys = changed.get(name).into_iter().flatten();
             if !base.services.contains_key(name)
-                || keys.any(|key| version.outcome.is_good() || key.starts_with("volumes"))
+                || keys.any(|key| {
+                    version.outcome.is_good() || key.starts_with("volumes") && key != "volumes"
+                })
+                || changed.contains_key(name) && data(base)? != data(version)?
             {
                 differing.services.insert(name.clone(), service.clone());
             }

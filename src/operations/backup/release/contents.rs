@@ -57,6 +57,27 @@ impl<'a> Stored<'a> {
         Ok(())
     }
 
+    /// Prefers the secrets and configs that a service had before its last update.
+    pub(super) fn revert(&mut self, service: &str) {
+        let name = format!("{}_{service}", self.supplied.name);
+        for found in self
+            .services
+            .iter_mut()
+            .filter(|found| found.spec.name == name)
+        {
+            let (task, Some(previous)) = (&mut found.spec.task, found.previous.take()) else {
+                continue;
+            };
+            for (mounts, old) in [
+                (&mut task.secrets, previous.task.secrets),
+                (&mut task.configs, previous.task.configs),
+            ] {
+                mounts.retain(|mount| old.iter().all(|other| other.target != mount.target));
+                mounts.extend(old);
+            }
+        }
+    }
+
     /// The mounts that admission has accepted.
     pub(super) fn mounts(&self) -> impl Iterator<Item = &Mount> {
         self.services

@@ -49,6 +49,15 @@ pub(crate) async fn definition(
             return Ok((supplied.clone(), Vec::new()));
         };
         stored.is_for_editor = release.author.is_some();
+        for (name, saved) in &release.services {
+            if saved.fingerprint.as_ref() != running.fingerprint(name)
+                && record
+                    .version_of(name, &running)
+                    .is_some_and(|version| !version.outcome.is_good())
+            {
+                stored.revert(name);
+            }
+        }
         let project = untrusted::definition(&release, name)?;
         let mut derived = describe(&project, supplied.cluster, &stored)?;
         for (name, service) in &project.services {
