@@ -162,14 +162,10 @@ impl Creation<'_> {
         data: &mut LiveData,
         attempt: usize,
     ) -> Result<Backup> {
-        let (repository, author, is_partial) = (
-            repository.clone(),
-            self.author.clone(),
-            !data.manifest.missing.is_empty(),
-        );
+        let (repository, author) = (repository.clone(), self.author.clone());
         let items = data.manifest.items.clone();
-        let (writer, stored_sizes) = blocking(move || {
-            let writer = Writer::new(&repository, &author, is_partial)?;
+        let (mut writer, stored_sizes) = blocking(move || {
+            let writer = Writer::new(&repository, &author)?;
             let sizes = items.iter().map(|item| {
                 (attempt == 0 && matches!(item.kind, ItemKind::Image { .. }))
                     .then(|| writer.size_in_parent(&item.path))?
@@ -236,6 +232,7 @@ impl Creation<'_> {
         );
         self.reporter
             .step(format!("Writing to {}", self.policy.repository.location));
+        writer.tag(&self.author, !data.manifest.missing.is_empty());
         blocking(move || writer.write(inputs, time)).await
     }
 

@@ -162,6 +162,12 @@ impl LiveData {
         let mut frozen = Duration::ZERO;
         for (node, snapshot, items) in try_join_all(requests).await? {
             frozen = frozen.max(snapshot.value.frozen);
+            for text in &snapshot.value.missing {
+                if !self.manifest.missing.contains(text) {
+                    reporter.warn(text.clone());
+                    self.manifest.missing.push(text.clone());
+                }
+            }
             for (index, item) in items.into_iter().enumerate() {
                 if let ItemKind::ProjectPath { is_file, .. } | ItemKind::HostPath { is_file, .. } =
                     &mut self.manifest.items[item].kind

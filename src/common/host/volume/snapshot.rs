@@ -90,6 +90,9 @@ pub struct SnapshotInfo {
     pub frozen: Duration,
     /// For each source, whether it is a single file.
     pub is_file: Vec<bool>,
+    /// A message for each source that does not have what its containers write.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
 }
 
 /// Where [`Snapshots::install_replica`] puts the data.

@@ -3,6 +3,7 @@
 use std::ffi::CString;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -72,9 +73,48 @@ fn take_blocking(core: &Arc<Core>, request: &SnapshotRequest) -> Result<HeldSnap
             id: mounts.id.to_string(),
             frozen,
             is_file,
+            missing: replaced_directories(core, &paths),
         },
         _resources: Box::new((spool, mounts)),
     })
+}
+
+/// Finds the `paths` that are no longer the directories which containers write to, as after a new checkout.
+fn replaced_directories(core: &Core, paths: &[PathBuf]) -> Vec<String> {
+    let mut missing = Vec::new();
+    for container in users(core, paths, true) {
+        let Some(root) = container
+            .phase()
+            .state()
+            .pid()
+            .and_then(|pid| Root::open(Path::new(&format!("/proc/{pid}/root"))).ok())
+        else {
+            continue;
+        };
+        let record = container.record();
+        for mount in &record.mounts {
+            if let Some((source, false)) = host_source(core, mount)
+                && let source = match mount {
+                    Mount::Volume {
+                        subpath: Some(subpath),
+                        ..
+                    } => source.join(subpath),
+                    _ => source,
+                }
+                && source
+                    .canonicalize()
+                    .is_ok_and(|source| paths.iter().any(|path| source.starts_with(path)))
+                && let Ok(inside) = root.open_at(mount.target(), OFlags::PATH, Mode::empty())
+                && let Ok(mounted) = rustix::fs::fstat(inside)
+                && source.metadata().is_ok_and(|now| {
+                    now.is_dir() && now.dev() == mounted.st_dev && now.ino() != mounted.st_ino
+                })
+            {
+                missing.push(format!("{} was replaced, and {} still writes to the old directory, which is not copied", source.display(), record.name));
+            }
+        }
+    }
+    missing
 }
 
 /// Returns how long containers were frozen.
@@ -163,6 +203,19 @@ fn open(core: &Core, source: &Source, mounts: &MountLease) -> Result<(Tree, Opti
     ))
 }
 
+/// The bind source or the whole volume, and whether the mount is read-only.
+fn host_source(core: &Core, mount: &Mount) -> Option<(PathBuf, bool)> {
+    match mount {
+        Mount::Bind {
+            source, read_only, ..
+        } => Some((source.clone(), *read_only)),
+        Mount::Volume {
+            name, read_only, ..
+        } => Some((core.volumes.get(name).ok()?.mountpoint.into(), *read_only)),
+        Mount::Image { .. } | Mount::Tmpfs { .. } => None,
+    }
+}
+
 /// The containers that mount one of the canonical `paths`, or something above or below it, ordered by ID.
 pub(crate) fn users(
     core: &Core,
@@ -178,20 +231,11 @@ pub(crate) fn users(
     let published = core.volumes.csi.aliases(paths);
     let is_published = |path: &PathBuf| published.iter().any(|root| path.starts_with(root));
     let overlaps = |mount: &Mount| {
-        let (source, read_only) = match mount {
-            Mount::Bind {
-                source, read_only, ..
-            } => (source.clone(), read_only),
-            Mount::Volume {
-                name, read_only, ..
-            } => (
-                core.volumes.get(name).unwrap_or_default().mountpoint.into(),
-                read_only,
-            ),
-            Mount::Image { .. } | Mount::Tmpfs { .. } => return false,
+        let Some((source, read_only)) = host_source(core, mount) else {
+            return false;
         };
         // Monitoring agents mount the whole host, but do not write to its volumes.
-        !(only_writers && *read_only)
+        !(only_writers && read_only)
             && source.canonicalize().is_ok_and(|source| {
                 !data_root.starts_with(&source)
                     // A CSI driver mounts the parent of all its volumes, and has to keep serving them.

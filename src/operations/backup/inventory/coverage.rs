@@ -95,7 +95,6 @@ pub(crate) async fn complete(
     missing.extend(this.check_undeployed().await?);
     missing.extend(gaps::secrets(state).await?);
     missing.extend(gaps::read_only_paths(state));
-    missing.extend(gaps::replaced_directories(state));
     manifest.missing.extend(missing);
     Ok(())
 }

@@ -1,11 +1,7 @@
 //! Finds what a backup would lack although every mount has an item.
 
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-
 use orc_base::Result;
 use orc_host::container::Mount;
-use orc_host::volume::is_data_path;
 
 use crate::inventory::project::ProjectState;
 
@@ -61,41 +57,4 @@ pub(super) fn read_only_paths(state: &ProjectState<'_>) -> Vec<String> {
         )
     })
     .collect()
-}
-
-/// The bind sources that are no longer the directories which the host's containers write to, as after a new checkout.
-pub(super) fn replaced_directories(state: &ProjectState<'_>) -> Vec<String> {
-    let mut missing = Vec::new();
-    for container in state.containers.iter().filter(|_| !state.project.cluster) {
-        for mount in &container.spec.mounts {
-            if let Mount::Bind {
-                source,
-                target,
-                read_only: false,
-                ..
-            } = mount
-                && is_data_path(source)
-                && let Some(mounted) = container
-                    .state
-                    .pid()
-                    .and_then(|pid| inside(pid, target)?.metadata().ok())
-                && source.metadata().is_ok_and(|now| {
-                    now.is_dir() && now.dev() == mounted.dev() && now.ino() != mounted.ino()
-                })
-            {
-                missing.push(format!("{} was replaced, and {} still writes to the old directory, which is not copied", source.display(), container.name));
-            }
-        }
-    }
-    missing
-}
-
-/// `None` if a symbolic link is in the way, which would be resolved on the host.
-fn inside(pid: i32, target: &str) -> Option<PathBuf> {
-    Path::new(target)
-        .iter()
-        .skip(1)
-        .try_fold(PathBuf::from(format!("/proc/{pid}/root")), |path, name| {
-            Some(path.join(name)).filter(|path| !path.is_symlink())
-        })
 }

@@ -75,7 +75,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// The caller holds a lock.
-    pub(crate) fn new(repository: &Repository, author: &Author, is_partial: bool) -> Result<Self> {
+    pub(crate) fn new(repository: &Repository, author: &Author) -> Result<Self> {
         let backend = repository.backend.clone();
         backend.explain(backend.begin_backup())?;
         let (backups, snapshots): (Vec<_>, Vec<_>) = repository.snapshots()?.into_iter().unzip();
@@ -95,23 +95,26 @@ impl Writer {
             .zip(snapshots)
             .rfind(|(backup, _)| author.deployment.owns(backup) && backup.host == author.host)
             .filter(|(_, parent)| has_trees(parent).is_ok());
-        let mut snapshot = SnapshotFile {
+        let snapshot = SnapshotFile {
             hostname: author.host.clone(),
             program_version: concat!("orc ", env!("CARGO_PKG_VERSION")).to_owned(),
             ..SnapshotFile::default()
         };
-        tags::add(
-            &mut snapshot,
-            &author.deployment,
-            author.is_manual,
-            is_partial,
-        );
         Ok(Self {
             repository,
             backend,
             snapshot,
             parent,
         })
+    }
+
+    pub(crate) fn tag(&mut self, author: &Author, is_partial: bool) {
+        tags::add(
+            &mut self.snapshot,
+            &author.deployment,
+            author.is_manual,
+            is_partial,
+        );
     }
 
     pub(crate) fn parent_time(&self) -> Option<Time> {
