@@ -145,7 +145,7 @@ pub(super) fn host_access(service: &mut Value, note: &mut dyn FnMut(&str)) {
     let Some(keys) = service.as_object_mut() else {
         return;
     };
-    for key in ["use_api_socket", "pid", "ipc"] {
+    for key in ["use_api_socket", "pid", "ipc", "privileged"] {
         let is_shared = |value: &Value| {
             *value == true
                 || value

@@ -86,6 +86,10 @@ pub(super) fn isolate(kind: &str, object: &mut Value) -> Vec<String> {
         .filter(|(key, _)| matches!(key.as_str(), "containers" | "initContainers"))
     {
         for container in items_mut(list, "") {
+            if container["securityContext"]["privileged"] == true {
+                remove(&mut container["securityContext"], &["privileged"]);
+                removed.push("privileged".to_owned());
+            }
             if let Some(Value::Array(mounts)) = container.get_mut("volumeMounts") {
                 mounts.retain(|mount| !unmounted.contains(&mount["name"]));
             }
@@ -112,13 +116,13 @@ mod tests {
             "hostPID": true,
             "hostIPC": true,
             "volumes": [{ "name": "db", "hostPath": { "path": "/srv/sockets" } }, time],
-            "containers": [{ "volumeMounts": [{ "name": "db", "readOnly": true }, { "name": "time" }] }],
+            "containers": [{ "securityContext": { "privileged": true }, "volumeMounts": [{ "name": "db", "readOnly": true }, { "name": "time" }] }],
         } });
         assert_eq!(
             isolate("Pod", &mut pod),
-            ["hostPID", "hostIPC", "hostPath /srv/sockets"]
+            ["hostPID", "hostIPC", "hostPath /srv/sockets", "privileged"]
         );
-        let containers = json!([{ "volumeMounts": [{ "name": "time", "readOnly": true }] }]);
+        let containers = json!([{ "securityContext": {}, "volumeMounts": [{ "name": "time", "readOnly": true }] }]);
         assert_eq!(
             pod["spec"],
             json!({ "volumes": [time], "containers": containers })

@@ -113,7 +113,7 @@ impl Verify<'_> {
         let (_, withheld) = clone::rewrite(&mut session.manifest, name)?;
         let mut hooks = Vec::new();
         if let Scope::Project(definition) = &mut session.manifest.scope {
-            seal(definition)?;
+            seal(definition);
             for (service, written) in members_mut(&mut definition.compose, "/services") {
                 match BackupHooks::parse(&written[BACKUP])?.filter(|found| found.verify.is_some()) {
                     Some(found)
@@ -176,16 +176,13 @@ impl Verify<'_> {
 }
 
 /// Leaves a clone no way in or out, and makes it yield CPU and memory to the live project.
-fn seal(definition: &mut ProjectDefinition) -> Result<()> {
+fn seal(definition: &mut ProjectDefinition) {
     let compose = &mut definition.compose;
     compose["networks"]["default"] = json!({});
     for (_, network) in members_mut(compose, "/networks") {
         *network = json!({ "internal": true });
     }
-    for (name, service) in members_mut(compose, "/services") {
-        if service["privileged"] == true {
-            return Err(Error::unsupported(format!("service {name} is privileged")));
-        }
+    for (_, service) in members_mut(compose, "/services") {
         if matches!(service["network_mode"].as_str(), Some("bridge" | "default")) {
             remove(service, &["network_mode"]);
         }
@@ -209,7 +206,6 @@ fn seal(definition: &mut ProjectDefinition) -> Result<()> {
         }
         (service["oom_score_adj"], service["cpu_shares"]) = (1000.into(), 256.into());
     }
-    Ok(())
 }
 
 async fn run_hook(context: &ProjectContext<'_>, service: &str, hooks: BackupHooks) -> Result<()> {
