@@ -8,7 +8,7 @@ use orc_compose::record::data::{DataMount, DataSource};
 use orc_compose::state::labels;
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{Item, ItemKind, Manifest, ProjectDefinition, Scope};
-use orc_host::container::{Container, ContainerFilter, Mount};
+use orc_host::container::{Container, ContainerFilter, MountPoint};
 use orc_host::swarm::Node;
 use orc_host::swarm::claims::{CLAIM_DRIVER, StorageRequest};
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
@@ -595,12 +595,14 @@ impl<'a> Planner<'a> {
                 }
             }
             Source::Path(path) => {
-                let mounts = |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if source.starts_with(path));
+                let mounts = |mount: &MountPoint| {
+                    !mount.read_only && Path::new(&mount.source).starts_with(path)
+                };
                 let running = host.list_containers(&ContainerFilter::default()).await?;
                 if let Some(user) = running.iter().find(|user| {
                     (node.is_empty() || node == self.local_node)
                         && is_foreign(user)
-                        && user.spec.mounts.iter().any(mounts)
+                        && user.mounts.iter().any(mounts)
                 }) {
                     return Err(Error::conflict(format!(
                         "{} is in use by {}, which is not part of the project: stop it first",

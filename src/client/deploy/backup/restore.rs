@@ -18,7 +18,7 @@ use orc_compose::model::Project;
 use orc_compose::output::render;
 use orc_compose::plan::{Down, Goal, Start, Stop, Up};
 use orc_compose::record::definition::PRIVATE_DIR;
-use orc_host::backup::{Item, ItemKind, ProjectDefinition, Scope};
+use orc_host::backup::{self, Item, ItemKind, ProjectDefinition, Scope};
 use orc_host::journal::Entry;
 use orc_host::volume::VolumeSpec;
 use orc_host::volume::snapshot::{Destination, Source};
@@ -179,6 +179,16 @@ impl Restore {
             .iter_mut()
             .filter(|placement| placement.destination.source.volume_name().is_none())
         {
+            if let (Some(backup::Location::Directory(repository)), Source::Path(path)) = (
+                self.journal.as_ref().map(|journal| &journal.repository),
+                &placement.destination.source,
+            ) && repository.starts_with(path)
+            {
+                return Err(Error::conflict(format!(
+                    "the repository is inside {}, which would be replaced: move the repository",
+                    path.display()
+                )));
+            }
             placement.destination.preserved =
                 self.preserved(&session.manifest.items[placement.item]);
         }

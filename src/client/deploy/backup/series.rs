@@ -213,6 +213,7 @@ pub fn latest<'b>(backups: &'b [Backup], own: &Deployment, needs_own: bool) -> R
 /// The stored progress of one restore. While it replaces data, nothing is backed up or deployed.
 pub struct RestoreJournal {
     pub(super) pending: PendingRestore,
+    pub(super) repository: backup::Location,
     /// What the deployment is afterwards, if that changes.
     outcome: Option<Deployment>,
     subject: String,
@@ -253,6 +254,7 @@ impl RestoreJournal {
         }
         Ok(Self {
             pending,
+            repository: location.clone(),
             subject: own.subject.clone(),
             outcome: changes.then_some(own),
         })
