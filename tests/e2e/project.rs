@@ -296,6 +296,12 @@ mod data_loss {
         super::edits::data::on_a_cluster();
     }
 
+    #[test]
+    #[ignore = "slow: `make backups` runs it"]
+    fn generated_backups_with_mistakes() {
+        super::edits::data::with_mistakes();
+    }
+
     fn two_servers(managers: usize, name: &str) {
         let cluster = Cluster::new("project", managers, 2 - managers);
         run_transcript(cluster.host(), "cluster", name);

@@ -16,6 +16,10 @@ pub enum Step {
     Backup,
     /// `backup create --keep`.
     BackupAndExpire,
+    /// A mounted directory is gone or replaced. Needs a single host.
+    PartialBackup,
+    /// Another container uses the data. Needs a single host.
+    RefusedRestore,
     Prune,
     Remove,
     RestoreLatest,

@@ -86,6 +86,8 @@ impl<S: DataSystem> Steps<'_, S> {
                 let keep = 1 + self.edits.below(self.backups.len());
                 self.back_up(Some(keep));
             }
+            Step::PartialBackup => self.back_up_partly(),
+            Step::RefusedRestore => self.restore_in_use(),
             Step::Prune => self.prune(),
             Step::Remove => self.remove(),
             Step::RestoreLatest => self.restore(false),
@@ -115,6 +117,61 @@ impl<S: DataSystem> Steps<'_, S> {
         if let Some(keep) = keep {
             self.backups.drain(..self.backups.len() - keep);
             self.check_contents(0..keep - 1);
+        }
+    }
+
+    /// Deploys a service with a bind mount if there is none, and returns the source's absolute path.
+    fn ensure_directory(&mut self) -> String {
+        for _ in 0..20 {
+            self.edits.release_all();
+            let mut mounted = self.edits.model.snapshot().rows.into_keys();
+            if let Some(data) =
+                mounted.find(|data| matches!(data, Data::Relative(_) | Data::Absolute(_)))
+            {
+                return data
+                    .source(&self.edits.system.root())
+                    .replace("./", &format!("{}/", self.edits.directory));
+            }
+            self.edits.add_service();
+        }
+        panic!("no service has a bind mount");
+    }
+
+    fn back_up_partly(&mut self) {
+        let path = self.ensure_directory();
+        let (away, is_replaced) = (format!("{path}.away"), self.edits.below(2) == 0);
+        self.edits.system.rename(&path, &away);
+        if is_replaced {
+            self.expect(
+                true,
+                &format!("run --rm -v {path}:/d example/busybox:1 true"),
+            );
+        }
+        self.expect(
+            false,
+            &format!("backup create --keep last={}", self.backups.len()),
+        );
+        if is_replaced {
+            let unused = format!("{away}{}", self.edits.number());
+            self.edits.system.rename(&path, &unused);
+        }
+        self.edits.system.rename(&away, &path);
+        self.expect(false, "backup restore --force");
+        for id in &self.edits.system.backups() - &self.ids() {
+            self.expect(true, &format!("backup rm {id}"));
+        }
+    }
+
+    fn restore_in_use(&mut self) {
+        let sources = [self.ensure_directory(), "shop_pg".to_owned()];
+        self.back_up(None);
+        for source in sources {
+            self.expect(
+                true,
+                &format!("run -d --name other -v {source}:/d example/busybox:1 sleep 999"),
+            );
+            self.expect(false, "backup restore --force");
+            self.expect(true, "rm -f other");
         }
     }
 

@@ -139,10 +139,7 @@ impl DataSystem for Node<'_> {
     }
 }
 
-/// The main steps, on plain daemons.
-pub(crate) fn on_a_host() {
-    // If the generator changes, choose another seed that passes the assertions below.
-    const SEED: u64 = 6845;
+fn run_on_a_host(seed: u64, steps: &[Step]) -> Coverage {
     let host = Lab::new("edits");
     host.script(&format!("orc lab create {PLAIN_DAEMON}"));
     let node = Node {
@@ -151,6 +148,26 @@ pub(crate) fn on_a_host() {
         workers: &[],
     };
     node.call("orc import $SOURCE/target/images/busybox.tar example/busybox:1");
+    node.run(seed, steps)
+}
+
+pub(crate) fn with_mistakes() {
+    let steps = [
+        Step::PartialBackup,
+        Step::PartialBackup,
+        Step::RefusedRestore,
+        Step::RestoreById,
+        Step::RestoreVolume,
+    ];
+    for seed in orc_edits::seeds(2) {
+        run_on_a_host(seed, &steps);
+    }
+}
+
+/// The main steps, on plain daemons.
+pub(crate) fn on_a_host() {
+    // If the generator changes, choose another seed that passes the assertions below.
+    const SEED: u64 = 6845;
     let steps = [
         Step::BackupAndExpire,
         Step::RestoreLatest,
@@ -158,7 +175,7 @@ pub(crate) fn on_a_host() {
         Step::Clone,
         Step::Verify,
     ];
-    let coverage = node.run(SEED, &steps);
+    let coverage = run_on_a_host(SEED, &steps);
     assert!(coverage.finished.is_superset(&steps.into()), "{coverage:?}");
     let killed = [Step::BackupAndExpire, Step::RestoreLatest, Step::Clone];
     assert!(coverage.killed.is_superset(&killed.into()), "{coverage:?}");
