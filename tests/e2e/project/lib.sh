@@ -37,7 +37,9 @@ start_s3() {
     ip address add $address/32 dev lo
     export AWS_ACCESS_KEY_ID=orc AWS_SECRET_ACCESS_KEY=secret-of-the-test RESTIC_REPOSITORY=s3:http://$address:8333/backups/shop
     mkdir s3
-    weed server -dir=s3 -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
+    # Its parts talk through sockets with fixed names in /tmp, which would connect the servers of several tests.
+    unshare --mount sh -c 'mount --bind s3 /tmp && cd /tmp && exec "$@"' - \
+        weed server -dir=/tmp -ip=$address -s3 -master.volumeSizeLimitMB=256 -volume.max=100 &>weed.log &
     server=$!
     trap 'kill -9 $server' EXIT
     retry curl -fs --aws-sigv4 aws:amz:us-east-1:s3 -u $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY -H x-amz-content-sha256:UNSIGNED-PAYLOAD -X PUT http://$address:8333/backups

@@ -84,7 +84,8 @@ database_node() { copies | awk '/^shop_pg bound/ {print $3}'; }
 
 # The list of volumes warns about each node that does not.
 nodes_respond() {
-    [ "$(orc node ls --format '{{.Status}}' | sort -u)" = Ready ] && [ -z "$(copies 2>&1 >/dev/null)" ]
+    # An interrupted restore pauses the standby copies, with a warning.
+    [ "$(orc node ls --format '{{.Status}}' | sort -u)" = Ready ] && [ -z "$(copies 2>&1 >/dev/null | sed '/restore of backup .* has not finished/d')" ]
 }
 
 is_copied_after() {
