@@ -296,7 +296,10 @@ impl ClusterVolumes for Volumes {
         self.bind(name, node, true).await?;
         self.cluster
             .transact_standbys(RECORD_KINDS, |cache, records, now| {
-                if let Some(record) = records.get_mut(name) {
+                // A volume that is only copied along with another has no record between a move and the next copy.
+                let mut copied = records.values().flat_map(|record| &record.group);
+                if records.contains_key(name) || copied.any(|member| member == name) {
+                    let record = records.entry(name.to_owned()).or_default();
                     // Neither a failover that waits for its node, nor a later one, may bring the replaced data back.
                     (record.failover, record.attempted, record.restored) = (None, None, Some(now));
                     let released = VolumeRecord::copies_of(cache, name)
