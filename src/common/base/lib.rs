@@ -20,6 +20,7 @@ pub mod name;
 pub mod os;
 mod random_name;
 pub mod revision;
+pub mod route;
 pub mod schedule;
 pub mod server;
 pub mod sockets;
