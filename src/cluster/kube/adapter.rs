@@ -1,6 +1,7 @@
 //! The interface between the API server and the APIs of other orchestrators that it hosts.
 //!
-//! The server authenticates each request, and gives the adapter only the permissions of its sender.
+//! The server authenticates each request, checks its route's permission before it reads the body, and gives the
+//! adapter only the permissions of its sender.
 
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use hyper::http::request::Parts;
+use orc_base::route::Route;
 
 use crate::objects::Objects;
 use crate::status::Result;
@@ -32,6 +34,10 @@ pub struct Request {
     pub head: Parts,
     /// The decoded, non-empty path segments, without the prefix that selects the namespace.
     pub path: Vec<String>,
+    /// `None` if the adapter declares no such route. The body is then empty.
+    pub route: Option<&'static Route>,
+    /// What the route's first placeholder matched.
+    pub name: String,
     pub body: Bytes,
     pub user: String,
     pub namespace: String,
@@ -55,6 +61,9 @@ impl Request {
 pub trait Adapter: Send + Sync {
     /// Whether a path, in the form of [`Request::path`], belongs to this API.
     fn serves(&self, path: &[&str]) -> bool;
+
+    /// The first route that matches applies.
+    fn routes(&self) -> &'static [Route];
 
     async fn handle(&self, request: Request) -> Response;
 

@@ -26,6 +26,7 @@ pub mod pod_rules;
 mod quantity;
 pub mod remote;
 pub mod resources;
+pub mod routes;
 pub mod schema;
 pub mod selector;
 mod status;

@@ -22,6 +22,9 @@ pub(crate) fn json_body(request: &Request) -> Result<Value> {
         return Err(Status::new(Reason::UnsupportedMediaType, message));
     }
     let text = orc_base::text::decode("the request body", &request.body)?;
+    if let Some(route) = request.route {
+        route.check_items(text.as_bytes())?;
+    }
     serde_json::from_str(&text)
         .map_err(|error| Status::bad_request(format!("Invalid JSON: {error}")))
 }

@@ -3,23 +3,16 @@
 //! Names are URL-encoded, error kinds are preserved, and streams are read no faster than they are consumed.
 
 mod attach;
-mod backups;
 pub(crate) mod connection;
 mod forward;
-mod health;
 mod host;
-mod ingress;
 pub mod inspect;
 mod membership;
-mod project_files;
-mod request;
+pub(crate) mod project_files;
+pub(crate) mod request;
 mod services;
 mod settings;
-mod snapshots;
-mod storage;
-mod telemetry;
-mod uri;
-mod volumes;
+pub(crate) mod uri;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,7 +29,7 @@ use orc_host::network::Network;
 use orc_host::stream::{Bytes, LogOptions, Output, Stream};
 
 use crate::client::connection::{ConnectionPool, Socket};
-use crate::client::request::ApiRequest;
+use crate::client::request::{ApiRequest, Peer};
 use crate::client::uri::RequestUri;
 use crate::convert::{build, container, filter, network, progress, time};
 use crate::wire;
@@ -47,7 +40,7 @@ pub use crate::client::settings::Settings;
 /// A client of one daemon. Clones share its connection pool.
 #[derive(Clone)]
 pub struct Client {
-    connections: Arc<ConnectionPool>,
+    pub(crate) connections: Arc<ConnectionPool>,
     settings: Arc<dyn Settings>,
     build_hook: Option<BuildHook>,
 }
@@ -113,7 +106,10 @@ impl Client {
                 "an SSH agent cannot be forwarded to a build on a remote daemon: pass a key with `--secret`, or build here and push the image",
             ));
         }
-        let api_request = ApiRequest::post(RequestUri::new("/orc/build"))
+        let api_request = self
+            .connections
+            .build()
+            .await?
             .build_body(&request.spec, request.archive)?;
         let api_request = self.settings.add_proxies(api_request)?;
         let lines = api_request
@@ -239,6 +235,12 @@ fn events_uri(selection: &EventFilter) -> RequestUri {
             selection.until.map(time::unix_timestamp).as_deref(),
         )
         .filtered(&filter::from_event_filter(selection))
+}
+
+impl Peer for Client {
+    fn peer(&self) -> (&ConnectionPool, Option<&str>) {
+        (&*self.connections, None)
+    }
 }
 
 impl std::fmt::Debug for Client {

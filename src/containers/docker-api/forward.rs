@@ -9,9 +9,6 @@ use orc_host::container::sandbox::Connection;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncWriteExt, copy, split};
 
-/// The pattern of both routes: `GET` lists the ports, and `POST` connects to one.
-pub(crate) const ROUTE: &str = "/orc/v1/compose/{}/forward";
-
 /// The published ports of each service of a project.
 pub type Ports = BTreeMap<String, Vec<PublishedPort>>;
 

@@ -37,11 +37,6 @@ pub struct ProbeTarget {
     pub mtu: Option<u32>,
 }
 
-#[derive(Serialize, Deserialize)]
-pub(crate) struct ProbeRequest {
-    pub(crate) targets: Vec<ProbeTarget>,
-}
-
 /// The result of probing the network path to another node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

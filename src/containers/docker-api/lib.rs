@@ -1,7 +1,7 @@
 //! The Docker Engine API: a server for any [`orc_host::Host`], and a [`Client`] that implements that trait.
 //!
 //! Only this crate knows Docker's JSON. `wire` defines it as structs, and `convert` maps those to the host's
-//! types and back without I/O. Start at `server::routes` to follow a request.
+//! types and back without I/O. Start at `server::routes` to follow a request, or at `endpoints` for one below `/orc/`.
 //!
 //! Data that Docker's JSON has no place for goes in members that begin with `Orc`. The server adds them only
 //! if the request has `orc=1`, so Docker's own clients never see them.
@@ -16,6 +16,7 @@ mod body;
 pub mod buildkit;
 pub mod client;
 mod convert;
+mod endpoints;
 pub mod forward;
 pub mod health;
 #[cfg(feature = "server")]

@@ -11,7 +11,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use orc_apply::connect::tls_config;
 use orc_apply::kubeconfig::{Access, Identity};
-use orc_base::{Context as _, Error, Result, url};
+use orc_base::{Context as _, Error, Result};
 use orc_docker_api::Client;
 use orc_docker_api::client::Dial;
 use orc_host::container::sandbox::Connection;
@@ -63,13 +63,10 @@ impl ClusterPort {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(transport_error)?;
-        let mut request = Request::get(format!(
-            "/orc/v1/namespaces/{}/session",
-            url::encode(&access.namespace)
-        ))
-        .header(HOST, &access.server_name)
-        .header(CONNECTION, "Upgrade")
-        .header(UPGRADE, "tcp");
+        let mut request = Request::get(orc_kube::routes::SESSION.path(&access.namespace))
+            .header(HOST, &access.server_name)
+            .header(CONNECTION, "Upgrade")
+            .header(UPGRADE, "tcp");
         if let Identity::Token(token) = &access.identity {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }

@@ -21,14 +21,22 @@ where
     B: Body,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let collected = tokio::time::timeout(READ_TIMEOUT, Limited::new(body, MAX_BYTES).collect())
+    read_up_to(body, MAX_BYTES).await
+}
+
+pub(super) async fn read_up_to<B>(body: B, limit: usize) -> Result<Bytes>
+where
+    B: Body,
+    B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+{
+    let collected = tokio::time::timeout(READ_TIMEOUT, Limited::new(body, limit).collect())
         .await
         .map_err(|_| Status::new(Reason::Timeout, "timed out reading the request body"))?;
     match collected {
         Ok(collected) => Ok(collected.to_bytes()),
         Err(error) if error.is::<http_body_util::LengthLimitError>() => Err(Status::new(
             Reason::RequestEntityTooLarge,
-            format!("Request entity too large: limit is {MAX_BYTES}"),
+            format!("Request entity too large: limit is {limit}"),
         )),
         Err(error) => Err(Status::bad_request(format!(
             "failed to read the request body: {error}"

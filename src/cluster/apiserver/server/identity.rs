@@ -4,6 +4,7 @@ use orc_identity::{Settings, Subject};
 use orc_kube::kinds::POD;
 use orc_kube::pki::workload::{self, SigningRequest};
 use orc_kube::pod_rules::MIRROR_ANNOTATION;
+use orc_kube::routes::IDENTITY;
 use orc_kube::user::User;
 use orc_kube::{Object, Objects as _, Reason, Result, Status, Target};
 
@@ -19,24 +20,33 @@ where
     B::Data: Send,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let request: SigningRequest = serde_json::from_slice(&body::read(body).await?)
-        .map_err(|error| Status::bad_request(error.to_string()))?;
-    let reply = sign(state, sender, &request).await;
-    state.audit(&Line {
-        user: sender.name.clone(),
-        verb: "create".into(),
-        resource: "identity".into(),
-        namespace: request.namespace.escape_debug().to_string(),
-        name: request.pod.escape_debug().to_string(),
-        code: reply
-            .as_ref()
-            .map_or_else(Status::code, |reply| reply.status().as_u16()),
-    });
+    let audit = |namespace: &str, pod: &str, code: u16| {
+        state.audit(&Line {
+            user: sender.name.clone(),
+            verb: "create".into(),
+            resource: "identity".into(),
+            namespace: namespace.escape_debug().to_string(),
+            name: pod.escape_debug().to_string(),
+            code,
+        });
+    };
+    let Some(node) = sender.node() else {
+        audit("", "", 403);
+        return Err(forbidden());
+    };
+    let body = body::read_up_to(body, IDENTITY.max_bytes()).await?;
+    IDENTITY.check_items(&body)?;
+    let request: SigningRequest =
+        serde_json::from_slice(&body).map_err(|error| Status::bad_request(error.to_string()))?;
+    let reply = sign(state, node, &request).await;
+    let code = reply
+        .as_ref()
+        .map_or_else(Status::code, |reply| reply.status().as_u16());
+    audit(&request.namespace, &request.pod, code);
     reply
 }
 
-async fn sign(state: &State, sender: &User, request: &SigningRequest) -> Result<Reply> {
-    let node = sender.node().ok_or_else(forbidden)?;
+async fn sign(state: &State, node: &str, request: &SigningRequest) -> Result<Reply> {
     let target = Target::new(&POD, &request.namespace, &request.pod);
     let pod = match state.objects().get(&target, "").await {
         Err(status) if status.reason() == Reason::NotFound => return Err(forbidden()),

@@ -29,6 +29,7 @@ use crate::server::{
 };
 use orc_kube::adapter::Adapter;
 use orc_kube::pki::peer::Peer;
+use orc_kube::routes::IDENTITY;
 use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
 use orc_kube::{Object, Reason, Result, Status};
@@ -111,7 +112,7 @@ impl Service {
         let credential = token.map_or_else(|| credential(&head.headers, peer), Ok)?;
         reject_anonymous_origin(&head.headers, &credential)?;
         let sender = self.state.authenticate(&credential).await?;
-        if head.method == Method::POST && head.uri.path() == orc_kube::pki::workload::PATH {
+        if head.method == IDENTITY.method && head.uri.path() == IDENTITY.pattern {
             return crate::server::identity::handle(&self.state, &sender, body).await;
         }
         let impersonation = Impersonation::from_headers(&head.headers)?;

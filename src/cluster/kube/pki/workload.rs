@@ -11,9 +11,6 @@ use crate::object::Object;
 use crate::objects::{Objects, Scope, Target, WriteOptions};
 use crate::status::Reason;
 
-/// Takes a [`SigningRequest`], and returns an [`orc_identity::Svid`].
-pub const PATH: &str = "/orc/v1/identity";
-
 const NAMESPACE: &str = "kube-system";
 const CA_SECRET_NAME: &str = "orc-identity-ca";
 const CA_SECRET_KEY: &str = "ca.pem";

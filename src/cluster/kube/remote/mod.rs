@@ -82,7 +82,10 @@ impl RemoteObjects {
         request: &workload::SigningRequest,
     ) -> orc_base::Result<orc_identity::Svid> {
         let svid = self
-            .post(workload::PATH, serde_json::to_value(request)?)
+            .post(
+                crate::routes::IDENTITY.pattern,
+                serde_json::to_value(request)?,
+            )
             .await?;
         Ok(serde_json::from_value(svid.into_value())?)
     }

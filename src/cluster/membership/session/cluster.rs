@@ -25,6 +25,9 @@ use orc_swarm::names::label;
 
 use crate::session::view::{ScopedDaemon, restricted};
 
+/// Each service of a request costs a dry run.
+const MAX_SERVICES: usize = 2000;
+
 impl ScopedDaemon {
     /// Admission control decides which volumes a service may use, so it must run before any volume is
     /// assigned to a node.
@@ -34,6 +37,11 @@ impl ScopedDaemon {
             return Err(Error::denied(
                 "only an administrator can use `--allow-empty-volumes`",
             ));
+        }
+        if request.services.len() > MAX_SERVICES {
+            return Err(Error::invalid(format!(
+                "too many services: the limit with a kubeconfig is {MAX_SERVICES}"
+            )));
         }
         let mut errors = Vec::new();
         for spec in &request.services {

@@ -16,6 +16,7 @@ use orc_apiserver::server::session::{Handler, Session};
 use orc_base::{Clock, Result};
 use orc_docker_api::Client;
 use orc_docker_api::server::listen::{Options, serve_scoped};
+use orc_docker_api::server::scoped::Authorize;
 use orc_kube::Objects;
 use orc_kube::streams::Connection;
 use orc_swarm_api::{Swarm, Tenant};
@@ -55,12 +56,16 @@ async fn serve(
     let view = Arc::new(ScopedDaemon {
         daemon: Client::connect(socket).await?,
         swarm: Arc::new(Swarm::new(session.clone(), session.clone(), clock).for_tenant(tenant)),
-        session,
+        session: session.clone(),
+    });
+    let authorize: Authorize = Box::new(move |access| {
+        let session = session.clone();
+        Box::pin(async move { Ok(session.require_access(access).await?) })
     });
     let options = Options {
         ingress: Some(view.clone()),
         backups: Some(view.clone()),
         ..Options::default()
     };
-    serve_scoped(connection, view.clone(), view, options).await
+    serve_scoped(connection, view.clone(), view, options, authorize).await
 }

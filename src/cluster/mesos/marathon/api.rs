@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Clock;
+use orc_base::route::{Access, Route};
 use orc_kube::adapter::{Adapter, Request, Response};
-use orc_kube::{Objects, Reason, Status};
+use orc_kube::{MAX_BYTES, Objects, Reason, Status};
 use orc_marathon::id::PathId;
 use serde_json::json;
 
@@ -31,31 +32,29 @@ impl Marathon {
 
     async fn attempt(&self, request: &Request) -> Result {
         let path = Vec::from_iter(request.path.iter().map(String::as_str));
-        match (request.head.method.as_str(), &path[..]) {
-            ("GET" | "HEAD", ["ping"]) => Ok(http::text(200, "pong")),
-            ("GET", ["v2", "events"]) => events::subscribe(request, self.clock.clone()).await,
-            ("GET", ["v2", "leader"]) => Ok(reply(200, json!({ "leader": authority(request) }))),
-            ("GET", ["v2", "info"]) => Ok(reply(200, info(request))),
+        let is_group_version = matches!(
+            path[..],
+            ["v2", "groups", .., "versions"] | ["v2", "groups", .., "versions", _]
+        );
+        let Some(route) = request.route.filter(|_| !is_group_version) else {
+            return Err(unsupported(request));
+        };
+        let apps = if route.access == Access::Session {
+            state::Apps::new()
+        } else if request.header("origin").is_empty() {
+            state::read(&*request.objects).await?
+        } else {
             // A web page could send the writes that have no body with its visitor's client certificate.
-            _ if !request.header("origin").is_empty() => Err(Status::new(
-                Reason::Forbidden,
-                "requests from web pages are not allowed",
-            )
-            .into()),
-            (method, path) => {
-                let apps = state::read(&*request.objects).await?;
-                route(
-                    &Context {
-                        request,
-                        apps,
-                        version: state::timestamp(self.clock.now()),
-                    },
-                    method,
-                    &path[1..],
-                )
-                .await
-            }
-        }
+            return Err(
+                Status::new(Reason::Forbidden, "requests from web pages are not allowed").into(),
+            );
+        };
+        let context = Context {
+            request,
+            apps,
+            version: state::timestamp(self.clock.now()),
+        };
+        dispatch(route, &context, &self.clock).await
     }
 }
 
@@ -81,57 +80,101 @@ fn info(request: &Request) -> serde_json::Value {
     })
 }
 
-async fn route(context: &Context<'_>, method: &str, path: &[&str]) -> Result {
-    let id = |segments: &[&str]| PathId::default().join(&segments.join("/"));
-    let unsupported = || {
-        Err(Status::new(
-            Reason::NotFound,
-            format!(
-                "{method} /{} is not supported",
-                context.request.path.join("/")
-            ),
-        )
-        .into())
+macro_rules! table {
+    (|$context:ident, $clock:ident| $($method:ident [$($pattern:literal),+] $rules:tt => $handler:expr;)*) => {
+        pub const ROUTES: &[Route] = &[$($(orc_base::route!($method $pattern $rules),)+)*];
+
+        async fn dispatch(route: &Route, $context: &Context<'_>, $clock: &Arc<dyn Clock>) -> Result {
+            match route.pattern {
+                $($($pattern)|+ if route.method == stringify!($method) => $handler,)*
+                _ => Err(unsupported($context.request)),
+            }
+        }
     };
-    match (method, path) {
-        ("GET", ["apps"]) => apps::list(context, &PathId::default()),
-        ("POST", ["apps"]) => apps::create(context).await,
-        ("PUT" | "PATCH", ["apps"]) => apps::update_several(context).await,
-        ("GET", ["apps", group @ .., "*"]) => apps::list(context, &id(group)?),
-        ("POST", ["apps", app @ .., "restart"]) => {
-            context
-                .deploy(
-                    200,
-                    vec![Change::Restart(context.app(&id(app)?)?.app.clone())],
-                )
-                .await
-        }
-        ("GET", ["apps", app @ .., "tasks"]) => tasks::list(context, Some(&id(app)?)),
-        ("DELETE", ["apps", app @ .., "tasks"]) => tasks::kill_all(context, &id(app)?).await,
-        ("GET", ["apps", app @ .., "versions"]) => apps::versions(context, &id(app)?),
-        // A group may be called `tasks` or `versions`.
-        ("DELETE", ["apps", app @ .., "tasks", task]) if context.apps.contains_key(&id(app)?) => {
-            tasks::kill_one(context, &id(app)?, task).await
-        }
-        ("GET", ["apps", app @ .., "versions", version]) if version.contains(':') => {
-            apps::version(context, &id(app)?, version)
-        }
-        ("GET", ["apps", app @ ..]) => Ok(reply(
-            200,
-            json!({ "app": view::app(context.app(&id(app)?)?, true) }),
-        )),
-        ("PUT" | "PATCH", ["apps", app @ ..]) => apps::update(context, &id(app)?).await,
-        ("DELETE", ["apps", app @ ..]) => context.deploy(200, vec![Change::Remove(id(app)?)]).await,
-        (_, ["groups", .., "versions"] | ["groups", .., "versions", _]) => unsupported(),
-        ("GET", ["groups", group @ ..]) => groups::get(context, &id(group)?),
-        ("POST", ["groups", group @ ..]) => groups::create(context, &id(group)?).await,
-        ("PUT", ["groups", group @ ..]) => groups::update(context, &id(group)?).await,
-        ("DELETE", ["groups", group @ ..]) => groups::delete(context, &id(group)?).await,
-        ("GET", ["tasks"]) => tasks::list(context, None),
-        ("POST", ["tasks", "delete"]) => tasks::kill_listed(context).await,
-        ("GET", ["deployments"]) => deployments::list(context),
-        ("DELETE", ["deployments", id]) => deployments::cancel(context, id).await,
-        _ => unsupported(),
+}
+
+// The context of a `Session` route has no apps.
+table! {
+    |context, clock|
+    GET ["/ping"] (Session, Empty) => Ok(http::text(200, "pong"));
+    HEAD ["/ping"] (Session, Empty) => Ok(http::text(200, "pong"));
+    GET ["/v2/events"] (Session, Empty) => events::subscribe(context.request, clock.clone()).await;
+    GET ["/v2/leader"] (Session, Empty) => Ok(reply(200, json!({ "leader": authority(context.request) })));
+    GET ["/v2/info"] (Session, Empty) => Ok(reply(200, info(context.request)));
+    GET ["/v2/apps", "/v2/apps/*", "/v2/apps/{..}/*"] (Can("list", "deployments.apps"), Empty)
+        => apps::list(context, &id(context)?);
+    POST ["/v2/apps"] (Can("create", "deployments.apps"), JsonUpTo(MAX_BYTES)) => apps::create(context).await;
+    PUT ["/v2/apps"] (Can("patch", "deployments.apps"), JsonUpTo(MAX_BYTES)) => apps::update_several(context).await;
+    PATCH ["/v2/apps"] (Can("patch", "deployments.apps"), JsonUpTo(MAX_BYTES)) => apps::update_several(context).await;
+    POST ["/v2/apps/{..}/restart"] (Can("patch", "deployments.apps"), Empty)
+        => context.deploy(200, vec![Change::Restart(context.app(&id(context)?)?.app.clone())]).await;
+    GET ["/v2/apps/{..}/tasks"] (Can("list", "deployments.apps"), Empty) => tasks::list(context, Some(&id(context)?));
+    DELETE ["/v2/apps/{..}/tasks"] (Can("delete", "pods"), Empty) => tasks::kill_all(context, &id(context)?).await;
+    DELETE ["/v2/apps/{..}/tasks/{}"] (Can("delete", "pods"), Empty) => kill_task(context).await;
+    GET ["/v2/apps/{..}/versions"] (Can("list", "deployments.apps"), Empty) => apps::versions(context, &id(context)?);
+    GET ["/v2/apps/{..}/versions/{}"] (Can("list", "deployments.apps"), Empty) => get_version(context);
+    GET ["/v2/apps/{..}"] (Can("list", "deployments.apps"), Empty) => get_app(context);
+    PUT ["/v2/apps/{..}"] (Can("patch", "deployments.apps"), JsonUpTo(MAX_BYTES))
+        => apps::update(context, &id(context)?).await;
+    PATCH ["/v2/apps/{..}"] (Can("patch", "deployments.apps"), JsonUpTo(MAX_BYTES))
+        => apps::update(context, &id(context)?).await;
+    DELETE ["/v2/apps/{..}"] (Can("delete", "deployments.apps"), Empty) => remove_app(context).await;
+    GET ["/v2/groups", "/v2/groups/{..}"] (Can("list", "deployments.apps"), Empty)
+        => groups::get(context, &id(context)?);
+    POST ["/v2/groups", "/v2/groups/{..}"] (Can("create", "deployments.apps"), JsonUpTo(MAX_BYTES))
+        => groups::create(context, &id(context)?).await;
+    PUT ["/v2/groups", "/v2/groups/{..}"] (Can("patch", "deployments.apps"), JsonUpTo(MAX_BYTES))
+        => groups::update(context, &id(context)?).await;
+    DELETE ["/v2/groups", "/v2/groups/{..}"] (Can("delete", "deployments.apps"), Empty)
+        => groups::delete(context, &id(context)?).await;
+    GET ["/v2/tasks"] (Can("list", "deployments.apps"), Empty) => tasks::list(context, None);
+    POST ["/v2/tasks/delete"] (Can("delete", "pods"), JsonUpTo(MAX_BYTES)) => tasks::kill_listed(context).await;
+    GET ["/v2/deployments"] (Can("list", "deployments.apps"), Empty) => deployments::list(context);
+    DELETE ["/v2/deployments/{}"] (Can("patch", "deployments.apps"), Empty)
+        => deployments::cancel(context, &context.request.name).await;
+}
+
+fn unsupported(request: &Request) -> Failure {
+    let (method, path) = (&request.head.method, request.path.join("/"));
+    Status::new(
+        Reason::NotFound,
+        format!("{method} /{path} is not supported"),
+    )
+    .into()
+}
+
+/// The app or group in the route's placeholder, or the root group.
+fn id(context: &Context<'_>) -> Result<PathId> {
+    Ok(PathId::default().join(&context.request.name)?)
+}
+
+/// Everything after `/v2/apps`, because a group may be called `tasks` or `versions`.
+fn whole_id(context: &Context<'_>) -> Result<PathId> {
+    Ok(PathId::default().join(&context.request.path[2..].join("/"))?)
+}
+
+fn get_app(context: &Context<'_>) -> Result {
+    let app = view::app(context.app(&whole_id(context)?)?, true);
+    Ok(reply(200, json!({ "app": app })))
+}
+
+async fn remove_app(context: &Context<'_>) -> Result {
+    let removal = Change::Remove(whole_id(context)?);
+    context.deploy(200, vec![removal]).await
+}
+
+fn get_version(context: &Context<'_>) -> Result {
+    match context.request.path.last() {
+        Some(version) if version.contains(':') => apps::version(context, &id(context)?, version),
+        _ => get_app(context),
+    }
+}
+
+async fn kill_task(context: &Context<'_>) -> Result {
+    let app = id(context)?;
+    match context.request.path.last() {
+        Some(task) if context.apps.contains_key(&app) => tasks::kill_one(context, &app, task).await,
+        _ => remove_app(context).await,
     }
 }
 
@@ -139,6 +182,10 @@ async fn route(context: &Context<'_>, method: &str, path: &[&str]) -> Result {
 impl Adapter for Marathon {
     fn serves(&self, path: &[&str]) -> bool {
         matches!(path, ["ping"] | ["v2", ..])
+    }
+
+    fn routes(&self) -> &'static [Route] {
+        ROUTES
     }
 
     async fn handle(&self, request: Request) -> Response {

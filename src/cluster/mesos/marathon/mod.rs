@@ -17,4 +17,4 @@ mod tasks;
 mod tests;
 mod view;
 
-pub use api::Marathon;
+pub use api::{Marathon, ROUTES};

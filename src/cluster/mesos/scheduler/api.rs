@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Clock;
+use orc_base::route::Route;
 use orc_kube::adapter::{Adapter, Permission, Request, Response};
-use orc_kube::{Objects, Reason, Result, Status};
+use orc_kube::{MAX_BYTES, Objects, Reason, Result, Status};
 use orc_marathon::input::{Invalid, decode, ensure};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -17,6 +18,12 @@ use crate::scheduler::wire::Call;
 
 /// Further calls wait for room.
 const MAX_QUEUED_CALLS: usize = 64;
+
+/// A framework is a ConfigMap.
+pub const ROUTES: &[Route] = &[
+    orc_base::route!(POST "/api/v1/scheduler" (Can("create", "configmaps"), JsonUpTo(MAX_BYTES))),
+    orc_base::route!(POST "/master/api/v1/scheduler" (Can("create", "configmaps"), JsonUpTo(MAX_BYTES))),
+];
 
 /// The scheduler API of one manager.
 pub struct Mesos {
@@ -43,7 +50,7 @@ impl Mesos {
     }
 
     async fn call(&self, request: Request) -> Result<Response> {
-        if request.head.method != hyper::Method::POST {
+        if request.route.is_none() {
             return Ok(http::with_header(
                 http::text(405, "expected a POST request"),
                 "allow",
@@ -102,10 +109,13 @@ impl Mesos {
 #[async_trait]
 impl Adapter for Mesos {
     fn serves(&self, path: &[&str]) -> bool {
-        matches!(
-            path,
-            ["api", "v1", "scheduler"] | ["master", "api", "v1", "scheduler"]
-        )
+        ROUTES
+            .iter()
+            .any(|route| route.pattern.split('/').skip(1).eq(path.iter().copied()))
+    }
+
+    fn routes(&self) -> &'static [Route] {
+        ROUTES
     }
 
     async fn handle(&self, request: Request) -> Response {

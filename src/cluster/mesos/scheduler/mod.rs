@@ -17,5 +17,5 @@ mod settings;
 mod task;
 mod wire;
 
-pub use api::Mesos;
+pub use api::{Mesos, ROUTES};
 pub use settings::Settings;

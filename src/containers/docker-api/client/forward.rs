@@ -6,20 +6,14 @@ use orc_base::{Error, Result};
 use orc_host::container::sandbox::Connection;
 
 use crate::client::Client;
-use crate::client::request::ApiRequest;
-use crate::client::storage::map_outdated_daemon;
-use crate::client::uri::RequestUri;
-use crate::forward::{Destination, Ports, ROUTE};
+use crate::client::request::map_unknown_route;
+use crate::forward::{Destination, Ports};
 
 impl Client {
     /// The published ports of a project, on the host or on its cluster. Fails with `Unsupported` on an older
     /// daemon.
     pub async fn project_ports(&self, project: &str) -> Result<Ports> {
-        let request = ApiRequest::get(RequestUri::with_name(ROUTE, project));
-        request
-            .read(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.project_ports(project).await
     }
 
     /// Connects to a port of a project through the daemon.
@@ -28,14 +22,16 @@ impl Client {
         project: &str,
         destination: &Destination,
     ) -> Result<Box<dyn Connection>> {
-        let request = ApiRequest::post(RequestUri::with_name(ROUTE, project))
-            .json(destination)?
+        let request = self
+            .connections
+            .connect_to_project(project, destination)
+            .await?
             .header(CONNECTION.as_str(), "Upgrade".into())
             .header(UPGRADE.as_str(), "tcp".into());
         let response = request
             .open(&self.connections)
             .await
-            .map_err(map_outdated_daemon)?;
+            .map_err(map_unknown_route)?;
         let upgraded = hyper::upgrade::on(response).await.map_err(|error| {
             Error::unavailable(format!("upgrade the connection to the daemon: {error}"))
         })?;

@@ -31,7 +31,7 @@ use orc_host::volume::{Volume, VolumeSpec};
 use crate::body;
 use crate::client::request::ApiRequest;
 use crate::client::uri::RequestUri;
-use crate::client::{Client, attach, events_uri, log_uri, storage, until_error};
+use crate::client::{Client, attach, events_uri, log_uri, until_error};
 use crate::convert::{
     archive, container, create, disk, endpoint, event, exec, image, info, kind, network, registry,
     stats, time, update, volume,
@@ -79,12 +79,9 @@ impl orc_host::System for Client {
     }
 
     async fn references(&self, referent: ReferenceKind) -> Result<References> {
-        let uri = RequestUri::new("/orc/v1/references")
-            .flag("containers", referent == ReferenceKind::Containers);
-        ApiRequest::get(uri)
-            .read(&self.connections)
+        self.connections
+            .references(referent == ReferenceKind::Containers)
             .await
-            .map_err(storage::map_outdated_daemon)
     }
 
     async fn prune(&self, prune: &PruneRequest) -> Result<PruneReport> {
@@ -142,22 +139,19 @@ impl orc_host::System for Client {
     }
 
     async fn diagnose(&self) -> Result<Vec<Check>> {
-        ApiRequest::post(RequestUri::new("/orc/v1/doctor"))
-            .read(&self.connections)
-            .await
+        self.connections.diagnose().await
     }
 
     async fn blocked_ports(&self) -> Result<Vec<BlockedPort>> {
-        ApiRequest::get(RequestUri::new("/orc/v1/blocked-ports"))
-            .read(&self.connections)
-            .await
+        self.connections.blocked_ports().await
     }
 
     async fn check_storage(&self, options: CheckOptions) -> Result<CheckReport> {
-        let uri = RequestUri::new("/orc/system/check")
-            .flag("quick", options.quick)
-            .flag("repair", options.repair);
-        let request = self.settings.add_proxies(ApiRequest::post(uri))?;
+        let request = self
+            .connections
+            .check_storage(options.quick, options.repair)
+            .await?;
+        let request = self.settings.add_proxies(request)?;
         request.read(&self.connections).await
     }
 }
@@ -344,14 +338,7 @@ impl orc_host::Files for Client {
     }
 
     async fn remove_paths(&self, name: &str, paths: &[String]) -> Result<()> {
-        let body = wire::archive::RemovePaths {
-            paths: paths.to_vec(),
-        };
-        let uri = RequestUri::with_name("/orc/containers/{}/remove-paths", name);
-        ApiRequest::post(uri)
-            .json(&body)?
-            .execute(&self.connections)
-            .await
+        self.connections.remove_paths(name, paths).await
     }
 
     async fn export_container(&self, name: &str) -> Result<Stream<Bytes>> {
@@ -552,8 +539,7 @@ impl orc_host::Registries for Client {
         repository: &str,
         credentials: Option<Credentials>,
     ) -> Result<Vec<String>> {
-        let uri = RequestUri::new("/orc/tags").param("repository", repository);
-        let request = ApiRequest::get(uri);
+        let request = self.connections.list_tags(repository).await?;
         let request = self
             .settings
             .add_registry_auth(request, repository, credentials)
@@ -582,8 +568,7 @@ impl orc_host::Registries for Client {
         artifact: &Artifact,
         credentials: Option<Credentials>,
     ) -> Result<String> {
-        let uri = RequestUri::new("/orc/artifact").param("reference", reference);
-        let request = ApiRequest::post(uri).json(artifact)?;
+        let request = self.connections.push_artifact(reference, artifact).await?;
         let request = self
             .settings
             .add_registry_auth(request, reference, credentials)
@@ -598,19 +583,19 @@ impl orc_host::Registries for Client {
         media_type: &str,
         credentials: Option<Credentials>,
     ) -> Result<PulledArtifact> {
-        let uri = RequestUri::new("/orc/artifact")
-            .param("reference", reference)
-            .param("type", media_type);
+        let request = self
+            .connections
+            .pull_artifact(reference, media_type)
+            .await?;
         self.settings
-            .add_registry_auth(ApiRequest::get(uri), reference, credentials)
+            .add_registry_auth(request, reference, credentials)
             .await?
             .read(&self.connections)
             .await
     }
 
     async fn serve_registry(&self, spec: &ServeSpec) -> Result<Stream<ServeEvent>> {
-        let request = ApiRequest::post(RequestUri::new("/orc/registry")).json(spec)?;
-        request.lines(&self.connections).await
+        self.connections.serve_registry(spec).await
     }
 }
 

@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use crate::client::Client;
 use crate::client::project_files::NodeFiles;
 use crate::client::request::ApiRequest;
-use crate::client::storage::map_outdated_daemon;
 use crate::client::uri::RequestUri;
 use crate::convert::{cluster, time};
 use crate::wire::cluster as wire;
@@ -42,9 +41,7 @@ impl Client {
 #[async_trait]
 impl Membership for Client {
     async fn state(&self) -> Result<LocalState> {
-        ApiRequest::get(RequestUri::new("/orc/cluster"))
-            .read(&self.connections)
-            .await
+        self.connections.state().await
     }
 
     async fn init(&self, spec: &InitSpec) -> Result<String> {
@@ -84,10 +81,7 @@ impl Membership for Client {
     }
 
     async fn create_join_token(&self, invitation: &JoinTokenSpec) -> Result<String> {
-        ApiRequest::post(RequestUri::new("/orc/cluster/invite"))
-            .json(invitation)?
-            .read(&self.connections)
-            .await
+        self.connections.create_join_token(invitation).await
     }
 
     async fn set_heartbeat(&self, interval: Duration) -> Result<()> {
@@ -163,20 +157,13 @@ impl Membership for Client {
     }
 
     async fn kubeconfig(&self) -> Result<String> {
-        let request = ApiRequest::get(RequestUri::new("/orc/cluster/kubeconfig"));
-        let response = request.send(&self.connections).await?;
-        String::from_utf8(response.body().to_vec())
-            .map_err(|_| Error::internal("the kubeconfig from the daemon is not valid UTF-8"))
+        self.connections.kubeconfig().await
     }
 
     async fn expiring_kubeconfig(&self, lifetime: Duration) -> Result<String> {
-        let uri = RequestUri::new("/orc/v1/cluster/kubeconfig")
-            .param("seconds", &lifetime.as_secs().to_string());
-        let config: Value = ApiRequest::post(uri)
-            .read(&self.connections)
+        self.connections
+            .expiring_kubeconfig(lifetime.as_secs())
             .await
-            .map_err(map_outdated_daemon)?;
-        Ok(config.to_string())
     }
 
     async fn volumes(&self) -> Result<Arc<dyn swarm::volumes::ClusterVolumes>> {
@@ -189,56 +176,27 @@ impl Membership for Client {
     }
 
     async fn adopt_image(&self, name: &str) -> Result<()> {
-        let request =
-            ApiRequest::post(RequestUri::new("/orc/v1/cluster/images/adopt").param("name", name));
-        request
-            .execute(&self.connections)
-            .await
-            .map_err(crate::client::storage::map_outdated_daemon)
+        self.connections.adopt_image(name).await
     }
 
     async fn prefetch_image(&self, name: &str, node: &str) -> Result<()> {
-        let uri = RequestUri::new("/orc/v1/cluster/images/prefetch").param("name", name);
-        ApiRequest::post(uri.param("node", node))
-            .execute(&self.connections)
-            .await
-            .map_err(crate::client::storage::map_unknown_route)
+        self.connections.prefetch_image(name, node).await
     }
 
     async fn sync_images(&self, project: Option<&str>) -> Result<()> {
-        let request = ApiRequest::post(
-            RequestUri::new("/orc/v1/cluster/images/sync").optional_param("project", project),
-        );
-        request
-            .execute(&self.connections)
-            .await
-            .map_err(crate::client::storage::map_outdated_daemon)
+        self.connections.sync_images(project).await
     }
 
     async fn image_platform(&self, name: &str) -> Result<Option<String>> {
-        let request =
-            ApiRequest::get(RequestUri::new("/orc/v1/cluster/images/platform").param("name", name));
-        request
-            .read(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.image_platform(name).await
     }
 
     async fn set_address(&self, spec: &InitSpec) -> Result<std::net::SocketAddr> {
-        let request = ApiRequest::post(RequestUri::new("/orc/v1/cluster/address")).json(spec)?;
-        request
-            .read(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.set_address(spec).await
     }
 
     async fn take_over(&self, volumes: &[String]) -> Result<Option<InitSpec>> {
-        let request = ApiRequest::post(RequestUri::new("/orc/v1/cluster/takeover"))
-            .json(&json!({ "volumes": volumes }))?;
-        request
-            .read(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.take_over(volumes).await
     }
 
     async fn telemetry(&self) -> Result<Arc<dyn orc_host::telemetry::Telemetry>> {
@@ -250,22 +208,17 @@ impl Membership for Client {
     }
 
     async fn back_up(&self, key: &str) -> Result<Stream<Bytes>> {
-        ApiRequest::post(RequestUri::new("/orc/cluster/backup"))
-            .json(&json!({ "key": key }))?
-            .bytes(&self.connections)
-            .await
+        self.connections.back_up(key).await
     }
 
     async fn recover(&self, confirmed: bool) -> Result<QuorumReport> {
-        ApiRequest::post(RequestUri::new("/orc/cluster/recover").flag("meant", confirmed))
-            .read(&self.connections)
-            .await
+        self.connections.recover(confirmed).await
     }
 
     async fn restore(&self, spec: &InitSpec, key: &str, backup: Stream<Bytes>) -> Result<()> {
         let options = serde_json::to_vec(&(spec, key))?;
-        ApiRequest::post(RequestUri::new("/orc/cluster/restore"))
-            .tar(backup)
+        let request = self.connections.restore(backup).await?;
+        request
             .header(wire::RESTORE_HEADER, STANDARD.encode(options))
             .execute(&self.connections)
             .await

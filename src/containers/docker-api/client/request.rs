@@ -23,14 +23,33 @@ use crate::wire::message::ErrorResponse;
 /// Size limit of one line of a JSON stream.
 const MAX_LINE: usize = 4 << 20;
 
+/// The receiver of the client methods that `endpoints!` derives.
+pub(crate) trait Peer {
+    /// The daemon, and the node to which it passes requests on.
+    fn peer(&self) -> (&ConnectionPool, Option<&str>);
+}
+
+impl Peer for ConnectionPool {
+    fn peer(&self) -> (&ConnectionPool, Option<&str>) {
+        (self, None)
+    }
+}
+
 pub(crate) struct ApiRequest {
     method: &'static str,
     uri: RequestUri,
     headers: Vec<(&'static str, String)>,
     body: Body,
+    members: serde_json::Map<String, serde_json::Value>,
 }
 
 impl ApiRequest {
+    /// A request to a route whose placeholder is yet to be filled in.
+    pub(crate) fn to(method: &'static str, pattern: &str, node: Option<&str>) -> Self {
+        let uri = RequestUri::new(&pattern.replace("{..}", "{}"));
+        Self::new(method, uri.optional_param("node", node))
+    }
+
     pub(crate) fn get(uri: RequestUri) -> Self {
         Self::new("GET", uri)
     }
@@ -57,7 +76,20 @@ impl ApiRequest {
             uri,
             headers: Vec::new(),
             body: body::full(""),
+            members: serde_json::Map::new(),
         }
+    }
+
+    pub(crate) fn uri(mut self, change: impl FnOnce(RequestUri) -> RequestUri) -> Self {
+        self.uri = change(self.uri);
+        self
+    }
+
+    /// Adds a member to the body, which is a JSON object.
+    pub(crate) fn member(mut self, name: &str, value: &impl Serialize) -> Result<Self> {
+        self.members
+            .insert(name.to_owned(), serde_json::to_value(value)?);
+        Ok(self)
     }
 
     pub(crate) fn json(mut self, value: &impl Serialize) -> Result<Self> {
@@ -92,7 +124,11 @@ impl ApiRequest {
         self
     }
 
-    fn into_http(self) -> Result<Request<Body>> {
+    fn into_http(mut self) -> Result<Request<Body>> {
+        let members = std::mem::take(&mut self.members);
+        if !members.is_empty() {
+            self = self.json(&members)?;
+        }
         let mut request = Request::builder()
             .method(self.method)
             .uri(self.uri.as_str())
@@ -126,6 +162,11 @@ impl ApiRequest {
     /// Sends the request and parses the response as JSON.
     pub(crate) async fn read<T: DeserializeOwned>(self, connections: &ConnectionPool) -> Result<T> {
         parse(self.send(connections).await?.body())
+    }
+
+    pub(crate) async fn text(self, connections: &ConnectionPool) -> Result<String> {
+        let response = self.send(connections).await?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
     /// Sends the request and returns a streaming response.
@@ -179,6 +220,16 @@ impl ApiRequest {
     {
         let response_body = self.open(connections).await?.into_body();
         Ok(Box::pin(FramedRead::new(reader(response_body), decoder)))
+    }
+}
+
+/// A daemon that lacks one of orc's routes was started before an upgrade. Docker's API marks an unknown route
+/// only by this text.
+pub(crate) fn map_unknown_route(error: Error) -> Error {
+    if error.kind() == Kind::NotFound && error.to_string() == "page not found" {
+        Error::unsupported("the running daemon is older than this client: run `orc daemon restart`")
+    } else {
+        error
     }
 }
 

@@ -14,14 +14,11 @@ use orc_host::swarm::{
 use crate::client::membership::require_extension;
 use crate::client::request::ApiRequest;
 use crate::client::settings::with_credentials;
-use crate::client::storage::map_outdated_daemon;
 use crate::client::uri::RequestUri;
 use crate::client::{Client, log_uri, until_error};
 use crate::convert::{network, service, source};
 use crate::stream::{FrameDecoder, parse_line};
 use crate::wire;
-
-const HISTORY: &str = "/orc/v1/cluster/projects/{}/history";
 
 /// The request body for `spec`: Docker's format if that represents it without loss, otherwise orc's extension
 /// field.
@@ -209,44 +206,23 @@ impl Services for Client {
     }
 
     async fn project_state(&self, project: &str) -> Result<orc_host::swarm::ProjectState> {
-        let uri = RequestUri::with_name("/orc/v1/cluster/projects/{}/state", project);
-        ApiRequest::get(uri)
-            .read(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.project_state(project).await
     }
 
     async fn watch_project(&self, project: &str) -> Result<Stream<()>> {
-        let uri = RequestUri::with_name("/orc/v1/cluster/projects/{}/changes", project);
-        ApiRequest::get(uri)
-            .lines(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.watch_project(project).await
     }
 
     async fn shared_history(&self, project: &str) -> Result<serde_json::Value> {
-        ApiRequest::get(RequestUri::with_name(HISTORY, project))
-            .read(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.shared_history(project).await
     }
 
     async fn set_shared_history(&self, project: &str, history: &serde_json::Value) -> Result<()> {
-        ApiRequest::put(RequestUri::with_name(HISTORY, project))
-            .json(history)?
-            .execute(&self.connections)
-            .await
-            .map_err(map_outdated_daemon)
+        self.connections.set_shared_history(project, history).await
     }
 
     async fn lock_project_in_cluster(&self, project: &str) -> Result<Stream<bool>> {
-        ApiRequest::post(RequestUri::with_name(
-            "/orc/v1/cluster/projects/{}/lock",
-            project,
-        ))
-        .lines(&self.connections)
-        .await
-        .map_err(map_outdated_daemon)
+        self.connections.lock_project_in_cluster(project).await
     }
 
     async fn remove_network(&self, name: &str) -> Result<()> {

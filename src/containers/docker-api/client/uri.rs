@@ -17,7 +17,12 @@ impl RequestUri {
 
     /// A URI with `name` substituted into a pattern such as `/containers/{}/json`.
     pub(crate) fn with_name(pattern: &str, name: &str) -> Self {
-        Self::new(&pattern.replacen("{}", &url::encode(name).to_string(), 1))
+        Self::new(pattern).name(name)
+    }
+
+    /// Fills in the path's placeholder.
+    pub(crate) fn name(self, name: &str) -> Self {
+        Self(self.0.replacen("{}", &url::encode(name).to_string(), 1))
     }
 
     pub(crate) fn param(mut self, name: &str, value: &str) -> Self {

@@ -13,33 +13,6 @@ use crate::convert::kind;
 use crate::server::query::Query;
 use crate::server::reply::Reply;
 
-/// Routes that change nothing despite their method, or that the leader calls constantly.
-const EXEMPT: [&str; 17] = [
-    "/containers/{}/resize",
-    "/containers/{}/wait",
-    "/exec/{}/resize",
-    "/orc/v1/backups/list",
-    "/orc/v1/backups/locate",
-    "/orc/v1/backups/probe",
-    "/orc/v1/cluster/probe",
-    "/orc/v1/doctor",
-    "/orc/v1/project-files/inspect",
-    "/orc/v1/replicas/{}/delta",
-    "/orc/v1/routes/sync",
-    "/orc/v1/snapshots/{}/delta",
-    "/orc/v1/staging/probe",
-    "/orc/v1/trace",
-    "/orc/v1/trace/listener",
-    "/orc/v1/trace/source",
-    "/orc/v1/volumes/{}/changes",
-];
-/// `GET` routes that take input or issue credentials.
-const SENSITIVE: [&str; 4] = [
-    "/containers/{}/attach/ws",
-    "/orc/cluster/kubeconfig",
-    "/orc/v1/backups/policies/{..}",
-    "/swarm/unlockkey",
-];
 /// Other parameters, such as `buildargs` and `fromSrc`, may hold secrets.
 const LOGGED_PARAMETERS: [&str; 12] = [
     "container",
@@ -78,14 +51,6 @@ pub struct Request {
 
 tokio::task_local! {
     static NAME: RefCell<String>;
-}
-
-pub(crate) fn is_audited(method: &str, pattern: &str) -> bool {
-    if matches!(method, "GET" | "HEAD") {
-        SENSITIVE.contains(&pattern)
-    } else {
-        !EXEMPT.contains(&pattern)
-    }
 }
 
 pub(crate) fn uri(path: &str, query: &Query) -> String {

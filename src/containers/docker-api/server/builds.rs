@@ -14,9 +14,6 @@ use crate::server::reply::{self, Reply, line};
 use crate::server::{build_query, buildkit};
 use crate::wire::build::BUILD;
 
-/// The size limit of the build spec line, which includes the build secrets.
-const MAX_SPEC_BYTES: usize = 16 << 20;
-
 /// `POST /build`
 pub(crate) async fn classic(call: Call) -> Result<Reply> {
     let mut spec = build_query::from_query(&call.query)?;
@@ -68,7 +65,7 @@ pub(crate) async fn native(call: Call) -> Result<Reply> {
         )));
     }
     let host = call.host.clone();
-    let (first, rest) = split_line(call.into_stream(), "build spec", MAX_SPEC_BYTES).await?;
+    let (first, rest) = split_line(call, "build spec").await?;
     let spec: BuildSpec = path::decode(&first)?;
     let archive = match uses_archive(&spec) {
         true => Some(rest),
@@ -94,13 +91,10 @@ fn lines(events: Stream<BuildEvent>) -> Stream<Bytes> {
     Box::pin(events.map(|event| line(&build::event_to_wire(event), b"\n")))
 }
 
-/// Returns the first line of `body`, and a stream of the rest.
-pub(super) async fn split_line(
-    mut body: Stream<Bytes>,
-    what: &str,
-    limit: usize,
-) -> Result<(Vec<u8>, Stream<Bytes>)> {
-    let mut line = Vec::new();
+/// Returns the first line of the body, and a stream of the rest.
+pub(super) async fn split_line(call: Call, what: &str) -> Result<(Vec<u8>, Stream<Bytes>)> {
+    let (route, limit) = (call.route, call.route.max_bytes());
+    let (mut line, mut body) = (Vec::new(), call.into_stream());
     while let Some(chunk) = body.next().await {
         let chunk = chunk?;
         let end = chunk.iter().position(|byte| *byte == b'\n');
@@ -111,6 +105,7 @@ pub(super) async fn split_line(
             )));
         }
         if let Some(end) = end {
+            route.check_items(&line)?;
             let rest = chunk.slice(end + 1..);
             let rest = stream::iter((!rest.is_empty()).then_some(Ok(rest)));
             return Ok((line, Box::pin(rest.chain(body))));

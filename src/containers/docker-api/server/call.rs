@@ -10,6 +10,7 @@ use hyper::HeaderMap;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::upgrade::OnUpgrade;
+use orc_base::route::Route;
 use orc_base::{Clock, Error, Kind, Result, Time};
 use orc_host::Host;
 use orc_host::backup::Backups;
@@ -29,8 +30,6 @@ use crate::server::query::Query;
 use crate::server::resolver::HostResolver;
 use crate::storage::Storage;
 
-/// The size limit of a JSON body, in bytes.
-const MAX_BODY: usize = 4 << 20;
 /// How long a client may take to send a JSON body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to keep discarding a body that the handler has stopped reading.
@@ -38,6 +37,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The argument of every handler.
 pub(crate) struct Call {
+    pub(crate) route: &'static Route,
     /// The host that serves the request: this one, or the node that runs the container.
     pub(crate) host: Arc<dyn Host>,
     /// This host's cluster membership.
@@ -70,6 +70,31 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn now(&self) -> Time {
         self.clock.now()
+    }
+
+    pub(crate) fn storage(&self) -> Result<Arc<dyn Storage>> {
+        supported(self.storage.clone(), "client file storage")
+    }
+
+    pub(crate) fn health(&self) -> Result<Arc<dyn Health>> {
+        supported(self.health.clone(), "health reports")
+    }
+
+    pub(crate) fn volume_data(&self) -> Result<Arc<dyn VolumeData>> {
+        supported(self.volume_data.clone(), "copying volumes")
+    }
+
+    pub(crate) fn backups(&self) -> Result<Arc<dyn Backups>> {
+        supported(self.backups.clone(), "backups")
+    }
+
+    pub(crate) fn ingress(&self) -> Result<Arc<dyn LocalIngress>> {
+        supported(self.ingress.clone(), "routes")
+    }
+
+    /// The node to which a manager passes the request on. Empty for this one.
+    pub(crate) fn node(&self) -> &str {
+        self.query.get("node").unwrap_or_default()
     }
 
     /// Recognizes orc's client of any release, on the routes where it does not ask for extensions.
@@ -112,12 +137,7 @@ impl Call {
 
     /// Decodes a required JSON body.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> Result<T> {
-        self.json_up_to(MAX_BODY).await
-    }
-
-    /// Like [`Self::json`], with a different size limit.
-    pub(crate) async fn json_up_to<T: DeserializeOwned>(&mut self, limit: usize) -> Result<T> {
-        match self.bytes(limit).await? {
+        match self.bytes().await? {
             bytes if bytes.is_empty() => Err(Error::invalid(
                 "missing request body: expected a JSON object",
             )),
@@ -127,7 +147,7 @@ impl Call {
 
     /// Decodes an optional JSON body.
     pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(&mut self) -> Result<T> {
-        match self.bytes(MAX_BODY).await? {
+        match self.bytes().await? {
             bytes if bytes.is_empty() => Ok(T::default()),
             bytes => self.decode(&bytes),
         }
@@ -144,6 +164,7 @@ impl Call {
                 "unsupported `Content-Type` {essence}: expected application/json"
             )));
         }
+        self.route.check_items(bytes)?;
         super::audit::capture_name(bytes);
         path::decode(bytes)
     }
@@ -151,10 +172,11 @@ impl Call {
     /// Reads and discards the body. A client that gets a response while it is still sending treats the
     /// connection as broken.
     pub(crate) async fn skip_body(&mut self) -> Result<()> {
-        self.bytes(MAX_BODY).await.map(drop)
+        self.bytes().await.map(drop)
     }
 
-    async fn bytes(&mut self, limit: usize) -> Result<Bytes> {
+    async fn bytes(&mut self) -> Result<Bytes> {
+        let limit = self.route.max_bytes();
         let read = Limited::new(&mut self.body, limit).collect();
         match tokio::time::timeout(BODY_TIMEOUT, read).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
@@ -172,17 +194,13 @@ impl Call {
     }
 
     /// Streams the body to a consumer that may stop early.
-    ///
-    /// The unread rest is discarded for up to `DRAIN_TIMEOUT`, because closing the connection while the
-    /// client is still sending would make it lose the response.
     pub(crate) fn into_stream(self) -> Stream<Bytes> {
         let (sender, receiver) = mpsc::channel(1);
         tokio::spawn(async move {
             let mut chunks = body::stream(self.body, "client");
             while let Some(item) = chunks.next().await {
                 if sender.send(item).await.is_err() {
-                    let rest = async { while let Some(Ok(_)) = chunks.next().await {} };
-                    let _ = tokio::time::timeout(DRAIN_TIMEOUT, rest).await;
+                    discard(chunks).await;
                     return;
                 }
             }
@@ -192,4 +210,15 @@ impl Call {
             Some((item, receiver))
         }))
     }
+}
+
+/// Discards the rest of a body for up to `DRAIN_TIMEOUT`, because closing the connection while the client is
+/// still sending would make it lose the response.
+pub(crate) async fn discard(mut chunks: Stream<Bytes>) {
+    let rest = async { while let Some(Ok(_)) = chunks.next().await {} };
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, rest).await;
+}
+
+fn supported<T>(service: Option<T>, what: &str) -> Result<T> {
+    service.ok_or_else(|| Error::unsupported(format!("this server does not support {what}")))
 }

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;
 use orc_base::{Error, Kind, Result};
-use orc_host::swarm::{InitSpec, JoinTokenSpec, LocalState, Rotate};
+use orc_host::swarm::{InitSpec, LocalState, Rotate};
 use serde_json::Value;
 
 use crate::convert::cluster;
@@ -83,11 +83,6 @@ pub(crate) async fn unlock(mut call: Call) -> Result<Reply> {
     }
 }
 
-/// `GET /orc/cluster`: this host's membership state.
-pub(crate) async fn state(call: Call) -> Result<Reply> {
-    reply::ok(&call.membership.state().await?)
-}
-
 /// `GET /orc/cluster/kubeconfig`
 pub(crate) async fn kubeconfig(call: Call) -> Result<Reply> {
     Ok(reply::file(
@@ -103,18 +98,6 @@ pub(crate) async fn expiring_kubeconfig(call: Call) -> Result<Reply> {
         "application/json",
         call.membership.expiring_kubeconfig(lifetime).await?,
     ))
-}
-
-/// `POST /orc/cluster/invite`
-pub(crate) async fn invite(mut call: Call) -> Result<Reply> {
-    let invitation: JoinTokenSpec = call.json().await?;
-    reply::ok(&call.membership.create_join_token(&invitation).await?)
-}
-
-/// `POST /orc/v1/cluster/address`
-pub(crate) async fn set_address(mut call: Call) -> Result<Reply> {
-    let spec: InitSpec = call.json().await?;
-    reply::ok(&call.membership.set_address(&spec).await?)
 }
 
 /// `POST /orc/v1/cluster/takeover`
@@ -133,12 +116,6 @@ pub(crate) async fn back_up(mut call: Call) -> Result<Reply> {
     let key = body["key"].as_str().unwrap_or_default();
     let backup = call.membership.back_up(key).await?;
     Ok(reply::stream("application/octet-stream", backup))
-}
-
-/// `POST /orc/cluster/recover`
-pub(crate) async fn recover(call: Call) -> Result<Reply> {
-    let confirmed = call.query.flag("meant");
-    reply::ok(&call.membership.recover(confirmed).await?)
 }
 
 /// `POST /orc/cluster/restore`

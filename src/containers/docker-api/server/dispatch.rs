@@ -8,6 +8,7 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::header::{HeaderValue, SERVER, UPGRADE};
 use hyper::{HeaderMap, Request, StatusCode};
+use orc_base::route::Route;
 use orc_base::{Clock, Error, Result};
 use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
@@ -23,12 +24,12 @@ use crate::convert::info::{API_VERSION, MIN_API_VERSION, format_version};
 use crate::convert::registry::{PROXY_HEADER, proxies_from_header};
 use crate::health::Health;
 use crate::server::audit;
-use crate::server::call::Call;
+use crate::server::call::{Call, discard};
 use crate::server::query::Query;
 use crate::server::reply::{self, Reply};
 use crate::server::resolver::HostResolver;
-use crate::server::route::{self, Match, Route};
-use crate::server::routes::ROUTES;
+use crate::server::route::{self, Endpoint, Match};
+use crate::server::routes::endpoints;
 use crate::server::scoped;
 use crate::storage::Storage;
 
@@ -45,8 +46,8 @@ pub(crate) struct Shared {
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) audit: Option<audit::Sink>,
-    /// Only the routes of [`scoped`] are served.
-    pub(crate) is_scoped: bool,
+    /// Set if the user is restricted to one namespace.
+    pub(crate) authorize: Option<scoped::Authorize>,
     /// The value of the `Server` header.
     pub(crate) server: HeaderValue,
 }
@@ -89,8 +90,8 @@ async fn route(
     if let Some(version) = version {
         check_version(version)?;
     }
-    let (route, name) = match route::find(ROUTES, request.method().as_str(), path) {
-        Match::Route(route, name) => (route, orc_base::url::decode(&name)?),
+    let (endpoint, name) = match route::find(endpoints(), request.method().as_str(), path) {
+        Match::Route(endpoint, name) => (endpoint, orc_base::url::decode(&name)?),
         Match::MethodNotAllowed => {
             let error = Error::invalid(format!(
                 "method {} is not allowed for this endpoint",
@@ -103,8 +104,12 @@ async fn route(
         }
         Match::NotFound => return Err(Error::not_found("page not found")),
     };
-    if shared.is_scoped && !scoped::allows(route.method, route.pattern) {
-        return Err(scoped::denied());
+    let route = &endpoint.route;
+    if let Some(authorize) = &shared.authorize
+        && let Err(error) = scoped::check(authorize, route.access).await
+    {
+        tokio::spawn(discard(body::stream(request.into_body(), "client")));
+        return Err(error);
     }
     let query = Query::parse(request.uri().query().unwrap_or_default())?;
     // Other upgrades, such as `h2c`, are offers that a server may ignore.
@@ -118,6 +123,7 @@ async fn route(
     let upgrade = wants_upgrade.then(|| hyper::upgrade::on(&mut request));
     let (parts, body) = request.into_parts();
     let call = Call {
+        route,
         host: shared.resolver.resolve(route.pattern, &name).await?,
         membership: shared.membership.clone(),
         resolver: shared.resolver.clone(),
@@ -129,17 +135,14 @@ async fn route(
         ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),
         name,
-        is_scoped: shared.is_scoped,
+        is_scoped: shared.authorize.is_some(),
         api_version: version.unwrap_or(API_VERSION),
         query,
         headers: parts.headers,
         body,
         upgrade,
     };
-    let sink = shared
-        .audit
-        .clone()
-        .filter(|_| audit::is_audited(route.method, route.pattern));
+    let sink = shared.audit.clone().filter(|_| endpoint.is_audited);
     let audited = sink.map(|sink| {
         let name = Some(call.name.as_str())
             .filter(|name| !name.is_empty())
@@ -155,7 +158,7 @@ async fn route(
         };
         (sink, request)
     });
-    run(route, call, audited).await
+    run(endpoint, call, audited).await
 }
 
 /// Rejects a client that is too old or too new, with Docker's messages.
@@ -177,13 +180,14 @@ fn check_version(version: (u32, u32)) -> Result<()> {
 }
 
 async fn run(
-    route: &Route,
+    endpoint: &Endpoint,
     call: Call,
     audited: Option<(audit::Sink, audit::Request)>,
 ) -> Result<Reply> {
     let proxies = call.header(PROXY_HEADER).map(proxies_from_header);
     let proxies = proxies.transpose()?.unwrap_or_default();
-    let mut handler = (route.handler)(call);
+    let route = &endpoint.route;
+    let mut handler = (endpoint.handler)(call);
     // Record inside the spawned task, so that a change is audited even if the client disconnects.
     if let Some((sink, request)) = audited {
         handler = Box::pin(audit::record(sink, request, handler));

@@ -1,25 +1,17 @@
-//! Handlers for [`Health`].
+//! The handler that probes other nodes.
 
-use std::sync::Arc;
+use orc_base::Result;
 
-use orc_base::{Error, Result};
-
-use crate::health::{Health, ProbeRequest};
+use crate::health::ProbeTarget;
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 
-fn health(call: &Call) -> Result<Arc<dyn Health>> {
-    let missing = || Error::unsupported("this server does not report its health");
-    call.health.clone().ok_or_else(missing)
-}
-
-/// `GET /orc/v1/attention`
-pub(crate) async fn attention(call: Call) -> Result<Reply> {
-    reply::ok(&health(&call)?.attention().await?)
-}
-
 /// `POST /orc/v1/cluster/probe`
 pub(crate) async fn probe(mut call: Call) -> Result<Reply> {
-    let ProbeRequest { targets } = call.json().await?;
-    reply::ok(&health(&call)?.probe(&targets).await?)
+    #[derive(serde::Deserialize)]
+    struct Request {
+        targets: Vec<ProbeTarget>,
+    }
+    let Request { targets } = call.json().await?;
+    reply::ok(&call.health()?.probe(&targets).await?)
 }

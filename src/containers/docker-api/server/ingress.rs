@@ -1,22 +1,11 @@
-//! Handlers for [`LocalIngress`].
-
-use std::sync::Arc;
+//! Handlers for [`orc_host::ingress::LocalIngress`].
 
 use futures_util::future::BoxFuture;
-use hyper::StatusCode;
-use orc_base::{Error, Result};
-use orc_host::ingress::{LocalIngress, refused_port_message};
+use orc_base::Result;
+use orc_host::ingress::refused_port_message;
 
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
-
-/// A cluster's route table includes all its certificates.
-const MAX_TABLE_BYTES: usize = 64 << 20;
-
-fn ingress(call: &Call) -> Result<Arc<dyn LocalIngress>> {
-    let missing = || Error::unsupported("this server does not support routes");
-    call.ingress.clone().ok_or_else(missing)
-}
 
 /// Runs `stop` on the request's container, draining its in-flight HTTP requests so that they do not fail.
 pub(crate) async fn draining(call: &Call, stop: BoxFuture<'_, Result<()>>) -> Result<()> {
@@ -26,24 +15,12 @@ pub(crate) async fn draining(call: &Call, stop: BoxFuture<'_, Result<()>>) -> Re
     }
 }
 
-/// `GET /orc/v1/compose/{project}/routes`
-pub(crate) async fn project_routes(call: Call) -> Result<Reply> {
-    reply::ok(&ingress(&call)?.project_routes(&call.name).await?)
-}
-
-/// `POST /orc/v1/compose/{project}/routes`
-pub(crate) async fn set(mut call: Call) -> Result<Reply> {
-    let services = call.json().await?;
-    ingress(&call)?.set_routes(&call.name, &services).await?;
-    Ok(reply::empty(StatusCode::NO_CONTENT))
-}
-
 /// `GET /orc/v1/routes`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
     if call.is_scoped {
-        return reply::ok(&ingress(&call)?.routes(call.query.flag("local")).await?);
+        return reply::ok(&call.ingress()?.routes(call.query.flag("local")).await?);
     }
-    let mut report = ingress(&call)?.routes(true).await?;
+    let mut report = call.ingress()?.routes(true).await?;
     if !call.query.flag("local") && report.routes.iter().any(|route| route.cluster) {
         let peers = call.membership.telemetry().await?.peer_routes().await?;
         report.warnings.extend(peers.warnings);
@@ -74,10 +51,4 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
             .collect();
     }
     reply::ok(&json)
-}
-
-/// `POST /orc/v1/routes/sync`
-pub(crate) async fn sync(mut call: Call) -> Result<Reply> {
-    let request = call.json_up_to(MAX_TABLE_BYTES).await?;
-    reply::ok(&ingress(&call)?.sync(&request).await?)
 }

@@ -31,6 +31,7 @@ use crate::health::Health;
 use crate::server::audit;
 use crate::server::dispatch::{self, Shared};
 use crate::server::resolver::HostResolver;
+use crate::server::scoped::Authorize;
 use crate::storage::Storage;
 
 /// Further connections wait in the listen backlog.
@@ -96,7 +97,7 @@ pub async fn serve(
     options: Options,
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    let shared = shared(host, membership, options.clone(), false);
+    let shared = shared(host, membership, options.clone(), None);
     let stop = CancellationToken::new();
     let handle = |stream| serve_connection(stream, shared.clone(), stop.clone());
     let connections =
@@ -106,17 +107,18 @@ pub async fn serve(
     Ok(())
 }
 
-/// Serves one connection of a user who is limited to a namespace, with the routes of [`super::scoped`].
+/// Serves one connection of a user who is limited to a namespace.
 pub fn serve_scoped(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     host: Arc<dyn Host>,
     membership: Arc<dyn Membership>,
     options: Options,
+    authorize: Authorize,
 ) -> BoxFuture<'static, Result<()>> {
     let served = serve_http(
         stream,
         None,
-        shared(host, membership, options, true),
+        shared(host, membership, options, Some(authorize)),
         CancellationToken::new(),
     );
     Box::pin(served.map_err(|error| Error::unavailable(error.to_string())))
@@ -126,7 +128,7 @@ fn shared(
     host: Arc<dyn Host>,
     membership: Arc<dyn Membership>,
     options: Options,
-    is_scoped: bool,
+    authorize: Option<Authorize>,
 ) -> Arc<Shared> {
     let server = HeaderValue::from_str(&format!("orc/{} (linux)", options.version))
         .unwrap_or(HeaderValue::from_static("orc"));
@@ -141,7 +143,7 @@ fn shared(
         backups: options.backups,
         ingress: options.ingress,
         audit: options.audit,
-        is_scoped,
+        authorize,
         server,
     })
 }

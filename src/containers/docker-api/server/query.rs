@@ -60,6 +60,11 @@ impl Query {
             .ok_or_else(|| Error::invalid(format!("missing `{name}` parameter")))
     }
 
+    pub(crate) fn required_number<T: std::str::FromStr>(&self, name: &str) -> Result<T> {
+        self.number(name)?
+            .ok_or_else(|| Error::invalid(format!("missing `{name}` parameter")))
+    }
+
     pub(crate) fn filters(&self) -> Result<Filters> {
         Filters::parse(self.get("filters").unwrap_or_default())
     }

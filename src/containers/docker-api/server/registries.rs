@@ -1,9 +1,7 @@
-//! Handlers for registry logins and manifest lookups, and for orc's extensions: tag listing, OCI artifacts
-//! and the temporary local registry.
+//! Handlers for registry logins and manifest lookups, and for orc's extensions: tag listing and OCI artifacts.
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use orc_base::{Error, Result};
 
 use crate::convert::{image, registry};
@@ -79,13 +77,4 @@ pub(crate) async fn pull_artifact(call: Call) -> Result<Reply> {
         .pull_artifact(&reference, &media_type, credentials)
         .await?;
     reply::ok(&pulled)
-}
-
-/// `POST /orc/registry`: runs a registry for the lifetime of this connection. The response streams its listen
-/// address and the requests that it serves.
-pub(crate) async fn serve(mut call: Call) -> Result<Reply> {
-    let spec = call.json().await?;
-    let events = call.host.serve_registry(&spec).await?;
-    let lines = events.map(|event| reply::line(&event?, b"\n"));
-    Ok(reply::stream("application/json", Box::pin(lines)))
 }

@@ -12,8 +12,6 @@ use crate::body::{self, Body};
 use crate::convert::kind;
 use crate::wire::message::ErrorResponse;
 
-pub(crate) const BINARY: &str = "application/octet-stream";
-
 pub(crate) type Reply = Response<Body>;
 
 /// A JSON response, with a trailing newline as Go's encoder writes it.
@@ -57,6 +55,10 @@ pub(crate) fn file(media_type: &'static str, text: String) -> Reply {
 /// A 200 response with a streaming body.
 pub(crate) fn stream(media_type: &'static str, stream: Stream<Bytes>) -> Reply {
     with_type(StatusCode::OK, media_type, body::streaming(stream))
+}
+
+pub(crate) fn binary(bytes: Stream<Bytes>) -> Reply {
+    stream("application/octet-stream", bytes)
 }
 
 /// A 200 response with one line of JSON for each item.

@@ -44,11 +44,6 @@ pub(crate) async fn version(call: Call) -> Result<Reply> {
     reply::ok(&info::version(&host_info(&call).await?))
 }
 
-/// `POST /orc/v1/doctor`
-pub(crate) async fn doctor(call: Call) -> Result<Reply> {
-    reply::ok(&call.host.diagnose().await?)
-}
-
 /// `GET /orc/v1/blocked-ports`
 pub(crate) async fn blocked_ports(call: Call) -> Result<Reply> {
     let mut ports = call.host.blocked_ports().await?;

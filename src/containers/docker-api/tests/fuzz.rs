@@ -12,7 +12,7 @@ use crate::convert::mount::parse_bind;
 use crate::convert::{create, path, time};
 use crate::server::query::Query;
 use crate::server::route::{find, split_version};
-use crate::server::routes::ROUTES;
+use crate::server::routes::endpoints;
 use crate::stream::FrameDecoder;
 use crate::wire::container::Config;
 
@@ -49,7 +49,7 @@ proptest! {
         let _ = glob::matches(&text, &other);
         let _ = NameFilter::new(&[&text]).map(|filter| filter.matches(&other));
         let _ = split_version(&text);
-        let _ = find(ROUTES, "GET", &text);
+        let _ = find(endpoints(), "GET", &text);
         if let Ok(filters) = Filters::parse(&text) {
             let _ = filter::split_container_filters(filters, false, None);
         }

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::HeaderMap;
 use hyper::body::{Body, Frame};
 use hyper::header::AUTHORIZATION;
 use hyper::http::request::Parts;
+use orc_base::route::Route;
 use orc_kube::Result;
 use orc_kube::adapter::{Adapter, Permission, Request};
 
@@ -66,6 +68,16 @@ impl<'a> AdapterRoute<'a> {
         (!token.is_empty()).then_some(Credential::Token(Token(token)))
     }
 
+    /// The adapter's route for this method, and the name in the path.
+    fn declared(&self, method: &str) -> Option<(&'static Route, String)> {
+        let path = format!("/{}", self.path.join("/"));
+        self.adapter
+            .routes()
+            .iter()
+            .filter(|route| route.method == method)
+            .find_map(|route| Some((route, route.capture(&path)?.to_owned())))
+    }
+
     pub(in crate::server) async fn handle<B>(
         self,
         state: Arc<State>,
@@ -77,11 +89,23 @@ impl<'a> AdapterRoute<'a> {
         B: Body,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
+        let (route, name) = self.declared(head.method.as_str()).unzip();
+        if let Some(route) = route {
+            session.require_access(route.access).await?;
+        }
         let permit = state.stream_permit()?;
+        let limit = route.map_or(0, Route::max_bytes);
+        let body = if limit == 0 {
+            Bytes::new()
+        } else {
+            body::read_up_to(body, limit).await?
+        };
         let request = Request {
             head,
             path: self.path,
-            body: body::read(body).await?,
+            route,
+            name: name.unwrap_or_default(),
+            body,
             user: session.user().to_owned(),
             namespace: self.namespace,
             objects: session.clone(),

@@ -41,9 +41,7 @@ pub(super) struct Handshake {
 
 /// The namespace, if this is the path of a session.
 pub(super) fn namespace(path: &str) -> Option<&str> {
-    let name = path
-        .strip_prefix("/orc/v1/namespaces/")?
-        .strip_suffix("/session")?;
+    let name = orc_kube::routes::SESSION.capture(path)?;
     orc_kube::names::label(name).is_empty().then_some(name)
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Error;
+use orc_base::route::Access;
 use orc_kube::kinds::{CONFIG_MAP, NAMESPACE, NODE, POD};
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::streams::{
@@ -78,6 +79,26 @@ impl Session {
             .inspect_err(|status| self.audit(&access, Some(status), false))
     }
 
+    /// Like [`Self::require`], for the permission of a route.
+    pub async fn require_access(&self, access: Access) -> Result<()> {
+        let (verb, resource) = match access {
+            Access::Admin | Access::Node => return Err(unavailable()),
+            Access::Session => return Ok(()),
+            Access::Can(verb, resource) => (verb, resource),
+        };
+        let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
+        let access = Attributes {
+            verb: verb.to_owned(),
+            group: group.to_owned(),
+            resource: resource.to_owned(),
+            namespace: self.namespace.clone(),
+            ..Attributes::default()
+        };
+        self.check(&access)
+            .await
+            .inspect_err(|status| self.audit(&access, Some(status), false))
+    }
+
     /// Audits a change that has no Kubernetes object, in the same way as on the daemon's socket.
     pub fn audit_docker(&self, resource: &str, name: &str, subresource: &str) {
         let access = Attributes {
@@ -129,7 +150,7 @@ impl Session {
             });
         }
         let query = if dry_run { "?dryRun=All" } else { "" };
-        let own_uri = format!("/orc/v1/namespaces/{}/session{query}", self.namespace);
+        let own_uri = orc_kube::routes::SESSION.path(&self.namespace) + query;
         self.state.record(&AuditEntry {
             sender: &self.sender,
             user: &self.user,
