@@ -16,6 +16,11 @@ fn a_cloud_controller_owns_nodes_and_load_balancers() {
 }
 
 #[test]
+fn every_endpoint_authorizes_and_bounds_its_body() {
+    host("../platforms/endpoints");
+}
+
+#[test]
 fn marathon_clients_manage_apps() {
     host("../platforms/marathon");
 }

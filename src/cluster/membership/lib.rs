@@ -26,6 +26,8 @@ mod autolock;
 mod conditions;
 mod damage;
 #[cfg(test)]
+mod endpoint_tests;
+#[cfg(test)]
 #[path = "../../../tests/fixtures/mod.rs"]
 mod fixtures;
 #[cfg(test)]
