@@ -9,6 +9,7 @@ mod checksum;
 pub mod clock;
 pub mod commit;
 pub mod dirs;
+pub mod duty;
 pub mod error;
 pub mod failpoint;
 pub mod format;

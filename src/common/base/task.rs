@@ -13,7 +13,16 @@ use crate::error::{Error, Result};
 pub struct Tasks(Mutex<JoinSet<()>>);
 
 impl Tasks {
-    /// Starts `work`; `name` says in the log whose panic it was.
+    /// Starts long-running work as a [duty](crate::duty), which starts again after a panic.
+    pub fn supervise<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        name: &'static str,
+        start: impl FnMut() -> F + Send + 'static,
+    ) {
+        self.spawn(name, crate::duty::supervise(name, start));
+    }
+
+    /// Starts work that runs once, or that has its own [`Duty`](crate::duty::Duty). A panic is logged under `name`.
     pub fn spawn(&self, name: &'static str, work: impl Future<Output = ()> + Send + 'static) {
         let mut set = self
             .0
