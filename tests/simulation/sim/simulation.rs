@@ -186,6 +186,7 @@ impl Simulation {
         for _ in 0..MAX_ITERATIONS {
             driver.apply_pending().await.unwrap();
             let turn = driver.work().await;
+            assert!(!driver.has_panicked());
             if self.chaos.has_crashed() {
                 self.chaos.crash_after(-1);
                 self.stats[2] += 1;

@@ -135,6 +135,7 @@ impl TestCluster {
         for _ in 0..2000 {
             driver.apply_pending().await.unwrap();
             if matches!(driver.work().await, WorkResult::Idle(_)) {
+                assert!(!driver.has_panicked());
                 return;
             }
         }
@@ -146,6 +147,7 @@ impl TestCluster {
         let driver = self.driver.as_mut().unwrap();
         driver.apply_pending().await.unwrap();
         assert_eq!(driver.work().await, WorkResult::Worked);
+        assert!(!driver.has_panicked());
         self.clock.advance(Duration::from_millis(100));
     }
 

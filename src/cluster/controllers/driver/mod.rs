@@ -13,8 +13,10 @@ mod heartbeats;
 mod queue;
 pub(crate) mod scheduling;
 mod slow;
+mod supervised;
 
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,8 +64,8 @@ use crate::control::volume::VolumeController;
 use crate::driver::execute::Executor;
 use crate::driver::heartbeats::{Heartbeats, is_renewal};
 use crate::driver::queue::{Key, WorkQueue};
-use crate::driver::scheduling::SchedulingQueue;
 use crate::driver::slow::{FinishedWrites, SlowWrites};
+use crate::driver::supervised::{SupervisedController, SupervisedScheduler};
 use crate::metrics;
 
 /// The configuration of the controllers and the scheduler.
@@ -83,11 +85,11 @@ pub struct Settings {
 pub struct Driver {
     objects: Arc<dyn Objects>,
     clock: Arc<dyn Clock>,
-    controllers: Vec<Box<dyn Controller>>,
+    controllers: Vec<SupervisedController>,
     cache: Cache,
     informers: Informers,
     queue: WorkQueue,
-    scheduler: SchedulingQueue,
+    scheduler: SupervisedScheduler,
     events: EventQueue,
     slow_writes: SlowWrites,
     heartbeats: Heartbeats,
@@ -137,10 +139,13 @@ impl Driver {
             informers: informers.await?,
             objects,
             clock,
-            controllers: controllers(&settings),
+            controllers: controllers(&settings)
+                .into_iter()
+                .map(SupervisedController::new)
+                .collect(),
             cache,
             queue: WorkQueue::default(),
-            scheduler: SchedulingQueue::new(settings.seed),
+            scheduler: SupervisedScheduler::new(settings.seed),
             events: EventQueue::default(),
             slow_writes: SlowWrites::default(),
             heartbeats,
@@ -234,6 +239,12 @@ impl Driver {
     pub async fn work(&mut self) -> WorkResult {
         let now = self.clock.now();
         self.heartbeats.check_stall(&mut self.cache, now);
+        self.scheduler.restart_if_due(&self.cache, now);
+        for (index, controller) in self.controllers.iter_mut().enumerate() {
+            for object_ref in controller.catch_up(&self.cache, now) {
+                self.queue.push((index, object_ref), now);
+            }
+        }
         let is_overdue = |since: &mut Time| now.since(*since) >= MAX_BUSY;
         if self.busy_since.take_if(is_overdue).is_some() {
             self.schedule_batch(now).await;
@@ -261,6 +272,11 @@ impl Driver {
         let idle_until = now.plus(IDLE_SLEEP);
         let next = [self.queue.next_due(), self.scheduler.next_due()]
             .into_iter()
+            .chain(
+                self.controllers
+                    .iter()
+                    .map(|controller| controller.retry_at),
+            )
             .flatten();
         WorkResult::Idle(next.min().unwrap_or(idle_until).min(idle_until))
     }
@@ -270,12 +286,27 @@ impl Driver {
         &self.cache
     }
 
+    /// Whether a controller or the scheduler has panicked, for invariant checks.
+    pub fn has_panicked(&self) -> bool {
+        self.scheduler.duty.has_failed()
+            || self
+                .controllers
+                .iter()
+                .any(|controller| controller.duty.has_failed())
+    }
+
     async fn reconcile(&mut self, index: usize, object_ref: &Ref, now: Time) {
         let key = (index, object_ref.clone());
         if self.slow_writes.is_busy(&key) {
             return;
         }
-        let decision = self.controllers[index].decide(&self.cache, object_ref, now);
+        let SupervisedController {
+            controller, duty, ..
+        } = &mut self.controllers[index];
+        let Ok(decision) = duty.call(|| controller.decide(&self.cache, object_ref, now)) else {
+            self.back_off(key, now);
+            return;
+        };
         if let Some(requeue_at) = decision.requeue_time {
             self.queue.push(key.clone(), requeue_at);
         }
@@ -300,7 +331,11 @@ impl Driver {
         let creates = actions.any(|action| matches!(action, Action::Create { .. }));
         let (objects, write_key) = (self.objects.clone(), key.clone());
         let writes = async move {
-            let outcome = Executor::new(&*objects, manager).execute(operations).await;
+            let executor = Executor::new(&*objects, manager);
+            let outcome = AssertUnwindSafe(executor.execute(operations))
+                .catch_unwind()
+                .await
+                .ok();
             FinishedWrites {
                 manager,
                 key: write_key,
@@ -334,6 +369,16 @@ impl Driver {
             outcome,
         } = finished;
         let now = self.clock.now();
+        let Some(outcome) = outcome else {
+            // The watches deliver whatever was written before the panic.
+            if let Some(key) = key {
+                self.controllers[key.0].duty.record_panic();
+                self.back_off(key, now);
+            } else {
+                self.scheduler.record_panic(now);
+            }
+            return;
+        };
         for written in outcome.written {
             self.apply_written(written);
         }
@@ -351,14 +396,12 @@ impl Driver {
         match outcome.error {
             None => self.record_success(&key),
             Some(error) => {
-                let tries = self.queue.record_failure(&key);
-                metrics::RETRIES.with(&[("name", name)]).inc();
+                let tries = self.back_off(key, now);
                 if tries % WARN_EVERY == WARN_AFTER {
                     tracing::warn!(%error, tries, "{name} keeps failing to reconcile {object_ref}");
                 } else {
                     tracing::debug!(%error, tries, "{name} failed to reconcile {object_ref}");
                 }
-                self.queue.back_off(key, now.plus(backoff(tries)));
                 // Only the user can resolve a rejection by admission or validation, or a broken webhook.
                 let is_rejection = matches!(
                     error.kind(),
@@ -384,6 +427,16 @@ impl Driver {
         }
     }
 
+    /// Requeues a failed key, and returns the number of its consecutive failures.
+    fn back_off(&mut self, key: Key, now: Time) -> u32 {
+        let tries = self.queue.record_failure(&key);
+        metrics::RETRIES
+            .with(&[("name", self.controllers[key.0].name())])
+            .inc();
+        self.queue.back_off(key, now.plus(backoff(tries)));
+        tries
+    }
+
     fn record_success(&mut self, key: &Key) {
         self.queue.record_success(key);
         self.cache
@@ -392,14 +445,23 @@ impl Driver {
     }
 
     async fn schedule_batch(&mut self, now: Time) -> bool {
-        let batch = self.scheduler.batch(&self.cache, now);
-        if batch.is_empty() {
+        let scheduled = self.scheduler.call(now, |queue| {
+            let batch = queue.batch(&self.cache, now);
+            (!batch.is_empty()).then(|| queue.schedule(&self.cache, batch, now))
+        });
+        let Some(scheduled) = scheduled.flatten() else {
             return false;
-        }
+        };
         let executor = Executor::new(&*self.objects, SCHEDULER_NAME);
-        let scheduled = self.scheduler.schedule(&self.cache, batch, now);
         let tried = scheduled.bindings.len();
-        let bound = executor.bind(scheduled.bindings).await;
+        let Some(bound) = AssertUnwindSafe(executor.bind(scheduled.bindings))
+            .catch_unwind()
+            .await
+            .ok()
+        else {
+            self.scheduler.record_panic(now);
+            return true;
+        };
         let failed = bound.unbound.len();
         for (result, count) in [
             ("scheduled", tried.saturating_sub(failed)),
@@ -410,12 +472,13 @@ impl Driver {
                 .with(&[("result", result)])
                 .inc_by(count as u64);
         }
-        self.scheduler.revert_bindings(&bound.unbound, now);
+        self.scheduler
+            .call(now, |queue| queue.revert_bindings(&bound.unbound, now));
         self.finish(FinishedWrites {
             manager: SCHEDULER_NAME,
             key: None,
             creates: false,
-            outcome: bound,
+            outcome: Some(bound),
         });
         self.execute(SCHEDULER_NAME, None, scheduled.updates).await;
         true
@@ -482,15 +545,16 @@ impl Driver {
     /// Enqueues the objects that a change affects, and notifies the scheduler.
     fn enqueue_affected(&mut self, change: &Change) {
         let now = self.clock.now();
-        for (index, controller) in self.controllers.iter().enumerate() {
-            for object_ref in controller.affected(&self.cache, change) {
+        for (index, controller) in self.controllers.iter_mut().enumerate() {
+            for object_ref in controller.affected(&self.cache, change, now) {
                 self.queue.push((index, object_ref), now);
             }
         }
-        self.scheduler.on_change(&self.cache, change, now);
+        self.scheduler
+            .call(now, |queue| queue.on_change(&self.cache, change, now));
         metrics::PENDING_PODS
             .with(&[])
-            .set(self.scheduler.pending() as i64);
+            .set(self.scheduler.queue.pending() as i64);
     }
 }
 

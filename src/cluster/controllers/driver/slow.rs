@@ -22,7 +22,8 @@ pub(super) struct FinishedWrites {
     /// `None` for the scheduler.
     pub(super) key: Option<Key>,
     pub(super) creates: bool,
-    pub(super) outcome: Outcome,
+    /// `None` after a panic.
+    pub(super) outcome: Option<Outcome>,
 }
 
 #[derive(Default)]

@@ -7,6 +7,8 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use orc_base::Context as _;
+use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
@@ -66,18 +68,15 @@ impl HealthChecks {
 }
 
 async fn serve(port: u16, body: watch::Receiver<Value>) {
-    let mut is_logged = false;
-    let listener = loop {
-        match TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await {
-            Ok(listener) => break listener,
-            Err(_) if is_logged => {}
-            Err(error) => {
-                tracing::warn!(%error, port, "cannot open a health check node port; retrying");
-            }
-        }
-        is_logged = true;
-        tokio::time::sleep(BIND_INTERVAL).await;
+    let bind = || async move {
+        TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))
+            .await
+            .context(|| format!("open the health check node port {port}"))
     };
+    let listener = Duty::new("health-check-port", BIND_INTERVAL)
+        .urgent()
+        .retry(bind)
+        .await;
     let handle = |(stream, _)| {
         let body = body.clone();
         let respond = service_fn(move |_| {
