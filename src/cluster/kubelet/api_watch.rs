@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use orc_base::Result;
+use orc_base::duty::Duty;
 use orc_kube::kinds::{POD, SERVICE};
 use orc_kube::pod_rules::is_static;
 use orc_kube::{FieldSelector, Object};
@@ -21,24 +22,14 @@ use crate::pod_state::DesiredState;
 use crate::pod_workers::PodWorkers;
 use crate::shared::Shared;
 
-/// Initial and maximum delay before reconnecting to the API server.
-const RECONNECT_BACKOFF: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(5));
+/// The maximum delay before reconnecting to the API server.
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(5);
 
 /// Never returns. While the API is unreachable, pods keep running with their last known spec.
 pub(crate) async fn watch(shared: Arc<Shared>, pods: Arc<PodWorkers>) {
-    let mut delay = RECONNECT_BACKOFF.0;
-    loop {
-        let started = shared.now();
-        if let Err(error) = watch_once(&shared, &pods).await {
-            tracing::warn!(%error, "cannot reach the API server; existing pods keep running");
-        }
-        if shared.now().since(started) > RECONNECT_BACKOFF.1 {
-            delay = RECONNECT_BACKOFF.0;
-        }
-        tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(RECONNECT_BACKOFF.1);
-    }
+    Duty::new("pod-watch", MAX_RECONNECT_DELAY)
+        .repeat(|| watch_once(&shared, &pods))
+        .await;
 }
 
 async fn watch_once(shared: &Shared, pods: &PodWorkers) -> Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Volume};
+use orc_base::duty::Duty;
 use orc_base::{Error, Kind, Result};
 use orc_host::volume::VolumeContent;
 use orc_kube::kinds::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM};
@@ -141,12 +142,9 @@ async fn create(
 
 /// Deletes the data of this node's released volumes whose reclaim policy is `Delete`. Never returns.
 pub(super) async fn reclaim(shared: Arc<Shared>) {
-    loop {
-        if let Err(error) = watch_released(&shared.deps).await {
-            tracing::debug!(%error, "cannot reclaim persistent volumes, will retry");
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    Duty::new("released-volumes", RETRY_DELAY)
+        .repeat(|| watch_released(&shared.deps))
+        .await;
 }
 
 async fn watch_released(deps: &AgentDeps) -> Result<()> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use orc_base::Result;
+use orc_base::duty::Duty;
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::network::cluster::{POD_CONTAINER, POD_UID};
@@ -49,15 +50,18 @@ impl DiskLimitedPods {
 
 /// Never returns.
 pub(crate) async fn enforce(shared: Arc<Shared>, limited: Arc<DiskLimitedPods>) {
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+    let check_all = || async {
         let all: Vec<_> = limited.lock().values().cloned().collect();
         for desired in all {
             if let Err(error) = check(&shared, &desired).await {
                 tracing::debug!(%error, pod = desired.pod.name(), "cannot check the disk usage");
             }
         }
-    }
+        Ok(())
+    };
+    Duty::new("disk-limits", CHECK_INTERVAL)
+        .repeat(check_all)
+        .await;
 }
 
 async fn check(shared: &Shared, desired: &DesiredPod) -> Result<()> {

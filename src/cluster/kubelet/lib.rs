@@ -19,6 +19,7 @@ mod claims;
 mod config;
 mod dependencies;
 mod desired;
+mod engine_state;
 mod engine_watch;
 mod eviction;
 mod execute;

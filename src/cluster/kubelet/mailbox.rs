@@ -40,6 +40,8 @@ impl Inbox {
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     inbox: Mutex<Inbox>,
+    /// The last desired state that was taken.
+    desired: Mutex<Option<DesiredState>>,
     arrived: Notify,
 }
 
@@ -52,7 +54,27 @@ impl Mailbox {
 
     /// Takes all pending updates.
     pub(crate) fn take(&self) -> Inbox {
-        std::mem::take(&mut *self.inbox.lock().unwrap_or_else(PoisonError::into_inner))
+        let inbox = std::mem::take(&mut *self.inbox.lock().unwrap_or_else(PoisonError::into_inner));
+        if inbox.desired.is_some() {
+            self.desired
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone_from(&inbox.desired);
+        }
+        inbox
+    }
+
+    /// Gives a worker that replaces another what it would get when the agent starts.
+    pub(crate) fn replay(&self, observed: Option<ObservedPod>) {
+        let last = self
+            .desired
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        self.put(|inbox| {
+            inbox.desired = inbox.desired.take().or(last);
+            inbox.observed = observed;
+        });
     }
 
     /// Waits for a `put`. Returns immediately if there has been one since the last wait.

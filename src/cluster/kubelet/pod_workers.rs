@@ -2,14 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 
+use crate::engine_state;
 use crate::eviction::DiskLimitedPods;
 use crate::mailbox::{Inbox, Mailbox};
 use crate::pod_state::DesiredState;
 use crate::shared::Shared;
 use crate::worker::Worker;
+
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The workers by pod UID. Dropping this cancels them.
 pub(crate) struct PodWorkers {
@@ -39,11 +44,10 @@ impl PodWorkers {
         let mailbox = Arc::new(Mailbox::default());
         mailbox.put(update);
         mailboxes.insert(uid.to_owned(), mailbox.clone());
-        let worker = Worker::new(self.shared.clone(), uid.to_owned(), mailbox);
+        let shared = self.shared.clone();
         let (mailboxes, uid) = (self.mailboxes.clone(), uid.to_owned());
         self.workers.spawn("pod", async move {
-            let span = tracing::info_span!("pod", %uid);
-            tracing::Instrument::instrument(worker.run(), span).await;
+            run_worker(&shared, &uid, &mailbox).await;
             lock(&mailboxes).remove(&uid);
         });
     }
@@ -79,6 +83,24 @@ impl PodWorkers {
             }
         }
     }
+}
+
+/// After a panic, a new worker adopts the pod's containers.
+async fn run_worker(shared: &Arc<Shared>, uid: &str, mailbox: &Arc<Mailbox>) {
+    let mut has_started = false;
+    let start = || {
+        let is_restart = std::mem::replace(&mut has_started, true);
+        async move {
+            if is_restart {
+                mailbox.replay(engine_state::observe(&*shared.deps.host).await?.remove(uid));
+            }
+            let worker = Worker::new(shared.clone(), uid.to_owned(), mailbox.clone());
+            let span = tracing::info_span!("pod", %uid);
+            tracing::Instrument::instrument(worker.run(), span).await;
+            Ok(())
+        }
+    };
+    Duty::new("pod-worker", RETRY_DELAY).retry(start).await;
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

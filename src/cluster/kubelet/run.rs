@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use orc_base::duty::{Duty, supervise};
 use orc_base::task::Tasks;
 use orc_base::{Error, Result, Time};
 use orc_host::Host;
@@ -14,7 +15,7 @@ use crate::config::{AgentDeps, Manifests};
 use crate::pod_workers::PodWorkers;
 use crate::shared::Shared;
 use crate::snapshot::PodSnapshot;
-use crate::{api_watch, engine_watch, eviction, node, statics};
+use crate::{api_watch, engine_state, engine_watch, eviction, node, statics};
 
 /// How long Events are batched. No decision depends on them, and batched writes are cheaper.
 const EVENT_BATCH_DELAY: Duration = Duration::from_millis(500);
@@ -53,32 +54,34 @@ impl Agent {
         let host = shared.deps.host.clone();
         let tasks = Tasks::default();
         let changed = Arc::new(Notify::new());
-        tasks.spawn("lease", node::lease::renew(shared.clone()));
+        tasks.supervise("node-lease", {
+            let shared = shared.clone();
+            move || node::lease::renew(shared.clone())
+        });
         tasks.spawn("released volumes", crate::claims::reclaim(shared.clone()));
         tasks.spawn("events", write_events(shared.clone(), event_receiver));
         // Observe the existing containers before making any decision.
-        let (events, existing) = loop {
-            match self.observe().await {
-                Ok(existing) => break existing,
-                Err(error) => tracing::warn!(%error, "cannot reach the container engine"),
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        };
+        let (events, existing) = Duty::new("agent-start", RETRY_DELAY)
+            .retry(|| self.observe())
+            .await;
         tasks.spawn(
             "node",
             node::report::report(shared.clone(), changed.clone()),
         );
-        tasks.spawn(
-            "reclaim",
-            node::reclaim::run(shared.clone(), changed.clone()),
-        );
+        tasks.supervise("node-reclaim", {
+            let (shared, changed) = (shared.clone(), changed.clone());
+            move || node::reclaim::run(shared.clone(), changed.clone())
+        });
         if let Some(services) = shared.deps.services.clone() {
             let changed = changed.clone();
             tasks.spawn("devices", async move {
-                loop {
-                    services.devices_changed().await;
-                    changed.notify_one();
-                }
+                supervise::<(), _>("device-watch", || async {
+                    loop {
+                        services.devices_changed().await;
+                        changed.notify_one();
+                    }
+                })
+                .await;
             });
         }
         tasks.spawn("CSI drivers", node::csi::run(shared.clone()));
@@ -98,7 +101,10 @@ impl Agent {
             "static pods",
             statics::apply::watch_manifests(shared.clone(), pods.clone(), manifests),
         );
-        tasks.spawn("mirror pods", statics::mirror::sync(shared.clone()));
+        tasks.supervise("mirror-pods", {
+            let shared = shared.clone();
+            move || statics::mirror::sync(shared.clone())
+        });
         api_watch::watch(shared.clone(), pods).await;
         Ok(())
     }
@@ -143,7 +149,7 @@ impl Agent {
         node::report::observe(&self.shared).await?;
         // Subscribe first: a change during the listing is then seen twice instead of being missed.
         let events = engine_watch::subscribe(host).await?;
-        Ok((events, engine_watch::observe(host).await?))
+        Ok((events, engine_state::observe(host).await?))
     }
 }
 
@@ -155,13 +161,22 @@ type InitialState = (
 
 /// Writes Events to the API in batches.
 async fn write_events(shared: Arc<Shared>, mut event_receiver: mpsc::Receiver<(EventSpec, Time)>) {
-    let mut queue = EventQueue::default();
-    while let Some((event, at)) = event_receiver.recv().await {
-        queue.push("kubelet", event, at);
-        tokio::time::sleep(EVENT_BATCH_DELAY).await;
-        while let Ok((event, at)) = event_receiver.try_recv() {
-            queue.push("kubelet", event, at);
+    let mut duty = Duty::new("node-events", RETRY_DELAY);
+    loop {
+        let write = async {
+            let mut queue = EventQueue::default();
+            while let Some((event, at)) = event_receiver.recv().await {
+                queue.push("kubelet", event, at);
+                tokio::time::sleep(EVENT_BATCH_DELAY).await;
+                while let Ok((event, at)) = event_receiver.try_recv() {
+                    queue.push("kubelet", event, at);
+                }
+                while queue.flush(&*shared.deps.objects).await {}
+            }
+            Ok(())
+        };
+        if duty.attempt(write).await.is_some() {
+            return;
         }
-        while queue.flush(&*shared.deps.objects).await {}
     }
 }

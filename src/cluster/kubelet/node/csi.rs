@@ -7,11 +7,12 @@ use std::time::Duration;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_base::Result;
+use orc_base::duty::Duty;
 use orc_host::volume::csi::NodePlugin;
 use orc_kube::kinds::{CSI_NODE, NODE};
 use orc_kube::{Object, Patch, Reason, Scope, Target, WriteOptions};
 use serde_json::json;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::shared::Shared;
 
@@ -28,9 +29,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         return;
     };
     let (mut reported, mut due, mut is_synced) = (None, Instant::now(), false);
+    let mut duty = Duty::new("csi-drivers", SCAN_INTERVAL);
     loop {
-        match csi.register_plugins().await {
-            Ok(plugins) if plugins != reported || due <= Instant::now() => {
+        duty.tick(async {
+            let plugins = csi.register_plugins().await?;
+            if plugins != reported || due <= Instant::now() {
                 let result = report(&shared, plugins.as_deref().unwrap_or_default()).await;
                 if let (Err(error), Some(_)) = (&result, &plugins) {
                     shared.record_node_warning("CSIRegistrationFailed", error.to_string());
@@ -43,13 +46,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                         RETRY_DELAY
                     };
             }
-            Ok(_) => {}
-            Err(error) => tracing::warn!(%error, "cannot look for CSI drivers"),
-        }
-        if reported.is_none() && is_synced {
-            shared.kubelet_dir_used.notified().await;
-        }
-        sleep(SCAN_INTERVAL).await;
+            if reported.is_none() && is_synced {
+                shared.kubelet_dir_used.notified().await;
+            }
+            Ok(())
+        })
+        .await;
     }
 }
 

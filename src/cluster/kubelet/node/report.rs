@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use orc_base::duty::Duty;
 use orc_base::{Context as _, Error, Kind as Failure, Result};
 use orc_kube::kinds::NODE;
 use orc_kube::{FieldSelector, Patch, Subresource, Target, WriteOptions};
@@ -27,12 +28,10 @@ const DEBOUNCE: Duration = Duration::from_millis(20);
 
 /// Never returns. `changed` signals a change on the host.
 pub(crate) async fn report(shared: Arc<Shared>, changed: Arc<Notify>) {
-    let mut is_first = true;
+    let (mut duty, mut is_first) = (Duty::new("node-status", RETRY_DELAY).urgent(), true);
     loop {
-        if let Err(error) = watch_and_report(&shared, &changed, &mut is_first).await {
-            tracing::debug!(%error, "failed to report node status");
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
+        duty.tick(watch_and_report(&shared, &changed, &mut is_first))
+            .await;
     }
 }
 

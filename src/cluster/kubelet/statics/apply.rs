@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use orc_base::duty::Duty;
 use orc_kube::{Object, format_time, pod_rules};
 use tokio::sync::mpsc;
 
@@ -19,11 +20,16 @@ pub(crate) async fn watch_manifests(
     pods: Arc<PodWorkers>,
     mut source: mpsc::Receiver<Manifests>,
 ) {
+    let mut duty = Duty::new("static-pods", std::time::Duration::from_secs(1));
     while let Some(manifests) = source.recv().await {
-        for error in manifests.errors {
-            shared.record_node_warning("InvalidStaticPod", error);
-        }
-        apply(&shared, &pods, manifests.pods);
+        duty.attempt(async {
+            for error in manifests.errors {
+                shared.record_node_warning("InvalidStaticPod", error);
+            }
+            apply(&shared, &pods, manifests.pods);
+            Ok(())
+        })
+        .await;
     }
 }
 
