@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use orc_base::duty::Duty;
 use orc_base::{Error, Result};
 use orc_store::SecretKey;
 
@@ -34,16 +35,15 @@ pub(crate) fn parse_key(text: &str) -> Result<SecretKey> {
 
 /// Keeps this manager's record encrypted with the cluster's current key.
 pub(crate) async fn sync_unlock_key(manager: Manager, identity: Arc<Identity>) {
-    let mut revision = manager.member_cache.revision();
-    loop {
-        revision.mark_unchanged();
-        if let Err(error) = apply(&manager, &identity).await {
-            tracing::debug!(%error, "apply the cluster's unlock key");
-            tokio::time::sleep(RETRY_DELAY).await;
-        } else if revision.changed().await.is_err() {
-            return;
+    let sync = || async {
+        let mut revision = manager.member_cache.revision();
+        revision.mark_changed();
+        while revision.changed().await.is_ok() {
+            apply(&manager, &identity).await?;
         }
-    }
+        Ok(())
+    };
+    Duty::new("unlock-key", RETRY_DELAY).retry(sync).await;
 }
 
 pub(crate) async fn apply(manager: &Manager, identity: &Identity) -> Result<()> {

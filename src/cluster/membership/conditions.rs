@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::metrics::Collector;
 use orc_kube::json::text;
 use orc_kube::kinds::NODE;
@@ -55,10 +56,10 @@ pub(crate) async fn poll(objects: Arc<dyn Objects>, only_node: Option<String>) {
             .unwrap_or_default(),
         ..ListOptions::default()
     };
-    loop {
+    let update = || async {
         let nodes = objects.list(&scope, &options).await;
         let mut series = Vec::new();
-        for node in nodes.into_iter().flat_map(|list| list.items) {
+        for node in nodes.inspect_err(|_| publish(Vec::new()))?.items {
             for condition in node.list(&["status", "conditions"]) {
                 let labels = vec![
                     ("node", node.name().to_owned()),
@@ -68,6 +69,9 @@ pub(crate) async fn poll(objects: Arc<dyn Objects>, only_node: Option<String>) {
             }
         }
         publish(series);
-        tokio::time::sleep(INTERVAL).await;
-    }
+        Ok::<_, orc_base::Error>(())
+    };
+    Duty::new("condition-metrics", INTERVAL)
+        .repeat(update)
+        .await;
 }

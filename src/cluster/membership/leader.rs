@@ -6,12 +6,16 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use orc_apiserver::bootstrap;
 use orc_apiserver::certificates::sign_requests;
 use orc_apiserver::event_ttl::delete_expired_events;
 use orc_apiserver::membership::{DeletedNodes, reconcile};
 use orc_base::dirs::Dirs;
-use orc_base::{Clock, Result};
+use orc_base::duty::Duty;
+use orc_base::{Error, Result};
 use orc_controllers::autoscale::{MetricSources, RequestRates, autoscale};
 use orc_controllers::control::node::NodeController;
 use orc_controllers::driver::{Driver, Settings};
@@ -20,12 +24,14 @@ use orc_host::ingress::Ingress;
 
 use crate::adapters::RemoteDaemon;
 use crate::manager::{Manager, api_settings};
-use crate::manager_context::ManagerContext;
+use crate::manager_context::{ManagerContext, POLL_INTERVAL};
 use crate::record::Identity;
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The interval between reconciliations when nothing has changed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the other duties wait for the built-in objects.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(5);
 const QUOTA_RESYNC: Duration = Duration::from_secs(30);
 const EVENT_GC_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -46,78 +52,125 @@ pub(crate) async fn run(context: ManagerContext, dirs: Dirs) {
                 }
                 tracing::info!("this manager is no longer the leader");
             }
-            result = run_controllers(&context, &dirs) => {
-                // `Ok` means that the controllers must restart with new settings.
-                if let Err(error) = result {
-                    tracing::warn!(%error, "run the leader's controllers");
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-            }
+            () = run_duties(&context, &dirs) => {}
         }
     }
 }
 
-/// Returns on failure, or with `Ok` when the heartbeat interval or the root certificates have changed.
-async fn run_controllers(context: &ManagerContext, dirs: &Dirs) -> Result<()> {
-    let ManagerContext {
-        manager, identity, ..
-    } = context;
-    let (node, clock) = (&identity.record().node, identity.clock());
-    let cluster = manager.members.cluster().await?;
-    ensure_builtin_objects(manager).await?;
-    bootstrap::record_leader(&*manager.objects, node, clock.now()).await?;
-    let mut controller_settings = Settings::default();
-    let heartbeat = cluster.heartbeat;
-    controller_settings.nodes = NodeController::with_heartbeat(heartbeat);
-    let roots = manager.members.roots().await?;
-    let roots = roots.trusted_roots().concat();
-    controller_settings
-        .namespaces
-        .root_certificate
-        .clone_from(&roots);
-    let driver = Driver::start(manager.objects.clone(), clock.clone(), controller_settings).await?;
+/// The settings whose change restarts the duties.
+#[derive(PartialEq)]
+struct ClusterSettings {
+    heartbeat: Duration,
+    roots: String,
+}
+
+impl ClusterSettings {
+    async fn read(manager: &Manager) -> Result<Self> {
+        let heartbeat = manager.members.cluster().await?.heartbeat;
+        let roots = manager.members.roots().await?.trusted_roots().concat();
+        Ok(Self { heartbeat, roots })
+    }
+
+    async fn changed(&self, manager: &Manager) -> Result<()> {
+        let mut revision = manager.member_cache.revision();
+        loop {
+            revision.mark_unchanged();
+            if Self::read(manager).await? != *self {
+                return Ok(());
+            }
+            // The sender lives as long as this manager.
+            let _ = tokio::time::timeout(RESYNC_INTERVAL, revision.changed()).await;
+        }
+    }
+}
+
+/// Returns when the settings have changed. The duties share this task, so none outlives the leadership.
+async fn run_duties(context: &ManagerContext, dirs: &Dirs) {
+    let (manager, identity) = (&context.manager, &*context.identity);
+    let (objects, clock) = (&*manager.objects, identity.clock());
+    let settings = Duty::new("leader-settings", RETRY_DELAY)
+        .retry(|| ClusterSettings::read(manager))
+        .await;
     let rates = RequestRates::default();
-    let aggregator = std::sync::Arc::new(manager.aggregator(identity)?);
-    let metrics = MetricSources {
-        usage: &context.node_client,
-        rates: &rates,
-        pods: &context.node_client,
-        adapters: &|group, path| {
-            let aggregator = aggregator.clone();
-            Box::pin(async move { aggregator.get_from_group(group, &path).await })
-        },
-    };
-    let daemon = |node: &str| -> Box<dyn Ingress> {
-        let (calls, node) = (context.node_client.clone(), node.to_owned());
-        Box::new(Client::with_dialer(RemoteDaemon {
-            node_client: calls,
-            node,
-        }))
-    };
     let volumes = orc_volumes::Volumes::new(
         manager.objects.clone(),
         clock.clone(),
         context.daemon_connector(),
-        node.clone(),
+        identity.record().node,
     );
+    let mut duties = FuturesUnordered::new();
+    duties.push(
+        Duty::new("leader-bootstrap", RETRY_DELAY)
+            .retry(|| prepare_leadership(manager, identity))
+            .boxed(),
+    );
+    let _ = tokio::time::timeout(BOOTSTRAP_TIMEOUT, duties.next()).await;
+    duties.extend([
+        repeat("controller-driver", RETRY_DELAY, || {
+            run_driver(context, &settings)
+        }),
+        reconcile_membership(manager, identity).boxed(),
+        repeat("builtin-objects", RESYNC_INTERVAL, || {
+            ensure_builtin_objects(manager)
+        }),
+        repeat("node-poll", POLL_INTERVAL, || context.poll_nodes(false)),
+        crate::paths::survey::run(context).boxed(),
+        repeat("autoscaler", RETRY_DELAY, || {
+            run_autoscaler(context, &rates)
+        }),
+        repeat("ingress-controller", RETRY_DELAY, || {
+            run_ingress(context, dirs, &rates)
+        }),
+        repeat("certificate-requests", RETRY_DELAY, || {
+            sign_requests(objects, &manager.members, &*clock)
+        }),
+        repeat("api-services", RESYNC_INTERVAL, || {
+            probe_api_services(context, &settings.roots)
+        }),
+        repeat("image-copies", RETRY_DELAY, || {
+            orc_volumes::images::run(objects, context.daemon_connector())
+        }),
+        repeat("standby-copies", RETRY_DELAY, || volumes.run_standbys()),
+        repeat("quotas", QUOTA_RESYNC, || objects.restore_quotas()),
+        repeat("token-secrets", RETRY_DELAY, || {
+            fill_token_secrets(context, &settings.roots)
+        }),
+        repeat("event-expiry", EVENT_GC_INTERVAL, || {
+            delete_expired_events(objects, clock.now())
+        }),
+    ]);
+    for adapter in manager.adapters.iter() {
+        duties.push(repeat("api-adapter", RETRY_DELAY, move || {
+            adapter.run(objects)
+        }));
+    }
+    let changed = Duty::new("leader-settings", RETRY_DELAY).retry(|| settings.changed(manager));
     tokio::select! {
-        result = driver.run() => result,
-        result = reconcile_membership(manager, identity, heartbeat, &roots) => result,
-        result = context.run() => result,
-        never = crate::paths::survey::run(context) => never,
-        result = autoscale(&*manager.objects, metrics, &*clock) => result,
-        never = orc_ingress_controller::run(manager.objects.clone(), dirs, manager.proxy_ports, &daemon, &rates, &*clock) => never,
-        result = sign_requests(&*manager.objects, &manager.members, &*clock) => result,
-        result = probe_api_services(manager, identity, &roots) => result,
-        never = orc_volumes::images::run(&*manager.objects, context.daemon_connector()) => never,
-        result = volumes.run_standbys() => result,
-        never = resync_quotas(manager) => never,
-        never = run_adapters(manager) => never,
-        never = fill_token_secrets(manager, &roots, &*clock) => never,
-        never = gc_expired_events(manager, &*clock) => never,
+        () = changed => {}
+        () = async { while duties.next().await.is_some() {} } => {}
     }
 }
 
+fn repeat<'a, F, E>(
+    name: &'static str,
+    interval: Duration,
+    mut start: impl FnMut() -> F + Send + 'a,
+) -> BoxFuture<'a, ()>
+where
+    F: Future<Output = Result<(), E>> + Send + 'a,
+    E: Into<Error> + 'a,
+{
+    Box::pin(Duty::new(name, interval).repeat(move || start().err_into::<Error>()))
+}
+
+async fn prepare_leadership(manager: &Manager, identity: &Identity) -> Result<()> {
+    ensure_builtin_objects(manager).await?;
+    let (node, now) = (identity.record().node, identity.clock().now());
+    bootstrap::record_leader(&*manager.objects, &node, now).await?;
+    Ok(())
+}
+
+/// `kubectl delete service --all` also deletes the API server's Service.
 async fn ensure_builtin_objects(manager: &Manager) -> Result<()> {
     let networks = manager.members.cluster().await?.networks;
     let port = orc_host::swarm::PORT;
@@ -125,96 +178,98 @@ async fn ensure_builtin_objects(manager: &Manager) -> Result<()> {
     Ok(())
 }
 
-async fn gc_expired_events(manager: &Manager, clock: &dyn Clock) -> Result<()> {
-    loop {
-        if let Err(error) = delete_expired_events(&*manager.objects, clock.now()).await {
-            tracing::debug!(%error, "delete expired events");
-        }
-        tokio::time::sleep(EVENT_GC_INTERVAL).await;
-    }
+async fn run_driver(context: &ManagerContext, cluster: &ClusterSettings) -> Result<()> {
+    let mut settings = Settings {
+        nodes: NodeController::with_heartbeat(cluster.heartbeat),
+        ..Settings::default()
+    };
+    settings
+        .namespaces
+        .root_certificate
+        .clone_from(&cluster.roots);
+    let driver = Driver::start(
+        context.manager.objects.clone(),
+        context.identity.clock(),
+        settings,
+    )
+    .await?;
+    driver.run().await
 }
 
-async fn fill_token_secrets(manager: &Manager, roots: &str, clock: &dyn Clock) -> Result<()> {
+async fn run_autoscaler(context: &ManagerContext, rates: &RequestRates) -> Result<()> {
+    let (manager, clock) = (&context.manager, context.identity.clock());
+    let aggregator = std::sync::Arc::new(manager.aggregator(&context.identity)?);
+    let metrics = MetricSources {
+        usage: &context.node_client,
+        rates,
+        pods: &context.node_client,
+        adapters: &|group, path| {
+            let aggregator = aggregator.clone();
+            Box::pin(async move { aggregator.get_from_group(group, &path).await })
+        },
+    };
+    autoscale(&*manager.objects, metrics, &*clock).await
+}
+
+async fn run_ingress(context: &ManagerContext, dirs: &Dirs, rates: &RequestRates) -> Result<()> {
+    let (manager, clock) = (&context.manager, context.identity.clock());
+    // The autoscaler must not act on the rates of a controller that has failed.
+    rates.set(Vec::new());
+    let daemon = |node: &str| -> Box<dyn Ingress> {
+        let (calls, node) = (context.node_client.clone(), node.to_owned());
+        Box::new(Client::with_dialer(RemoteDaemon {
+            node_client: calls,
+            node,
+        }))
+    };
+    orc_ingress_controller::run(
+        manager.objects.clone(),
+        dirs,
+        manager.proxy_ports,
+        &daemon,
+        rates,
+        &*clock,
+    )
+    .await
+}
+
+async fn fill_token_secrets(context: &ManagerContext, roots: &str) -> Result<()> {
+    let (manager, clock) = (&context.manager, context.identity.clock());
     let keys = manager.members.token_keys().await?;
-    loop {
-        if let Err(error) =
-            orc_apiserver::token_secrets::run(&*manager.objects, &keys, roots, clock).await
-        {
-            tracing::debug!(%error, "watch the Secrets of service account tokens");
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    orc_apiserver::token_secrets::run(&*manager.objects, &keys, roots, &*clock).await
 }
 
-async fn run_adapters(manager: &Manager) -> Result<()> {
-    let controllers = Vec::from_iter(manager.adapters.iter().map(async |adapter| {
-        loop {
-            if let Err(error) = adapter.run(&*manager.objects).await {
-                tracing::debug!(%error, "run the controller of an API adapter");
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
-    }));
-    futures_util::future::join_all(controllers).await;
-    std::future::pending().await
-}
-
-async fn resync_quotas(manager: &Manager) -> Result<()> {
-    loop {
-        tokio::time::sleep(QUOTA_RESYNC).await;
-        if let Err(error) = manager.objects.restore_quotas().await {
-            tracing::debug!(%error, "restore the status of resource quotas");
-        }
-    }
-}
-
-/// Reconciles Nodes and built-in objects with the membership records, and retries failures. Returns when the
-/// heartbeat interval or the root certificates change.
-async fn reconcile_membership(
-    manager: &Manager,
-    identity: &Identity,
-    heartbeat: Duration,
-    roots: &str,
-) -> Result<()> {
+/// Reconciles Nodes with the membership records.
+async fn reconcile_membership(manager: &Manager, identity: &Identity) {
+    let mut duty = Duty::new("membership", RETRY_DELAY);
     let mut revision = manager.member_cache.revision();
     let mut deleted_nodes = DeletedNodes::default();
     loop {
-        revision.mark_unchanged();
-        let record = identity.record();
-        let is_local_only =
-            record.join_response.address.ip().is_loopback() || record.has_lost_address().await;
-        let local_port = is_local_only.then_some(record.listen.port());
-        if let Err(error) = reconcile(
-            &manager.objects,
-            &manager.store,
-            &manager.members,
-            local_port,
-            &mut deleted_nodes,
-        )
-        .await
-        {
-            tracing::warn!(%error, "reconcile nodes");
-        }
-        // `kubectl delete service --all` also deletes the API server's Service.
-        if let Err(error) = ensure_builtin_objects(manager).await {
-            tracing::warn!(%error, "reconcile the cluster's built-in objects");
-        }
-        if manager.members.cluster().await?.heartbeat != heartbeat
-            || manager.members.roots().await?.trusted_roots().concat() != roots
-        {
-            return Ok(());
-        }
-        // The sender lives as long as this manager.
-        let _ = tokio::time::timeout(RESYNC_INTERVAL, revision.changed()).await;
+        duty.attempt(async {
+            revision.mark_unchanged();
+            let record = identity.record();
+            let is_local_only =
+                record.join_response.address.ip().is_loopback() || record.has_lost_address().await;
+            let local_port = is_local_only.then_some(record.listen.port());
+            reconcile(
+                &manager.objects,
+                &manager.store,
+                &manager.members,
+                local_port,
+                &mut deleted_nodes,
+            )
+            .await?;
+            let _ = tokio::time::timeout(RESYNC_INTERVAL, revision.changed()).await;
+            Ok(())
+        })
+        .await;
     }
 }
 
-async fn probe_api_services(manager: &Manager, identity: &Identity, roots: &str) -> Result<()> {
-    let aggregator = manager.aggregator(identity)?;
-    loop {
-        if let Err(error) = aggregator.reconcile(roots, identity.clock().now()).await {
-            tracing::warn!(%error, "check the extension API servers");
-        }
-        tokio::time::sleep(RESYNC_INTERVAL).await;
-    }
+async fn probe_api_services(context: &ManagerContext, roots: &str) -> Result<()> {
+    let aggregator = context.manager.aggregator(&context.identity)?;
+    aggregator
+        .reconcile(roots, context.identity.clock().now())
+        .await?;
+    Ok(())
 }

@@ -25,6 +25,7 @@ pub mod audit;
 mod autolock;
 mod conditions;
 mod damage;
+mod duty_condition;
 #[cfg(test)]
 mod endpoint_tests;
 #[cfg(test)]
@@ -84,6 +85,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
+use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Error, Result, fs};
 use orc_engine::Engine;
@@ -427,25 +429,45 @@ async fn run_transitions(
     mut transitions: mpsc::Receiver<Transition>,
     needs_start: bool,
 ) {
+    let mut duty = Duty::new("node-transitions", RETRY_DELAY);
     let mut is_settled = !needs_start;
+    while duty
+        .attempt(apply_transitions(
+            &member,
+            &mut transitions,
+            &mut is_settled,
+        ))
+        .await
+        .is_none()
+    {}
+}
+
+/// A failed start is not a failure of the duty: the node reports it as its state.
+async fn apply_transitions(
+    member: &Weak<Member>,
+    transitions: &mut mpsc::Receiver<Transition>,
+    is_settled: &mut bool,
+) -> Result<()> {
     loop {
-        if !is_settled {
+        if !*is_settled {
             let Some(member) = member.upgrade() else {
-                return;
+                return Ok(());
             };
-            is_settled = member.resume().await;
-            if !is_settled {
+            *is_settled = member.resume().await;
+            if !*is_settled {
                 drop(member);
                 tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             }
         }
         let Some(transition) = transitions.recv().await else {
-            return;
+            return Ok(());
         };
         let Some(member) = member.upgrade() else {
-            return;
+            return Ok(());
         };
-        is_settled = member.apply_transition(transition).await;
+        // A panic may leave the node halted.
+        *is_settled = false;
+        *is_settled = member.apply_transition(transition).await;
     }
 }

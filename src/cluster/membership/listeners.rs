@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use orc_apiserver::membership::Membership;
 use orc_apiserver::port::{self, AlpnHandler, Stop};
+use orc_base::duty::Duty;
 use orc_base::{Error, Result};
 use tokio::net::{TcpListener, TcpSocket};
 
@@ -53,7 +54,7 @@ pub(crate) async fn serve_pods(
     handlers: Vec<AlpnHandler>,
     stop: Stop,
 ) {
-    let find = async || -> Result<_> {
+    let serve = || async {
         let networks = members.cluster().await?.networks;
         let record = members
             .nodes()
@@ -63,23 +64,18 @@ pub(crate) async fn serve_pods(
         let (_, record) = record.ok_or_else(|| Error::not_found("this node was removed"))?;
         let gateway = (networks.gateway_of(record.subnet_index), port).into();
         let socket = free_bind(orc_base::bridge_net::tcp_socket(gateway)?, gateway)?;
-        Ok((socket, networks.node_subnet(record.subnet_index)))
+        let pods = networks.node_subnet(record.subnet_index);
+        // Linux accepts packets for the gateway address on any interface, so connections from other hosts must be
+        // rejected here.
+        let is_allowed = move |peer: IpAddr| {
+            matches!(peer, IpAddr::V4(peer) if pods.contains(peer)) || is_local(peer)
+        };
+        port::serve_filtered(socket, handlers.clone(), stop.clone(), is_allowed).await
     };
-    let (socket, pods) = loop {
-        match find().await {
-            Ok(found) => break found,
-            Err(error) => tracing::debug!(%error, "listen for API connections from pods"),
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    };
-    // Linux accepts packets for the gateway address on any interface, so connections from other hosts must be
-    // rejected here.
-    let is_allowed = move |peer: IpAddr| {
-        matches!(peer, IpAddr::V4(peer) if pods.contains(peer)) || is_local(peer)
-    };
-    if let Err(error) = port::serve_filtered(socket, handlers, stop, is_allowed).await {
-        tracing::error!(%error, "serve the API to pods");
-    }
+    Duty::new("api-for-pods", RETRY_DELAY)
+        .urgent()
+        .retry(serve)
+        .await;
 }
 
 /// Listens on an IPv4 address that no interface has yet (`IP_FREEBIND` in ip(7)).

@@ -24,7 +24,7 @@ use crate::manager::Manager;
 use crate::node_watch::is_ready;
 use crate::record::Identity;
 
-const INTERVAL: Duration = Duration::from_secs(3);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(crate) struct ManagerContext {
@@ -40,13 +40,6 @@ impl ManagerContext {
             let (node_client, node) = (node_client.clone(), node.to_owned());
             Arc::new(Client::with_dialer(RemoteDaemon { node_client, node }))
         })
-    }
-
-    pub(crate) async fn run(&self) -> Result<()> {
-        loop {
-            self.poll_nodes(false).await?;
-            tokio::time::sleep(INTERVAL).await;
-        }
     }
 
     /// With `has_moved`, announces the managers to all workers, including those that still appear ready.
@@ -65,7 +58,7 @@ impl ManagerContext {
                     self.announce(node).await
                 }
             };
-            if let Ok(Err(error)) = tokio::time::timeout(INTERVAL, request).await {
+            if let Ok(Err(error)) = tokio::time::timeout(POLL_INTERVAL, request).await {
                 tracing::debug!(node = node.name(), %error, "cannot reach a node");
             }
         });

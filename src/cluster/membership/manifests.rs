@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::{Clock, Error, Result, Time, fs};
 use orc_kube::kinds::POD;
 use orc_kube::pod_rules::{self, MIRROR_ANNOTATION};
@@ -32,13 +33,16 @@ pub(crate) async fn poll(
     clock: Arc<dyn Clock>,
     agent: mpsc::Sender<Manifests>,
 ) {
-    let mut files = BTreeMap::new();
+    let (mut duty, mut files) = (
+        Duty::new("static-pod-files", POLL_INTERVAL),
+        BTreeMap::new(),
+    );
     while let Ok(permit) = agent.reserve().await {
-        match scan(&directory, &node, clock.now(), &mut files) {
-            Ok(manifests) => permit.send(manifests),
-            Err(error) => tracing::debug!(%error, "cannot list the static pod manifests"),
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        duty.tick(async {
+            permit.send(scan(&directory, &node, clock.now(), &mut files)?);
+            Ok(())
+        })
+        .await;
     }
 }
 

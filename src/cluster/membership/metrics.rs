@@ -12,11 +12,12 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 /// The collectors, grouped by crate.
-static COLLECTORS: [&[&dyn Collector]; 6] = [
+static COLLECTORS: [&[&dyn Collector]; 7] = [
     orc_apiserver::metrics::METRICS,
     orc_controllers::metrics::METRICS,
     orc_kubelet::metrics::METRICS,
     orc_store::metrics::METRICS,
+    orc_base::duty::METRICS,
     crate::renewal::METRICS,
     &[&crate::conditions::CONDITIONS, &BUILD, &ProcessCollector],
 ];

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::clock::SystemClock;
+use orc_base::duty::Duty;
 use orc_base::{Clock as _, Result};
 use orc_controllers::network::{HealthChecks, NetworkWatcher, NodeAddressing, Update};
 use orc_engine::Engine;
@@ -29,9 +30,16 @@ pub(crate) async fn run(
 ) {
     let mut logged = String::new();
     let mut health = HealthChecks::default();
-    while let Err(error) = sync(&engine, &objects, &addressing, &mut logged, &mut health).await {
-        tracing::debug!(%error, "sync the cluster network");
-        tokio::time::sleep(RETRY_DELAY).await;
+    let mut duty = Duty::new("pod-network", RETRY_DELAY).urgent();
+    loop {
+        duty.tick(sync(
+            &engine,
+            &objects,
+            &addressing,
+            &mut logged,
+            &mut health,
+        ))
+        .await;
     }
 }
 

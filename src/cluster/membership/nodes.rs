@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use orc_apiserver::join::new_member_id;
+use orc_base::duty::Duty;
 use orc_base::{Error, Kind, Result};
 use orc_host::swarm::{self, Availability, ManagerStatus, Node, NodeSpec, NodeState};
 use orc_kube::kinds::NODE;
@@ -54,18 +55,17 @@ pub(crate) async fn list(manager: &Manager) -> Result<Vec<Node>> {
 
 /// Publishes the cluster's changes as events of this daemon.
 pub(crate) async fn emit_events(manager: Manager, engine: std::sync::Arc<orc_engine::Engine>) {
+    let mut duty = Duty::new("swarm-events", std::time::Duration::from_millis(200));
     loop {
         let status = manager.store.status();
-        let result = orc_swarm_api::events::watch(
+        let watch = orc_swarm_api::events::watch(
             &*manager.objects,
             |node| to_swarm_node(node, None, &status),
             |subject, action, id, attributes| {
                 engine.emit_cluster_event(subject, action, id, attributes);
             },
-        )
-        .await;
-        tracing::debug!(?result, "watch the cluster for events");
-        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        );
+        duty.tick(watch).await;
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use orc_base::duty::Duty;
 use orc_base::{Error, Result};
 use orc_engine::Engine;
 use orc_host::network::Network;
@@ -45,16 +46,18 @@ async fn list(objects: Option<Arc<dyn Objects>>) -> Result<Vec<Network>> {
 
 /// Keeps the annotation of `node` equal to the engine's attached containers.
 pub(crate) async fn advertise(engine: Arc<Engine>, objects: Arc<dyn Objects>, node: String) {
-    let mut attached = engine.attached_containers();
-    loop {
-        let containers = attached.borrow_and_update().clone();
-        if let Err(error) = annotate(&*objects, &node, &containers).await {
-            tracing::debug!(%error, "advertise the containers on overlay networks");
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        } else if attached.changed().await.is_err() {
-            return;
+    let sync = || async {
+        let mut attached = engine.attached_containers();
+        attached.mark_changed();
+        while attached.changed().await.is_ok() {
+            let containers = attached.borrow_and_update().clone();
+            annotate(&*objects, &node, &containers).await?;
         }
-    }
+        Ok(())
+    };
+    Duty::new("attached-containers", RETRY_INTERVAL)
+        .retry(sync)
+        .await;
 }
 
 async fn annotate(

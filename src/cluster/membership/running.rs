@@ -13,6 +13,7 @@ use orc_apiserver::node_rpc::{self, NodeClient};
 use orc_apiserver::port::{self, AlpnHandler};
 use orc_apiserver::server::kubelet::KubeletServer;
 use orc_apiserver::{announce, join};
+use orc_base::duty::{Duty, supervise};
 use orc_base::task::Tasks;
 use orc_base::{Context as _, Kind, Result};
 use orc_controllers::network::NodeAddressing;
@@ -279,6 +280,10 @@ impl RunningNode {
             "node conditions",
             crate::conditions::poll(objects.clone(), only_node),
         );
+        tasks.spawn(
+            "duty condition",
+            crate::duty_condition::run(objects.clone(), record.node.clone(), identity.clock()),
+        );
         engine.set_overlay_lookup(overlays::lookup(&objects));
         let attached = overlays::advertise(engine.clone(), objects.clone(), record.node.clone());
         tasks.spawn("attached containers", attached);
@@ -308,7 +313,7 @@ impl RunningNode {
         tasks.spawn("node", async move {
             let transition = match missed {
                 Some(transition) => transition,
-                None => watcher.run().await,
+                None => supervise("node-watch", || watcher.run()).await,
             };
             // The receiver is gone if the daemon is shutting down.
             let _ = transitions.send(transition).await;
@@ -481,11 +486,8 @@ fn is_voter(manager: &Manager, identity: &Identity) -> bool {
 
 /// Retries until the store has a leader and returns the service account token keys.
 async fn load_token_keys(manager: Manager, keys: Keys) {
-    loop {
-        match manager.members.token_keys().await {
-            Ok(found) => return keys.init_from(&found),
-            Err(error) => tracing::debug!(%error, "load token keys"),
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    let found = Duty::new("token-keys", RETRY_DELAY)
+        .retry(|| manager.members.token_keys())
+        .await;
+    keys.init_from(&found);
 }

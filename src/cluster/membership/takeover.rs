@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Clock, Error, Result, Time};
@@ -111,20 +112,22 @@ impl FormerCluster {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        loop {
-            match self.read() {
-                Ok(Some(notice)) => {
-                    // Failing is normal: the manager is probably gone for good.
-                    if let Err(error) = self.advance(notice).await {
-                        tracing::debug!(%error, "report the takeover to the former manager");
-                    }
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                    continue;
-                }
-                Ok(None) => {}
-                Err(error) => tracing::warn!(%error, "read the takeover notice"),
+        let report = || async {
+            let notice = self.read()?;
+            let Some(notice) = notice else {
+                self.created.notified().await;
+                return Ok(());
+            };
+            // Failing is normal: the manager is probably gone for good.
+            if let Err(error) = self.advance(notice).await {
+                tracing::debug!(%error, "report the takeover to the former manager");
             }
-            self.created.notified().await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            Ok(())
+        };
+        let mut duty = Duty::new("takeover-notice", RETRY_INTERVAL);
+        loop {
+            duty.attempt(report()).await;
         }
     }
 

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::TryStreamExt as _;
+use orc_base::duty::Duty;
 use orc_base::{Clock, Result};
 use orc_engine::Engine;
 use orc_host::telemetry::Telemetry as _;
@@ -37,9 +38,15 @@ impl LogCollector {
             version: "0".into(),
             ..WatchOptions::default()
         };
+        let mut duty = Duty::new("task-logs", RETRY_DELAY);
         loop {
-            if let Ok(mut watch) = self.peers.objects.watch(&Scope::all(&NODE), &options).await {
-                while let Some(Ok(event)) = watch.next().await {
+            duty.tick(async {
+                let mut watch = self
+                    .peers
+                    .objects
+                    .watch(&Scope::all(&NODE), &options)
+                    .await?;
+                while let Some(event) = watch.try_next().await? {
                     let node = event.object().name();
                     if matches!(event, WatchEvent::Deleted(_)) {
                         followers.remove(node);
@@ -49,19 +56,24 @@ impl LogCollector {
                         followers.insert(node.to_owned(), AbortOnDropHandle::new(follower));
                     }
                 }
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
+                Ok(())
+            })
+            .await;
         }
     }
 
     async fn follow_node(self, node: String) {
-        loop {
+        let follow = || async {
+            // A node that is down is reported as such.
             if let Err(error) = self.collect(&node).await {
                 tracing::debug!(%error, node, "collect the last log lines");
             }
             self.mark_disconnected(&node);
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
+            Ok(())
+        };
+        Duty::new("task-log-follower", RETRY_DELAY)
+            .repeat(follow)
+            .await;
     }
 
     async fn collect(&self, node: &str) -> Result<()> {

@@ -6,6 +6,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::{Error, Result};
 use orc_net::cluster::vip;
 use orc_store::Status;
@@ -70,37 +71,40 @@ fn is_sole_manager(manager: &Manager) -> bool {
 }
 
 async fn renew_lease_loop(manager: &Manager) {
+    let mut duty = Duty::new("virtual-ip", RENEWAL_INTERVAL).urgent();
     let mut revision = manager.member_cache.revision();
-    let (mut held, mut renewals, mut failing) = (None, 0, false);
+    let (mut held, mut renewals) = (None, 0);
     loop {
-        revision.mark_unchanged();
-        // A linearizable read, which a deposed leader cannot complete by itself.
-        let read = manager.members.cluster().await;
-        if let (Ok(cluster), true) = (read, is_leader(&manager.store.status())) {
-            let desired = cluster.networks.vip;
-            if held.is_some() && held != desired {
-                release();
-                renewals = 0;
-            }
-            held = desired;
-            let Some(address) = desired else {
-                if revision.changed().await.is_err() {
-                    return;
+        duty.tick(async {
+            let address = loop {
+                revision.mark_unchanged();
+                // A linearizable read, which a deposed leader cannot complete by itself.
+                let desired = manager.members.cluster().await?.networks.vip;
+                if !is_leader(&manager.store.status()) {
+                    return Ok(());
                 }
-                continue;
+                if held.is_some() && held != desired {
+                    release();
+                    renewals = 0;
+                }
+                held = desired;
+                if let Some(address) = desired {
+                    break address;
+                }
+                if revision.changed().await.is_err() {
+                    return Ok(());
+                }
             };
             // Both calls can wait for the RTNL lock. They block in place, because a detached thread could add
             // the address after it was released.
             let lease = (!is_sole_manager(manager)).then_some(LEASE);
-            let mut renewed = block_in_place(|| vip::acquire(address, lease));
+            block_in_place(|| vip::acquire(address, lease))?;
             if renewals < ANNOUNCEMENTS || renewals % ANNOUNCEMENTS == 0 {
-                renewed = renewed.and_then(|()| block_in_place(|| vip::announce(address)));
+                block_in_place(|| vip::announce(address))?;
             }
-            if let (Err(error), false) = (&renewed, failing) {
-                tracing::warn!(%error, "hold the virtual IP");
-            }
-            (failing, renewals) = (renewed.is_err(), renewals + 1);
-        }
-        tokio::time::sleep(RENEWAL_INTERVAL).await;
+            renewals += 1;
+            Ok(())
+        })
+        .await;
     }
 }

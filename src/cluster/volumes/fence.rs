@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use orc_base::duty::Duty;
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::container::ContainerFilter;
@@ -150,34 +151,40 @@ pub(super) async fn run(
     // `None` until the first round after a restart.
     let mut doubted = running.is_none().then(Held::new);
     let mut taken = Held::new();
+    let mut duty = Duty::new("standby-fence", RETRY_INTERVAL).urgent();
     loop {
-        if doubted.as_ref().is_none_or(|volumes| !volumes.is_empty()) {
-            match round(cluster, manager, &mut running).await {
-                Ok(volumes) => doubted = Some(volumes),
-                Err(error) => {
-                    tracing::warn!(%error, "check whether a standby copy has taken over");
-                    // An unreadable record must not stop every task of the node.
-                    if matches!(error.kind(), Kind::Invalid | Kind::Unsupported) {
-                        doubted = Some(Held::new());
+        duty.tick(async {
+            let mut errors = Vec::new();
+            if doubted.as_ref().is_none_or(|volumes| !volumes.is_empty()) {
+                match round(cluster, manager, &mut running).await {
+                    Ok(volumes) => doubted = Some(volumes),
+                    Err(error) => {
+                        // An unreadable record must not stop every task of the node.
+                        if matches!(error.kind(), Kind::Invalid | Kind::Unsupported) {
+                            tracing::warn!(%error, "ignoring an unreadable standby record");
+                            doubted = Some(Held::new());
+                        }
+                        errors.push(error.within("check whether a standby copy has taken over"));
                     }
                 }
             }
-        }
-        if is_alone() || !taken.is_empty() {
-            match read_taken_over(cluster).await {
-                Ok(volumes) => taken = volumes,
-                // The leader's loop reads the same, and warns.
-                Err(error) => tracing::debug!(%error, "look for takeover notices"),
+            if is_alone() || !taken.is_empty() {
+                match read_taken_over(cluster).await {
+                    Ok(volumes) => taken = volumes,
+                    // The leader's loop reads the same, and warns.
+                    Err(error) => tracing::debug!(%error, "look for takeover notices"),
+                }
             }
-        }
-        // Before the tasks stop, so that the agent does not restart them.
-        if let Some(mut volumes) = doubted.clone() {
-            volumes.extend(taken.clone());
-            held.send_replace(Some(volumes));
-        }
-        if let Err(error) = stop_tasks(host, &taken).await {
-            tracing::warn!(%error, "stop the tasks whose volumes were taken over");
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+            // Before the tasks stop, so that the agent does not restart them.
+            if let Some(mut volumes) = doubted.clone() {
+                volumes.extend(taken.clone());
+                held.send_replace(Some(volumes));
+            }
+            if let Err(error) = stop_tasks(host, &taken).await {
+                errors.push(error.within("stop the tasks whose volumes were taken over"));
+            }
+            Error::all(errors)
+        })
+        .await;
     }
 }

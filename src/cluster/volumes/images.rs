@@ -61,12 +61,12 @@ enum Step<'a> {
 /// The leader's loop.
 pub async fn run(objects: &dyn Objects, connect: Connect) -> Result<()> {
     loop {
-        let (needed, by_node, size) = observe(objects, None).await.unwrap_or_default();
+        let (needed, by_node, size) = observe(objects, None).await?;
         let has_work = !plan(&needed, &by_node).is_empty();
         // Meanwhile, the nodes of new tasks fetch their images themselves.
         sleep((INTERVAL_PER_OBJECT * size as u32).clamp(SYNC_INTERVAL, MAX_SYNC_INTERVAL)).await;
-        if has_work && let Err(error) = sync(objects, &connect, None).await {
-            tracing::warn!(%error, "replicate local images");
+        if has_work {
+            sync(objects, &connect, None).await?;
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use orc_base::duty::Duty;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::journal::Entry;
 use orc_host::swarm::standby::{Standby, StandbyCopy, StandbyRequest};
@@ -55,15 +56,17 @@ struct Scheduler {
 /// Runs until it is dropped.
 pub(super) async fn run(cluster: &ClusterClient) -> Result<()> {
     let (mut scheduler, mut jobs) = (Scheduler::default(), JoinSet::new());
+    // Its own duty, so that a failure does not cancel the running jobs.
+    let mut duty = Duty::new("standby-planner", TICK).urgent();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             Some(done) = jobs.join_next() => scheduler.finish(done.map_err(|error| Error::internal(error.to_string()))?),
-            _ = ticks.tick() => match scheduler.next_jobs(cluster, jobs.len()).await {
-                Ok(due) => jobs.extend(due.into_iter().map(|(volumes, job)| run_job(cluster.clone(), volumes, job))),
-                Err(error) => tracing::warn!(%error, "check the standby copies"),
-            },
+            _ = ticks.tick() => {
+                let due = duty.attempt(scheduler.next_jobs(cluster, jobs.len())).await;
+                jobs.extend(due.into_iter().flatten().map(|(volumes, job)| run_job(cluster.clone(), volumes, job)));
+            }
         }
     }
 }

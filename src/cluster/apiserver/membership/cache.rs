@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 use orc_base::{Error, Result};
 use orc_store::{Consistency, Range, Revision, Store, Update};
@@ -45,12 +46,10 @@ impl MembershipCache {
         let tasks = Tasks::default();
         let shared_records = Arc::clone(&records);
         tasks.spawn("members", async move {
-            loop {
-                if let Err(error) = watch_records(&*store, &shared_records, &notifiers).await {
-                    tracing::debug!(%error, "failed to watch cluster membership");
-                }
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
+            Duty::new("member-cache", RETRY_DELAY)
+                .urgent()
+                .repeat(|| watch_records(&*store, &shared_records, &notifiers))
+                .await;
         });
         Self {
             records,

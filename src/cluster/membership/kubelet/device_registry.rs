@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use orc_base::duty::Duty;
 use orc_base::fs::Durability;
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Kind, Result, fs};
@@ -105,19 +106,24 @@ impl Registry {
         let ((sender, mut requests), tasks) = (mpsc::channel(1), Tasks::default());
         let handler = self.clone().handler(sender);
         tasks.spawn("device plugin registry", async move {
-            let (connections, mut watches) = (Tasks::default(), BTreeMap::new());
+            let (connections, mut watches) = (Tasks::default(), BTreeMap::<String, Tasks>::new());
+            let mut duty = Duty::new("device-plugins", CONNECT_RETRY_DELAY);
             loop {
-                tokio::select! {
-                    stream = orc_base::server::accept("device plugins", &listener) => {
-                        let served = orc_grpc::serve(stream, handler.clone());
-                        connections.spawn("device plugin registration", async { drop(served.await) });
+                let serve = async {
+                    tokio::select! {
+                        stream = orc_base::server::accept("device plugins", &listener) => {
+                            let served = orc_grpc::serve(stream, handler.clone());
+                            connections.spawn("device plugin registration", async { drop(served.await) });
+                        }
+                        Some(request) = requests.recv() => {
+                            let watch = watches.entry(request.resource_name.clone()).or_default();
+                            *watch = Tasks::default();
+                            watch.spawn("device plugin", self.clone().watch(request.resource_name, socket(&request.endpoint)));
+                        }
                     }
-                    Some(request) = requests.recv() => {
-                        let watch = watches.entry(request.resource_name.clone()).or_default();
-                        *watch = Tasks::default();
-                        watch.spawn("device plugin", self.clone().watch(request.resource_name, socket(&request.endpoint)));
-                    }
-                }
+                    Ok(())
+                };
+                duty.attempt(serve).await;
             }
         });
         Ok(tasks)

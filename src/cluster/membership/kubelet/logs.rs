@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use orc_base::dirs::{Dirs, RUN_ROOT};
+use orc_base::duty::Duty;
 use orc_base::task::{Tasks, blocking};
 use orc_base::{Context, Result, Time, fs};
 use orc_engine::Engine;
@@ -106,12 +107,9 @@ impl PodLogs {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        loop {
-            if let Err(error) = self.watch().await {
-                tracing::warn!(%error, "cannot copy the logs of pods to {}, will retry", self.root.display());
-            }
-            sleep(SWEEP_INTERVAL).await;
-        }
+        Duty::new("pod-log-files", SWEEP_INTERVAL)
+            .repeat(|| self.watch())
+            .await;
     }
 
     async fn watch(&self) -> Result<()> {

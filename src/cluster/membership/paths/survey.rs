@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
+use orc_base::duty::Duty;
 use orc_base::{Result, Time};
 use orc_docker_api::Client;
 use orc_docker_api::health::{Health as _, ProbeTarget};
@@ -40,7 +41,7 @@ struct PathProber {
     ticks_to_skip: u32,
 }
 
-pub(crate) async fn run(context: &ManagerContext) -> Result<()> {
+pub(crate) async fn run(context: &ManagerContext) {
     let record = context.identity.record();
     let mut survey = PathProber {
         data_port: record
@@ -58,12 +59,11 @@ pub(crate) async fn run(context: &ManagerContext) -> Result<()> {
         round: 0,
         ticks_to_skip: 0,
     };
+    let mut duty = Duty::new("path-survey", TICK);
     loop {
         let now = context.identity.clock().now();
-        if let Err(error) = survey.tick(now).await {
-            tracing::debug!(%error, "check the paths between nodes");
-        }
-        tokio::time::sleep(TICK + PAUSE_PER_NODE * survey.ready.len() as u32).await;
+        duty.tick(survey.tick(now)).await;
+        tokio::time::sleep(PAUSE_PER_NODE * survey.ready.len() as u32).await;
     }
 }
 

@@ -152,19 +152,15 @@ impl RaftStore {
         });
         let tasks = Tasks::default();
         tasks.spawn("store-reads", read_index_worker);
-        tasks.spawn(
-            "store-log",
-            limit_log_size(
-                raft.clone(),
-                log.clone(),
-                state_machine.clone(),
-                options.max_log_bytes,
-            ),
-        );
-        tasks.spawn(
-            "store-history",
-            expire_history(raft.clone(), state_machine.clone(), options.history_age),
-        );
+        let (max_bytes, age) = (options.max_log_bytes, options.history_age);
+        tasks.supervise("store-log", {
+            let (raft, log, state_machine) = (raft.clone(), log.clone(), state_machine.clone());
+            move || limit_log_size(raft.clone(), log.clone(), state_machine.clone(), max_bytes)
+        });
+        tasks.supervise("store-history", {
+            let (raft, state_machine) = (raft.clone(), state_machine.clone());
+            move || expire_history(raft.clone(), state_machine.clone(), age)
+        });
         Ok(Self(Arc::new(Inner {
             raft,
             log,
