@@ -211,8 +211,9 @@ async fn serve(
         storage.clone(),
     );
     references.set(member.clone(), storage.clone(), ingress.clone());
-    tasks.spawn("heap trim", memory::trim_when_idle());
-    tasks.spawn("ingress", ingress.clone().run());
+    tasks.supervise("heap-trim", memory::trim_when_idle);
+    let routes = ingress.clone();
+    tasks.supervise("routes", move || routes.clone().run());
     let (cluster, records) = (member.clone(), storage.clone());
     let daemon = orc_backup::Daemon {
         host: engine.clone(),
@@ -238,10 +239,10 @@ async fn serve(
         &tasks,
     )?;
     if let Some(address) = metrics_address {
-        tasks.spawn(
-            "metrics exporter",
-            exporter::serve(address, member.clone(), ingress.clone()),
-        );
+        let (member, ingress) = (member.clone(), ingress.clone());
+        tasks.supervise("metrics-exporter", move || {
+            exporter::serve(address, member.clone(), ingress.clone())
+        });
     }
     // Errors are ignored: only systemd listens, and it reports a missing notification itself.
     let _ = sd_notify::notify(&[NotifyState::Ready]);

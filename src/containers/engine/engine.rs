@@ -9,6 +9,7 @@ use std::time::Duration;
 use orc_archive::limits::Limits;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
+use orc_base::duty::supervise;
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context, Error, Result};
 use orc_builder::builder::Builder;
@@ -251,7 +252,10 @@ impl Engine {
             net,
             deferred,
         });
-        core.spawn("log watch", tails.run());
+        core.spawn(
+            "log watch",
+            supervise("log-watch", move || tails.clone().run()),
+        );
         cluster::prepare(&core).await;
         recover(&core).await?;
         overlays::publish(&core).await?;

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 use orc_base::{Context, Error, Id, Name, Result, bridge_net};
 use orc_host::network::cluster::{Ipv6Prefix, ServicePort};
@@ -654,25 +655,33 @@ async fn watch_rules(
         forwarding::IPV4.guard_table.into(),
         forwarding::IPV6.guard_table.into(),
     ]);
+    let (mut duty, mut is_stale) = (Duty::new("firewall-watch", RESTORE_DELAY), false);
     loop {
-        match watch
-            .next_rule_change(&tables, own_port, |table| changes.notify(Some(table)))
-            .await
-        {
-            Ok(WatchEvent::Unrelated) => continue,
-            Ok(WatchEvent::Changed) => {
-                tracing::warn!("orc's firewall rules were modified externally; restoring them");
+        duty.tick(async {
+            while !is_stale {
+                match watch
+                    .next_rule_change(&tables, own_port, |table| changes.notify(Some(table)))
+                    .await
+                {
+                    Ok(WatchEvent::Unrelated) => continue,
+                    Ok(WatchEvent::Changed) => {
+                        tracing::warn!(
+                            "orc's firewall rules were modified externally; restoring them"
+                        );
+                    }
+                    Ok(WatchEvent::Overrun) => {
+                        tracing::debug!("missed firewall rule change notifications");
+                        changes.notify(None);
+                    }
+                    Err(error) => tracing::warn!(%error, "watch for firewall rule changes"),
+                }
+                is_stale = true;
             }
-            Ok(WatchEvent::Overrun) => {
-                tracing::debug!("missed firewall rule change notifications");
-                changes.notify(None);
-            }
-            Err(error) => tracing::warn!(%error, "watch for firewall rule changes"),
-        }
-        if let Err(error) = worker.run(Runner::restore_rules).await {
-            tracing::error!(%error, "restore the firewall rules");
-        }
-        tokio::time::sleep(RESTORE_DELAY).await;
+            worker.run(Runner::restore_rules).await?;
+            is_stale = false;
+            Ok(())
+        })
+        .await;
     }
 }
 
@@ -686,28 +695,38 @@ async fn watch_links(mut watch: Watch, registry: Arc<RwLock<Registry>>, worker: 
             || name.starts_with(overlay::VXLAN_INTERFACE_PREFIX)
             || name.starts_with(overlay::WIREGUARD_INTERFACE_PREFIX)
     };
+    let (mut duty, mut is_stale) = (Duty::new("link-watch", RESTORE_DELAY), false);
     loop {
-        match watch.next_link_removal(is_ours).await {
-            Ok(WatchEvent::Unrelated) => continue,
-            Ok(WatchEvent::Changed) => {}
-            Ok(WatchEvent::Overrun) => tracing::debug!("missed interface change notifications"),
-            Err(error) => tracing::warn!(%error, "watch for interface changes"),
-        }
-        if let Err(error) = worker.run(Runner::restore_links).await {
-            tracing::error!(%error, "recreate interfaces");
-        }
-        tokio::time::sleep(RESTORE_DELAY).await;
+        duty.tick(async {
+            while !is_stale {
+                match watch.next_link_removal(is_ours).await {
+                    Ok(WatchEvent::Unrelated) => continue,
+                    Ok(WatchEvent::Changed) => {}
+                    Ok(WatchEvent::Overrun) => {
+                        tracing::debug!("missed interface change notifications");
+                    }
+                    Err(error) => tracing::warn!(%error, "watch for interface changes"),
+                }
+                is_stale = true;
+            }
+            worker.run(Runner::restore_links).await?;
+            is_stale = false;
+            Ok(())
+        })
+        .await;
     }
 }
 
 /// Restarts the user-space WireGuard process when it exits.
 async fn supervise_wireguard(exited: Arc<Notify>, worker: Worker<Runner>) {
-    loop {
+    let restart = || async {
         exited.notified().await;
-        if let Err(error) = worker.run(Runner::restore_overlay).await {
-            tracing::error!(%error, "restart the WireGuard process");
-            exited.notify_one();
-        }
-        tokio::time::sleep(WIREGUARD_RESTART_DELAY).await;
-    }
+        worker
+            .run(Runner::restore_overlay)
+            .await
+            .inspect_err(|_| exited.notify_one())
+    };
+    Duty::new("wireguard-restart", WIREGUARD_RESTART_DELAY)
+        .repeat(restart)
+        .await;
 }

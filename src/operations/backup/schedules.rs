@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::Result;
+use orc_base::duty::{Duty, supervise};
 use orc_host::backup::Backups as _;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,51 +21,58 @@ const UNRECORDED_DELAY: Duration = Duration::from_mins(15);
 impl Service {
     /// Starts each backup that is due, unless the previous one still runs.
     pub async fn run_schedules(self) {
-        self.finish_pending_hooks().await;
+        supervise("backup-hooks", || self.finish_pending_hooks()).await;
         // One at a time, because each runs a whole project.
         let mut verifying: Option<AbortOnDropHandle<()>> = None;
         let mut running: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
+        let mut duty = Duty::new("backup-schedules", POLL_INTERVAL);
         loop {
-            running.retain(|_, task| !task.is_finished());
-            let (now, mut sleep) = (self.daemon.clock.now(), POLL_INTERVAL);
-            // Records that cannot be read are reported by `policies`.
-            for record in self
-                .policies
-                .list()
-                .await
-                .unwrap_or_default()
-                .into_iter()
-                .filter_map(Result::ok)
-                .collect::<Vec<_>>()
-            {
-                if verifying
-                    .as_ref()
-                    .is_none_or(AbortOnDropHandle::is_finished)
-                    && self.is_verification_due(&record, now).await == Some(true)
-                    && self.is_responsible(&record).await.unwrap_or(false)
+            duty.attempt(async {
+                running.retain(|_, task| !task.is_finished());
+                let (now, mut sleep) = (self.daemon.clock.now(), POLL_INTERVAL);
+                // Records that cannot be read are reported by `policies`.
+                for record in self
+                    .policies
+                    .list()
+                    .await
+                    .unwrap_or_default()
+                    .into_iter()
+                    .filter_map(Result::ok)
+                    .collect::<Vec<_>>()
                 {
-                    verifying = Some(AbortOnDropHandle::new(tokio::spawn(
-                        self.clone().verify(record.policy.scope.clone()),
-                    )));
+                    if verifying
+                        .as_ref()
+                        .is_none_or(AbortOnDropHandle::is_finished)
+                        && self.is_verification_due(&record, now).await == Some(true)
+                        && self.is_responsible(&record).await.unwrap_or(false)
+                    {
+                        verifying = Some(AbortOnDropHandle::new(tokio::spawn(
+                            self.clone().verify(record.policy.scope.clone()),
+                        )));
+                    }
+                    let (subject, Some(next)) = (record.policy.scope.subject(), record.next(now))
+                    else {
+                        continue;
+                    };
+                    sleep = sleep.min(next.since(now));
+                    if next <= now
+                        && !running.contains_key(&subject)
+                        && !self.is_being_restored(&subject)
+                        && self.pause_reason(&record).await.is_none()
+                        && self.is_responsible(&record).await.unwrap_or(false)
+                    {
+                        running.insert(
+                            subject,
+                            AbortOnDropHandle::new(tokio::spawn(
+                                self.clone().run_scheduled(record),
+                            )),
+                        );
+                    }
                 }
-                let (subject, Some(next)) = (record.policy.scope.subject(), record.next(now))
-                else {
-                    continue;
-                };
-                sleep = sleep.min(next.since(now));
-                if next <= now
-                    && !running.contains_key(&subject)
-                    && !self.is_being_restored(&subject)
-                    && self.pause_reason(&record).await.is_none()
-                    && self.is_responsible(&record).await.unwrap_or(false)
-                {
-                    running.insert(
-                        subject,
-                        AbortOnDropHandle::new(tokio::spawn(self.clone().run_scheduled(record))),
-                    );
-                }
-            }
-            let _ = tokio::time::timeout(sleep.max(MIN_SLEEP), self.changed.notified()).await;
+                let _ = tokio::time::timeout(sleep.max(MIN_SLEEP), self.changed.notified()).await;
+                Ok(())
+            })
+            .await;
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::dirs::Dirs;
+use orc_base::duty::Duty;
 use orc_base::task::blocking;
 use orc_base::{Clock, Result, Time};
 use orc_engine::Engine;
@@ -66,12 +67,10 @@ impl Meter {
 
     /// Samples periodically until the future is dropped.
     pub async fn run(self: Arc<Self>) {
-        loop {
-            tokio::time::sleep(SAMPLE_INTERVAL).await;
-            if let Err(error) = self.latest().await {
-                tracing::warn!(%error, "sample resource use");
-            }
-        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        Duty::new("resource-meter", SAMPLE_INTERVAL)
+            .repeat(|| async { self.latest().await.map(drop) })
+            .await;
     }
 
     /// The latest samples of the host and its running containers.

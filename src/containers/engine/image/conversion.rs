@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::Time;
+use orc_base::duty::Duty;
 use orc_notation::digest::Digest;
 
 use crate::container::lifecycle::Phase;
@@ -15,18 +16,14 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(600);
 
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut delay = INTERVAL;
+    let mut duty = Duty::new("layer-conversion", MAX_RETRY_DELAY);
     loop {
         let core = core.clone();
-        delay = match blocking(move || core.images.store().convert_layers(&|| users(&core))).await {
-            Ok(true) => return,
-            Ok(false) => INTERVAL,
-            Err(error) => {
-                tracing::warn!(%error, "cannot convert some EROFS layers into directories; will try again");
-                (delay * 2).min(MAX_RETRY_DELAY)
-            }
-        };
-        tokio::time::sleep(delay).await;
+        let convert = blocking(move || core.images.store().convert_layers(&|| users(&core)));
+        if duty.attempt(convert).await == Some(true) {
+            return;
+        }
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 

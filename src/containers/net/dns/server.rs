@@ -79,8 +79,13 @@ impl Server {
         let Sockets { port, udp, tcp } = sockets;
         let (udp, tcp) = (UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?);
         let (tasks, handler) = (Tasks::default(), Arc::new(handler));
-        tasks.spawn("dns-udp", serve_udp(Arc::new(udp), Arc::clone(&handler)));
-        tasks.spawn("dns-tcp", serve_tcp(tcp, handler));
+        let (udp, tcp, udp_handler) = (Arc::new(udp), Arc::new(tcp), Arc::clone(&handler));
+        tasks.supervise("dns-udp", move || {
+            serve_udp(Arc::clone(&udp), Arc::clone(&udp_handler))
+        });
+        tasks.supervise("dns-tcp", move || {
+            serve_tcp(Arc::clone(&tcp), Arc::clone(&handler))
+        });
         Ok(Self {
             port,
             _tasks: tasks,
@@ -124,7 +129,7 @@ async fn send(socket: &UdpSocket, response: &[u8], client: SocketAddr) {
     }
 }
 
-async fn serve_tcp(listener: TcpListener, handler: Arc<Handler>) {
+async fn serve_tcp(listener: Arc<TcpListener>, handler: Arc<Handler>) {
     let mut connections = JoinSet::new();
     let mut by_client: HashMap<Option<IpAddr>, VecDeque<AbortHandle>> = HashMap::new();
     // A listener inside a container has only one client, whichever source address it uses.
@@ -132,7 +137,7 @@ async fn serve_tcp(listener: TcpListener, handler: Arc<Handler>) {
         .local_addr()
         .is_ok_and(|local| !local.ip().is_loopback());
     loop {
-        let (stream, client) = orc_base::server::accept("DNS", &listener).await;
+        let (stream, client) = orc_base::server::accept("DNS", &*listener).await;
         while connections.try_join_next().is_some() {}
         by_client.retain(|_, handles| {
             handles.retain(|connection| !connection.is_finished());

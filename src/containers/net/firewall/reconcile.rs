@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::{Error, Result};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -264,6 +265,7 @@ impl ChangeNotifier {
     /// Updates the firewalls after each change, until it is dropped.
     pub(crate) async fn reconcile_loop(self, firewall: Worker<HostFirewall>) {
         let changed_within = async |time| timeout(time, self.0.notified()).await.is_ok();
+        let mut duty = Duty::new("host-firewall", POLL_INTERVAL);
         loop {
             let changed = changed_within(POLL_INTERVAL).await;
             for _ in 0..DEBOUNCE.1 {
@@ -279,9 +281,7 @@ impl ChangeNotifier {
                 }
                 Ok(())
             });
-            if let Err(error) = updated.await {
-                tracing::error!(%error, "update the host's firewall");
-            }
+            duty.attempt(updated).await;
         }
     }
 }
