@@ -43,6 +43,7 @@ transcripts! {
     blocked_update: host;
     claims: cluster;
     disk_pressure: host;
+    duties: host;
     image_collection: host;
     worker_collection: cluster;
     memory_pressure: cluster;

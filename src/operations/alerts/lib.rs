@@ -12,6 +12,7 @@
 
 mod cluster;
 mod data;
+mod duties;
 mod failover;
 #[cfg(test)]
 #[path = "../../../tests/fixtures/mod.rs"]
