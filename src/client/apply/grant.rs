@@ -1,15 +1,16 @@
-//! Issues credentials for another user: an expiring client certificate and a role binding.
+//! Issues credentials for another user: an expiring client certificate, its record and a role binding.
 
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use orc_base::{Context as _, Error, Result};
+use orc_base::{Error, Result, Time};
+use orc_kube::credentials::{self, Credential, Role};
 use orc_kube::kinds::{
-    CERTIFICATE_REQUEST, CLIENT_SIGNER, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, NAMESPACE,
-    ROLE_BINDING, csr_has_condition,
+    CERTIFICATE_REQUEST, CLIENT_SIGNER, CLUSTER_ROLE, NAMESPACE, csr_has_condition,
 };
 use orc_kube::pki::ca::new_user_csr;
+use orc_kube::pki::peer::Peer;
 use orc_kube::{Object, Objects, Patch, Reason, Scope, Subresource, Target, WriteOptions};
 use orc_terminal::out;
 use serde_json::{Value, json};
@@ -32,15 +33,29 @@ pub struct Grant<'g> {
 
 impl Grant<'_> {
     /// Issues the certificate and binds the role. Returns the `user` entry for a kubeconfig, and the
-    /// binding's kind and name.
+    /// credential's ID.
     pub async fn issue(&self, objects: &dyn Objects) -> Result<(Value, String)> {
         if !(HOUR..=HOUR * 24 * 365).contains(&self.lifetime) {
             return Err(Error::invalid("--expires must be between 1h and 8760h"));
         }
+        if self.user.is_empty() || self.user.contains(['/', '%']) {
+            return Err(Error::invalid(
+                "--for needs a user name without `/` and `%`",
+            ));
+        }
+        if self.namespace == Some("") {
+            return Err(Error::invalid("--scope needs the name of a namespace"));
+        }
         objects
             .get(&Target::new(&CLUSTER_ROLE, "", self.role), "")
             .await?;
-        let (request, key) = new_user_csr(self.user)?;
+        let role = Role {
+            name: self.role.to_owned(),
+            namespace: self.namespace.unwrap_or_default().to_owned(),
+        };
+        // The cluster's clock decides the expiry.
+        let mut credential = Credential::new(self.user, role, Time::EPOCH);
+        let (request, key) = new_user_csr(&credential.subject())?;
         let certificate =
             tokio::time::timeout(ISSUE_TIMEOUT, self.request_certificate(objects, &request)).await;
         let certificate = certificate.map_err(|_| {
@@ -49,36 +64,15 @@ impl Grant<'_> {
         if let Some(namespace) = self.namespace {
             self.ensure_namespace(objects, namespace).await?;
         }
-        let kind = if self.namespace.is_some() {
-            &ROLE_BINDING
-        } else {
-            &CLUSTER_ROLE_BINDING
-        };
-        let name = format!("orc:{}:{}", self.user, self.role);
-        let mut binding = Object::new(
-            &kind.api_version(),
-            kind.kind,
-            self.namespace.unwrap_or_default(),
-            &name,
-        );
-        binding.set(
-            &["roleRef"],
-            json!({ "apiGroup": kind.group, "kind": CLUSTER_ROLE.kind, "name": self.role }),
-        );
-        binding.set(
-            &["subjects"],
-            json!([{ "apiGroup": kind.group, "kind": "User", "name": self.user }]),
-        );
-        let bound = objects
-            .patch(
-                &Target::for_object(kind, &binding),
-                &Patch::Apply(binding.clone().into_value()),
-                &WriteOptions::by("orc"),
-            )
-            .await;
-        bound.map_err(Error::from).context(|| "bind the role")?;
+        let pem = BASE64_STANDARD.decode(&certificate).unwrap_or_default();
+        let issued = Peer::from_pem(&String::from_utf8_lossy(&pem))?;
+        credential.expires = Some(issued.not_after);
+        credentials::register(objects, &credential).await?;
+        if let Err(error) = credentials::prune(objects, issued.not_before).await {
+            out::warning(&format!("cannot remove expired credentials: {error}"));
+        }
         let user = json!({ "client-certificate-data": certificate, "client-key-data": BASE64_STANDARD.encode(key) });
-        Ok((user, format!("{} {name}", kind.singular)))
+        Ok((user, credential.id))
     }
 
     /// Without a Pod Security level, any user who may create pods can become root on a node. An existing

@@ -33,7 +33,8 @@ where
     report(join_all(results).await)
 }
 
-fn report(results: Vec<Result<String>>) -> Outcome {
+/// Prints each output or error. Fails if there is an error.
+pub(crate) fn report(results: Vec<Result<String>>) -> Outcome {
     let mut failed = false;
     for result in results {
         match result {

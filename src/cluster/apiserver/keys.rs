@@ -108,6 +108,10 @@ const TABLE: &[(Setter, Impact, &str)] = &[
     ),
     // Read only from IngressClasses and ClusterRoleBindings, which no role in a namespace can write.
     (Setter::Writer, Impact::Cluster, "orc.dev/ingress orc.dev/own-namespace"),
+    // Read only from the ClusterRoles that record credentials.
+    (Setter::Writer, Impact::Cluster, "orc.dev/credential orc.dev/revoked orc.dev/suspended"),
+    // An attribute of a user in a SubjectAccessReview, which can only deny access.
+    (Setter::Writer, Impact::Namespace, "orc.dev/issued"),
     (Setter::Node, Impact::Host, "orc.dev/certified orc.dev/volumes orc.dev/wireguard-key"),
     (Setter::Node, Impact::Network, "orc.dev/attached"),
     // Counts only for the volumes whose data the node has.

@@ -11,6 +11,7 @@ pub mod annotation;
 mod claim;
 #[cfg(any(test, feature = "fake"))]
 pub mod contract;
+pub mod credentials;
 pub mod custom;
 pub mod field;
 pub mod json;

@@ -13,6 +13,7 @@ pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// The group of all service accounts.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
+pub(crate) const CREDENTIAL_ID_BYTES: usize = 6;
 
 /// The identity of an API caller.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -70,6 +71,18 @@ impl User {
     /// The namespace and name in `system:serviceaccount:NAMESPACE:NAME`.
     pub fn split_service_account(name: &str) -> Option<(&str, &str)> {
         name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
+    }
+
+    /// The user and the ID in `USER#ID`, the subject of an issued credential.
+    pub fn split_credential(name: &str) -> Option<(&str, &str)> {
+        name.rsplit_once('#').filter(|(_, id)| {
+            id.len() == 2 * CREDENTIAL_ID_BYTES && id.bytes().all(|digit| digit.is_ascii_hexdigit())
+        })
+    }
+
+    /// The name without the ID of a credential. Permissions belong to the full name.
+    pub fn display_name(&self) -> &str {
+        Self::split_credential(&self.name).map_or(self.name.as_str(), |(user, _)| user)
     }
 
     pub fn is_in_group(&self, group: &str) -> bool {

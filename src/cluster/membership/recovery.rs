@@ -189,9 +189,11 @@ async fn make_sole_manager(
         let cluster = members.cluster().await?;
         let networks = cluster.networks;
         if is_backup {
+            let now = clock.now();
             let objects =
                 LocalObjects::new(Arc::new(store.clone()), clock, api_settings(&networks));
             orc_volumes::mark_restored(&objects).await?;
+            orc_kube::credentials::suspend_all(&objects, now).await?;
         }
         let manager = ListenAddress {
             node: node.to_owned(),

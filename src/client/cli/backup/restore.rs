@@ -304,6 +304,7 @@ impl Restore {
                     .restore(&spec, key, opened.read(0).await?)
                     .await?;
                 out::line("Cluster restored. This node is its only manager.");
+                crate::kube::credential::note_suspension();
                 let subjects = series::inherit(session, backup, self.take_over).await?;
                 if !self.take_over && !subjects.is_empty() {
                     out::warning(&format!(

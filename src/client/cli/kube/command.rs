@@ -1,4 +1,4 @@
-//! `orc kube`: handles `config` and `clone` itself, and passes every other subcommand to kubectl.
+//! `orc kube`: handles `config`, `credential` and `clone` itself, and passes every other subcommand to kubectl.
 
 use std::ffi::OsString;
 
@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::kube::flags::ClusterFlags;
-use crate::kube::{config, kubectl};
+use crate::kube::{config, credential, kubectl};
 use crate::session::Session;
 
 /// Run kubectl against the cluster, or export its kubeconfig
@@ -31,6 +31,9 @@ enum KubeCommand {
     /// Print the cluster's kubeconfig, or merge it into your own
     Config(config::Config),
     Clone(crate::backup::clone::CloneNamespace),
+    /// List and revoke the credentials that `config --for` has issued
+    #[command(subcommand)]
+    Credential(credential::Credentials),
     /// Any other kubectl command
     #[command(external_subcommand)]
     Kubectl(Vec<OsString>),
@@ -48,6 +51,7 @@ impl Kube {
             }
 KubeCommand::Clone(_) if flags.kubeconfig.is_some() || flags.context.is_some() => Err(orc_base::Error::invalid("`clone` needs a manager's daemon, not a kubeconfig: use `orc --context NAME kube clone`").into()),
 KubeCommand::Clone(clone) => clone.run(session).await,
+            KubeCommand::Credential(command) => or_interrupted(command.run(session, flags)).await,
             KubeCommand::Kubectl(args) => kubectl::run(session, flags, &args).await,
         }
     }

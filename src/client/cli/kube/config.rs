@@ -30,7 +30,7 @@ pub(super) struct Config {
     /// Name of the cluster, user and context in the kubeconfig
     #[arg(long, value_name = "NAME", default_value = "orc")]
     name: String,
-    /// Print a kubeconfig for this user, with a new client certificate, instead of the administrator's
+    /// Print a kubeconfig for this user, with a new, revocable credential, instead of the administrator's
     #[arg(long = "for", value_name = "USER", conflicts_with = "merge")]
     user: Option<String>,
     /// ClusterRole to bind to the user, such as view, edit, admin or cluster-admin
@@ -110,12 +110,14 @@ impl Config {
                     namespace: self.scope.as_deref(),
                     lifetime: self.expires.unwrap_or(DEFAULT_USER_VALIDITY),
                 };
-                let (credentials, binding) =
+                let (credentials, id) =
                     grant.issue(&*flags.require(session).await?.objects).await?;
                 renamed["users"] = serde_json::json!([{ "name": self.name, "user": credentials }]);
                 renamed["contexts"][0]["context"]["namespace"] =
                     self.scope.as_deref().unwrap_or("default").into();
-                out::note(&format!("To revoke this access, delete the {binding}"));
+                out::note(&format!(
+                    "To revoke this access, run `orc kube credential revoke {id}`"
+                ));
             }
             out::bytes(document(&renamed)?.as_bytes());
             return Ok(OK);

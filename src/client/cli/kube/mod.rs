@@ -2,5 +2,6 @@
 
 pub(crate) mod command;
 mod config;
+pub(crate) mod credential;
 pub(crate) mod flags;
 mod kubectl;

@@ -129,6 +129,7 @@ impl Recover {
         if let Some(file) = &self.from {
             restore(&*membership, &self, file).await?;
             out::line("Cluster restored. This node is its only manager.");
+            crate::kube::credential::note_suspension();
             return Ok(OK);
         }
         let survivors = membership.recover(false).await?;

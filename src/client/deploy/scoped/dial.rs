@@ -81,6 +81,11 @@ impl ClusterPort {
                     .map_err(transport_error)?,
             )));
         }
+        if code == StatusCode::UNAUTHORIZED {
+            return Err(Error::denied(
+                "Unauthorized: the credential has expired, or was revoked or suspended: see `orc kube credential ls` on a manager",
+            ));
+        }
         let body = Limited::new(response.into_body(), MAX_ERROR_BODY_BYTES)
             .collect()
             .await

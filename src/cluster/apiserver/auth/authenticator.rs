@@ -1,21 +1,27 @@
 //! Resolves the credentials of a connection or request to a user.
 //!
-//! A client certificate has already been verified by TLS (`pki::trust`) and names its user. A service account
-//! token is valid while the account and the pod it is bound to exist. Long-running requests are
-//! re-authenticated.
+//! A client certificate has already been verified by TLS (`pki::trust`) and names its user, unless its credential
+//! is revoked. A service account token is valid while the account and the pod it is bound to exist.
+//! Long-running requests are re-authenticated.
 
 use std::sync::Arc;
 
-use orc_base::{Clock, Error, Result};
+use orc_base::{Clock, Error, Result, Time};
 
 use crate::auth::jwt::{BoundObject, Claims, Keys};
 use orc_kube::Reason;
-use orc_kube::kinds;
+use orc_kube::pki::ca::BACKDATE;
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::trust::PeerCheck;
 use orc_kube::user::User;
 use orc_kube::{Objects, Target};
+use orc_kube::{credentials, kinds};
+
+/// The attribute of a user that identifies the token or certificate.
+pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+/// The attribute in which a kubelet passes [`revocable_since`] to a SubjectAccessReview.
+pub(crate) const ISSUED: &str = "orc.dev/issued";
 
 /// The credential that a client presented.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +75,9 @@ impl Authenticator {
                     return Err(Error::denied("the certificate has expired"));
                 }
                 (self.peer_check)(peer)?;
+                if let Some(issued) = revocable_since(peer) {
+                    credentials::check(&*self.objects, &peer.common_name, issued).await?;
+                }
                 Ok(certificate_user(peer))
             }
             Credential::Token(token) => Ok(self.authenticate_token(&token.0, &[]).await?.0),
@@ -94,10 +103,7 @@ impl Authenticator {
             }
         }
         let credential = vec![format!("JTI={}", claims.jti)];
-        user.extra.insert(
-            "authentication.kubernetes.io/credential-id".to_owned(),
-            credential,
-        );
+        user.extra.insert(CREDENTIAL_ID.to_owned(), credential);
         for (kind, bound) in [("pod", &binding.pod), ("node", &binding.node)] {
             let Some(bound) = bound else { continue };
             let extra = |name: &str| format!("authentication.kubernetes.io/{kind}-{name}");
@@ -135,6 +141,12 @@ impl Authenticator {
             Err(status) => Err(status.into()),
         }
     }
+}
+
+/// When the certificate was issued, if it can belong to a credential. Those have no group, unlike the certificates
+/// of nodes and administrators.
+pub(crate) fn revocable_since(peer: &Peer) -> Option<Time> {
+    (peer.node.is_none() && peer.organizations.is_empty()).then(|| peer.not_before.plus(BACKDATE))
 }
 
 /// Nodes are identified by the certificate's URI, which only the CA assigns. A user therefore cannot become a

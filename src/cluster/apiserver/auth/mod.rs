@@ -20,5 +20,7 @@ pub(crate) mod rules;
 pub(crate) mod static_tokens;
 pub(crate) mod webhook;
 
+#[cfg(test)]
+mod credential_tests;
 mod jws;
 mod oidc_keys;

@@ -82,7 +82,7 @@ fn decide_non_resource(user: &User, attributes: &Attributes, is_read: bool) -> D
 
 /// The message of a Forbidden response, worded as in Kubernetes.
 pub(crate) fn forbidden_message(user: &User, attributes: &Attributes) -> String {
-    let name = &user.name;
+    let name = user.display_name();
     let verb = &attributes.verb;
     if attributes.resource.is_empty() {
         return format!("User \"{name}\" cannot {verb} path \"{}\"", attributes.path);

@@ -11,6 +11,7 @@ use orc_kube::user::User;
 use orc_kube::{format_micro_time, meta};
 use serde_json::{Value, json};
 
+use crate::auth::authenticator::CREDENTIAL_ID;
 use crate::auth::decision::Attributes;
 
 /// A larger file is rotated to `PATH.1`.
@@ -96,6 +97,10 @@ fn event(entry: &AuditEntry<'_>, now: Time) -> Value {
         "requestReceivedTimestamp": format_micro_time(entry.received),
         "stageTimestamp": format_micro_time(now),
     });
+    if let Some((user, id)) = User::split_credential(&entry.sender.name) {
+        event["user"]["username"] = user.into();
+        event["user"]["extra"][CREDENTIAL_ID] = json!([id]);
+    }
     if entry.user != entry.sender {
         event["impersonatedUser"] = entry.user.to_json();
     }

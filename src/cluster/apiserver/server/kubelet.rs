@@ -18,7 +18,7 @@ use orc_kube::{Reason, Result, Status};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::auth::authenticator::{Credential, certificate_user};
+use crate::auth::authenticator::{Credential, ISSUED, certificate_user, revocable_since};
 use crate::port::{Client, ConnectionHandler, Stop};
 use crate::server::listen::serve_http;
 use crate::server::response::{self, Reply};
@@ -80,7 +80,12 @@ impl KubeletServer {
         let user = match credential(&head.headers, peer)? {
             Credential::Anonymous => None,
             Credential::Certificate(peer) => {
-                (self.clock.now() < peer.not_after).then(|| certificate_user(&peer).to_json())
+                let mut user = certificate_user(&peer);
+                if let Some(issued) = revocable_since(&peer) {
+                    user.extra
+                        .insert(ISSUED.to_owned(), vec![issued.to_string()]);
+                }
+                (self.clock.now() < peer.not_after).then(|| user.to_json())
             }
             Credential::Token(token) => {
                 let status = self
@@ -118,7 +123,7 @@ impl KubeletServer {
         };
         for subresource in subresources {
             let attributes = json!({ "verb": "get", "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.node });
-            let spec = json!({ "user": user["username"], "uid": user["uid"], "groups": user["groups"], "resourceAttributes": attributes });
+            let spec = json!({ "user": user["username"], "uid": user["uid"], "groups": user["groups"], "extra": user["extra"], "resourceAttributes": attributes });
             if self
                 .review(
                     "authorization.k8s.io/v1/subjectaccessreviews",

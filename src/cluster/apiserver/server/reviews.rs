@@ -7,6 +7,7 @@ use bytes::Bytes;
 use orc_base::{Kind, Time};
 use serde_json::{Value, json};
 
+use crate::auth::authenticator::ISSUED;
 use crate::auth::decision::Attributes;
 use crate::auth::jwt::{
     Binding, BoundObject, Claims, DEFAULT_LIFETIME, EXTENDED_LIFETIME, ISSUER, MIN_LIFETIME,
@@ -109,6 +110,14 @@ fn review_subject(object: &Object) -> User {
 }
 
 async fn review_access(state: &State, user: &User, object: &Object) -> Result<Value> {
+    // A kubelet verifies a certificate itself, but cannot know whether it is revoked.
+    if let Some(issued) = object.get(&["spec", "extra", ISSUED])[0].as_str() {
+        let issued = issued.parse().unwrap_or(Time::EPOCH);
+        match orc_kube::credentials::check(state.objects(), &user.name, issued).await {
+            Err(error) if error.kind() == Kind::Denied => return Ok(json!({ "allowed": false })),
+            result => result?,
+        }
+    }
     let text = |field: &str| {
         object
             .text(&["spec", "resourceAttributes", field])

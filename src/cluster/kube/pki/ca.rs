@@ -152,7 +152,7 @@ impl CertificateAuthority {
     }
 
     /// Signs a user's PEM request for the name and group in its subject. Names that begin with `system:` fail
-    /// with `Invalid`, because certificates cannot be revoked.
+    /// with `Invalid`, because a certificate with such a group cannot be revoked.
     pub fn sign_user(&self, request: &str, now: Time, validity: Duration) -> Result<String> {
         use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
         let invalid = |reason: &dyn std::fmt::Display| {

@@ -61,7 +61,7 @@ impl Session {
     }
 
     pub fn user(&self) -> &str {
-        &self.user.name
+        self.user.display_name()
     }
 
     /// Authorizes and audits the permission that corresponds to an action which the caller performs on the

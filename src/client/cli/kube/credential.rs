@@ -1,0 +1,109 @@
+//! `orc kube credential`: the credentials that `orc kube config --for` has issued.
+
+use clap::Subcommand;
+use orc_base::{Context as _, Error, Result};
+use orc_commands::exit::{OK, Outcome};
+use orc_kube::credentials::{self, Credential, State};
+use orc_terminal::format::{Column, Format, Row};
+use orc_terminal::out;
+
+use crate::batch::report;
+use crate::format_flags::FormatFlags;
+use crate::kube::flags::ClusterFlags;
+use crate::session::Session;
+
+const COLUMNS: &[Column] = &[
+    ("ID", "ID"),
+    ("USER", "User"),
+    ("ROLE", "Role"),
+    ("SCOPE", "Scope"),
+    ("EXPIRES", "Expires"),
+    ("STATUS", "Status"),
+];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Credentials {
+    /// List the credentials that have not been revoked
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        format: FormatFlags,
+        /// Print only IDs
+        #[arg(short, long)]
+        quiet: bool,
+    },
+    /// Accept credentials again that a restore of the cluster has suspended
+    Resume {
+        /// Credential IDs
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+    /// Revoke credentials permanently
+    Revoke {
+        /// Credential IDs
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<String>,
+    },
+}
+
+impl Credentials {
+    pub(super) async fn run(&self, session: &Session, flags: &ClusterFlags) -> Outcome {
+        let objects = flags.require(session).await?.objects;
+        let all = credentials::list(&*objects, session.now()).await?;
+        let ids = match self {
+            Self::Ls { quiet: true, .. } => return print(&all, &Format::parse_lenient("{{.ID}}")?),
+            Self::Ls { format, .. } => return print(&all, &format.parse()?),
+            Self::Resume { ids } | Self::Revoke { ids } => ids,
+        };
+        let mut results = Vec::new();
+        // One at a time, because they may share a role binding.
+        for id in ids {
+            let result: Result<()> = match all.iter().find(|(credential, _)| credential.id == *id) {
+                None => Err(Error::not_found("not found: see `orc kube credential ls`")),
+                Some((credential, state)) if matches!(self, Self::Resume { .. }) => {
+                    credentials::resume(&*objects, credential, *state).await
+                }
+                Some((credential, _)) => {
+                    credentials::revoke(&*objects, credential, session.now()).await
+                }
+            };
+            results.push(
+                result
+                    .map(|()| id.clone())
+                    .context(|| format!("credential {id}")),
+            );
+        }
+        report(results)
+    }
+}
+
+fn print(all: &[(Credential, State)], format: &Format) -> Outcome {
+    let listed = all.iter().filter(|(_, state)| *state != State::Revoked);
+    let rows = listed.map(|(credential, state)| {
+        let roles = credential.roles.iter().map(|role| role.name.as_str());
+        let scopes = credential
+            .roles
+            .iter()
+            .map(|role| match role.namespace.as_str() {
+                "" => "*",
+                namespace => namespace,
+            });
+        let expires = credential.expires.map(orc_kube::format_time);
+        Row::default()
+            .with("ID", credential.id.as_str())
+            .with("User", credential.user.as_str())
+            .with("Role", Vec::from_iter(roles).join(","))
+            .with("Scope", Vec::from_iter(scopes).join(","))
+            .with("Expires", expires.as_deref().unwrap_or("unknown"))
+            .with("Status", state.to_string())
+    });
+    format.print(COLUMNS, &Vec::from_iter(rows))?;
+    Ok(OK)
+}
+
+/// Follows a restore of the cluster's state.
+pub(crate) fn note_suspension() {
+    out::note(
+        "Any credentials from `orc kube config --for` are suspended, because the backup lacks later revocations: see `orc kube credential ls`, then `resume` or `revoke` each",
+    );
+}

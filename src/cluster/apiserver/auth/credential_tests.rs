@@ -1,0 +1,221 @@
+//! Issued credentials, from registration to revocation, as the authenticator and RBAC see them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::clock::FakeClock;
+use orc_base::{Kind, Time};
+use orc_kube::credentials::{self, Credential, Role, State};
+use orc_kube::kinds::{self, CLUSTER_ROLE, ROLE_BINDING};
+use orc_kube::pki::ca::BACKDATE;
+use orc_kube::pki::peer::Peer;
+use orc_kube::pki::trust::allow_all_peers;
+use orc_kube::{DeleteOptions, Object, Objects as _, Scope, Target, WriteOptions};
+use orc_store::{Limits, MemoryStore};
+use serde_json::{Value, json};
+
+use crate::auth::authenticator::{self, Authenticator};
+use crate::auth::jwt::Keys;
+use crate::auth::rbac::Policy;
+use crate::local::{LocalObjects, Settings};
+
+const NAMESPACES: [&str; 2] = ["bank", "shop"];
+const RBAC: &str = "rbac.authorization.k8s.io/v1";
+
+fn day(number: u64) -> Time {
+    let start: Time = "2027-01-01T00:00:00Z".parse().unwrap();
+    start.plus(Duration::from_secs(number * 86_400))
+}
+
+struct Cluster {
+    objects: Arc<LocalObjects>,
+    authenticator: Authenticator,
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let clock = Arc::new(FakeClock::at(day(0)));
+        let store = Arc::new(MemoryStore::new(Limits::default()));
+        let objects = Arc::new(LocalObjects::new(store, clock.clone(), Settings::default()));
+        let keys = Keys::load([Keys::generate().unwrap().as_slice()]).unwrap();
+        let cluster = Self {
+            authenticator: Authenticator::new(objects.clone(), keys, allow_all_peers(), clock),
+            objects,
+        };
+        for name in NAMESPACES {
+            cluster
+                .create(Object::new("v1", "Namespace", "", name))
+                .await;
+        }
+        let mut role = Object::new(RBAC, CLUSTER_ROLE.kind, "", "edit");
+        let rules = json!([{ "apiGroups": [""], "resources": ["secrets"], "verbs": ["get"] }]);
+        role.set(&["rules"], rules);
+        cluster.create(role).await;
+        cluster
+    }
+
+    async fn create(&self, object: Object) {
+        let kind = kinds::by_kind(object.api_version(), object.kind()).unwrap();
+        let (scope, options) = (
+            Scope::namespaced(kind, object.namespace()),
+            WriteOptions::by("test"),
+        );
+        self.objects.create(&scope, object, &options).await.unwrap();
+    }
+
+    /// As an earlier release or a restore does.
+    async fn bind(&self, namespace: &str, subject: &str) {
+        let mut binding = Object::new(RBAC, ROLE_BINDING.kind, namespace, "orc:ci:edit");
+        let role = json!({ "apiGroup": ROLE_BINDING.group, "kind": "ClusterRole", "name": "edit" });
+        binding.set(&["roleRef"], role);
+        binding.set(&["subjects"], json!([{ "kind": "User", "name": subject }]));
+        self.create(binding).await;
+    }
+
+    async fn issue(&self, namespace: &str) -> Credential {
+        let role = Role {
+            name: "edit".into(),
+            namespace: namespace.into(),
+        };
+        let credential = Credential::new("ci", role, day(30));
+        credentials::register(&*self.objects, &credential)
+            .await
+            .unwrap();
+        credential
+    }
+
+    async fn revoke(&self, credential: &Credential) {
+        // The client's clock is wrong.
+        credentials::revoke(&*self.objects, credential, Time::EPOCH)
+            .await
+            .unwrap();
+    }
+
+    async fn list(&self, now: Time) -> Vec<(Credential, State)> {
+        credentials::list(&*self.objects, now).await.unwrap()
+    }
+
+    /// The namespaces in which a certificate of day 0 has rights.
+    async fn access(&self, subject: &str) -> String {
+        let certificate = authenticator::Credential::Certificate(Box::new(Peer {
+            common_name: subject.into(),
+            organizations: Vec::new(),
+            node: None,
+            serial: "01".into(),
+            not_before: Time::from_secs(day(0).secs() - BACKDATE.as_secs() as i64),
+            not_after: day(30),
+        }));
+        let user = match self.authenticator.authenticate(&certificate).await {
+            Err(error) if error.kind() == Kind::Denied => return "refused".into(),
+            result => result.unwrap(),
+        };
+        let mut allowed = Vec::new();
+        for namespace in NAMESPACES {
+            let rules = Policy::local(&*self.objects).rules(&user, namespace).await;
+            allowed.extend(rules.unwrap().first().map(|_| namespace));
+        }
+        allowed.join(" ")
+    }
+}
+
+#[tokio::test]
+async fn each_file_keeps_its_rights_and_is_revoked_alone() {
+    let cluster = Cluster::start().await;
+    let mut files = Vec::new();
+    for (scope, access) in [
+        ("shop", "shop"),
+        ("shop", "shop"),
+        ("bank", "bank"),
+        ("", "bank shop"),
+    ] {
+        files.push((cluster.issue(scope).await, access));
+    }
+    while let Some((revoked, _)) = files.pop() {
+        cluster.revoke(&revoked).await;
+        cluster.issue(&revoked.roles[0].namespace).await;
+        assert_eq!(cluster.access(&revoked.subject()).await, "refused");
+        for (file, access) in &files {
+            assert_eq!(cluster.access(&file.subject()).await, *access);
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_binding_brings_a_file_back() {
+    let cluster = Cluster::start().await;
+    let file = cluster.issue("shop").await;
+    let binding = Target::new(&ROLE_BINDING, "shop", "orc:ci:edit");
+    cluster
+        .objects
+        .delete(&binding, &DeleteOptions::default())
+        .await
+        .unwrap();
+    assert_eq!(cluster.list(day(0)).await[0].1, State::Unbound);
+    cluster.issue("shop").await;
+    assert_eq!(cluster.access(&file.subject()).await, "");
+    cluster.revoke(&file).await;
+    cluster.bind("bank", &file.subject()).await;
+    assert_eq!(cluster.access(&file.subject()).await, "refused");
+}
+
+#[tokio::test]
+async fn files_of_earlier_releases_work_until_revoked() {
+    let cluster = Cluster::start().await;
+    cluster.bind("shop", "ci").await;
+    let (legacy, _) = cluster.list(day(0)).await.remove(0);
+    let (shop, bank) = (cluster.issue("shop").await, cluster.issue("bank").await);
+    assert_eq!(cluster.access("ci").await, "shop");
+    assert_eq!(cluster.access(&bank.subject()).await, "bank");
+    cluster.revoke(&legacy).await;
+    assert_eq!(cluster.list(day(0)).await.len(), 2);
+    assert_eq!(cluster.access("ci").await, "refused");
+    assert_eq!(cluster.access(&shop.subject()).await, "shop");
+    credentials::check(&*cluster.objects, "ci", day(1))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_restored_store_admits_only_resumed_files() {
+    let cluster = Cluster::start().await;
+    cluster.bind("shop", "ci").await;
+    cluster.issue("shop").await;
+    let revoked = cluster.issue("shop").await;
+    cluster.revoke(&revoked).await;
+    credentials::suspend_all(&*cluster.objects, day(1))
+        .await
+        .unwrap();
+    let all = cluster.list(day(1)).await;
+    assert_eq!(all.len(), 3);
+    for (file, state) in all {
+        assert_eq!(cluster.access(&file.subject()).await, "refused");
+        let resumed = credentials::resume(&*cluster.objects, &file, state).await;
+        assert_eq!(resumed.is_err(), file == revoked);
+        let expected = if file == revoked { "refused" } else { "shop" };
+        assert_eq!(cluster.access(&file.subject()).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn stored_records_are_read_and_pruned() {
+    let cluster = Cluster::start().await;
+    let stored = include_str!("../../../../tests/fixtures/optional-members/credentials.json");
+    for record in serde_json::from_str::<Vec<Value>>(stored).unwrap() {
+        cluster.create(Object::from_value(record).unwrap()).await;
+    }
+    for (now, state) in [
+        (2, Some(State::Suspended)),
+        (40, Some(State::Expired)),
+        (70, None),
+    ] {
+        credentials::prune(&*cluster.objects, day(now))
+            .await
+            .unwrap();
+        assert_eq!(
+            cluster.list(day(now)).await.pop().map(|(_, state)| state),
+            state
+        );
+        assert_eq!(cluster.access("ci#3f9c2a71b0de").await, "refused");
+        assert_eq!(cluster.access("ann").await, "refused");
+    }
+}

@@ -1,0 +1,15 @@
+//! The credentials that `orc kube config --for` issues.
+//!
+//! Each certificate has its own subject, `USER#ID`, so RBAC keeps the files of one user apart, also on a manager of
+//! an earlier release. Its record is a ClusterRole without rules: no role in a namespace can write that, and no
+//! backup or clone of a namespace holds it. Without a record, the certificate is refused.
+//!
+//! Releases before 0.4.0 issued certificates for `USER`, and kept nothing but the binding. All those of one user
+//! count as one *legacy* credential, which gets a record when it is revoked or suspended.
+
+mod binding;
+mod lifecycle;
+mod record;
+
+pub use lifecycle::{list, prune, register, resume, revoke, suspend_all};
+pub use record::{Credential, FIELD_MANAGER, Role, State, check};

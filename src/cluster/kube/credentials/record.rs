@@ -1,0 +1,133 @@
+//! A credential, its stored form, and whether that admits a certificate.
+
+use std::fmt;
+
+use orc_base::id::{hex, random_bytes};
+use orc_base::{Error, Result, Time};
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use crate::annotation::Key;
+use crate::kinds::CLUSTER_ROLE;
+use crate::object::Object;
+use crate::objects::{Objects, Target};
+use crate::status::Reason;
+use crate::user::{CREDENTIAL_ID_BYTES, User};
+
+pub const FIELD_MANAGER: &str = "orc-credentials";
+pub(super) const NAME_PREFIX: &str = "orc:credential:";
+pub(super) const CREDENTIAL: Key<Credential> = Key::json("orc.dev/credential");
+// These are separate keys, so that applying an earlier export of the record does not remove them.
+pub(super) const REVOKED: Key<Time> = Key::text("orc.dev/revoked");
+pub(super) const SUSPENDED: Key<Time> = Key::text("orc.dev/suspended");
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credential {
+    pub id: String,
+    pub user: String,
+    /// Only a legacy credential has more than one.
+    pub roles: Vec<Role>,
+    /// `None` for a legacy credential.
+    pub expires: Option<Time>,
+}
+
+/// A ClusterRole, and where it applies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Role {
+    pub name: String,
+    /// Empty for the whole cluster.
+    pub namespace: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    Active,
+    /// Its role binding was deleted.
+    Unbound,
+    /// It comes from a backup, and may have been revoked since.
+    Suspended,
+    Expired,
+    Revoked,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Active => "active",
+            Self::Unbound => "unbound",
+            Self::Suspended => "suspended",
+            Self::Expired => "expired",
+            Self::Revoked => "revoked",
+        })
+    }
+}
+
+impl Credential {
+    pub fn new(user: &str, role: Role, expires: Time) -> Self {
+        Self {
+            id: hex(&random_bytes::<CREDENTIAL_ID_BYTES>()),
+            user: user.to_owned(),
+            roles: vec![role],
+            expires: Some(expires),
+        }
+    }
+
+    pub fn is_legacy(&self) -> bool {
+        self.expires.is_none()
+    }
+
+    /// The certificate's common name, and the user in role bindings.
+    pub fn subject(&self) -> String {
+        if self.is_legacy() {
+            self.user.clone()
+        } else {
+            format!("{}#{}", self.user, self.id)
+        }
+    }
+}
+
+pub(super) fn legacy_id(user: &str) -> String {
+    hex(&digest(&SHA256, user.as_bytes()).as_ref()[..CREDENTIAL_ID_BYTES])
+}
+
+pub(super) fn target(id: &str) -> Target {
+    Target::new(&CLUSTER_ROLE, "", &format!("{NAME_PREFIX}{id}"))
+}
+
+/// Fails with `Denied` if the certificate that was `issued` for `subject` is revoked or suspended. Reads this
+/// manager's replica, as RBAC does.
+pub async fn check(objects: &dyn Objects, subject: &str, issued: Time) -> Result<()> {
+    let own_id = User::split_credential(subject).map(|(_, id)| id);
+    let id = own_id.map_or_else(|| legacy_id(subject), str::to_owned);
+    let deny = |state: State| {
+        Err(Error::denied(format!(
+            "credential {id} of {subject:?} is {state}"
+        )))
+    };
+    let record = match objects.get(&target(&id), "0").await {
+        Ok(record) => record,
+        Err(status) if status.reason() != Reason::NotFound => return Err(status.into()),
+        Err(_) if own_id.is_some() => return deny(State::Revoked),
+        Err(_) => return Ok(()),
+    };
+    for (key, state) in [(REVOKED, State::Revoked), (SUSPENDED, State::Suspended)] {
+        match key.get(&record) {
+            Ok(None) => {}
+            // A plain name can be given a new certificate.
+            Ok(Some(time)) if own_id.is_none() && time < issued => {}
+            _ => return deny(state),
+        }
+    }
+    Ok(())
+}
+
+/// An object with only its kind and name.
+pub(super) fn empty_object(target: &Target) -> Object {
+    let kind = target.kind;
+    Object::new(
+        &kind.api_version(),
+        kind.kind,
+        &target.namespace,
+        &target.name,
+    )
+}
