@@ -1,6 +1,9 @@
 //! `orc context`: named daemon addresses.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
+use orc_apply::kubeconfig;
 use orc_base::{Error, Kind, Result};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::remote::address::Address;
@@ -30,10 +33,11 @@ pub(crate) enum Contexts {
     #[command(after_help = "Examples:\n  \
         orc context create prod --docker host=ssh://deploy@prod.example\n  \
         orc --context prod up -d --cluster\n  \
+        orc context create eu --kubeconfig ci.yaml\n  \
         orc context create world --members eu,us")]
     Create {
         /// Copy this context [default: the current one, unless --docker is given]
-        #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["docker", "members"])]
+        #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["docker", "kubeconfig", "members"])]
         from: Option<String>,
         #[command(flatten)]
         settings: Settings,
@@ -68,7 +72,7 @@ pub(crate) enum Contexts {
     },
     /// Print the name of the current context
     Show,
-    /// Change the address, members or description of a context
+    /// Change the address, kubeconfig, members or description of a context
     Update(Settings),
     /// Select the context for later commands
     Use {
@@ -87,6 +91,9 @@ pub(crate) struct Settings {
     /// Daemon endpoint: host=ADDRESS[,ca=FILE,cert=FILE,key=FILE], or from=CONTEXT
     #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
     docker: Vec<String>,
+    /// Store a copy of this kubeconfig, and deploy with it instead of through a daemon
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["docker", "members"])]
+    kubeconfig: Option<PathBuf>,
     /// Make a group of these contexts, in the order in which they get a release
     #[arg(
         long,
@@ -111,7 +118,7 @@ impl Contexts {
                     let text = format!("context `{}` already exists", settings.name);
                     return Err(Error::conflict(text).into());
                 }
-                let source = (settings.docker.is_empty() && settings.members.is_empty())
+                let source = (!settings.has_endpoint() && settings.members.is_empty())
                     .then(|| from.unwrap_or(current));
                 settings.save(selected, source.as_deref())?;
             }
@@ -154,6 +161,10 @@ impl Contexts {
 }
 
 impl Settings {
+    fn has_endpoint(&self) -> bool {
+        !self.docker.is_empty() || self.kubeconfig.is_some()
+    }
+
     /// Saves a copy of the context `source`, or a new context, with these settings applied.
     fn save(&self, selected: &DaemonEndpoint, source: Option<&str>) -> Result<()> {
         let mut context = match source {
@@ -161,23 +172,24 @@ impl Settings {
             None => Context::new(&self.name),
         };
         let was_group = !context.members().is_empty();
-        if source.is_some()
-            && !(if was_group {
-                &self.docker
-            } else {
-                &self.members
-            })
-            .is_empty()
-        {
+        let changes_type = if was_group {
+            self.has_endpoint()
+        } else {
+            !self.members.is_empty()
+        };
+        if source.is_some() && changes_type {
             return Err(Error::invalid(
                 "a context cannot change between a group and a daemon: create another one",
             ));
         }
+        let store = selected.contexts()?;
+        let held = store.kubeconfig(&context).filter(|_| !self.has_endpoint());
+        let file = self.kubeconfig.clone().or(held);
         let mut tls = None;
         if !self.members.is_empty() {
             self.check_members(selected)?;
             context.set_members(&self.members);
-        } else if !was_group {
+        } else if !was_group && file.is_none() {
             let endpoint = match source {
                 Some(source) if self.docker.is_empty() => selected.context_endpoint(source)?,
                 _ => self.endpoint(selected)?,
@@ -189,7 +201,13 @@ impl Settings {
         if let Some(text) = self.description.as_deref().filter(|text| !text.is_empty()) {
             context.set_description(text);
         }
-        selected.contexts()?.save(&context, tls.as_ref())?;
+        if let Some(file) = file {
+            let config = kubeconfig::load(&[file])?;
+            let server = kubeconfig::access(&config, None)?.server;
+            store.save_kubeconfig(context, &server, &config.to_string())?;
+        } else {
+            store.save(&context, tls.as_ref())?;
+        }
         out::line(&self.name);
         Ok(())
     }

@@ -2,9 +2,10 @@
 
 use clap::ArgMatches;
 use futures_util::future::join_all;
-use orc_base::Error;
+use orc_base::{Error, Kind};
 use orc_commands::exit::{Failure, INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_deploy::group::{Group, Member};
+use orc_host::swarm::LocalState;
 use orc_terminal::{error, out};
 
 use crate::endpoint::DaemonEndpoint;
@@ -103,15 +104,36 @@ pub(crate) async fn run(
     }
 }
 
+/// A locked manager answers, but its cluster does not.
+async fn connect(session: &Session) -> Outcome {
+    match session.membership().await?.state().await {
+        Ok(LocalState::Error { node, .. }) if node.is_locked => Err(Error::unavailable(
+            "the manager is locked: run `orc swarm unlock` with this member's context",
+        )
+        .into()),
+        _ => Ok(OK),
+    }
+}
+
 async fn run_on_member(
     session: &Session,
     name: &str,
     command: &impl AsyncFn(&Session) -> Outcome,
 ) -> MemberResult {
     // An earlier member's command has replaced the default signal handlers.
-    let connected = or_interrupted(async { Ok(session.client().await.map(|_| OK)?) }).await;
+    let connected = or_interrupted(connect(session)).await;
     let (outcome, on_error) = match connected {
         Ok(_) => (Box::pin(command(session)).await, MemberResult::Failed),
+        // Waiting does not bring a refused credential back.
+        Err(failure)
+            if session.endpoint.kubeconfig().is_some()
+                && failure
+                    .error
+                    .iter()
+                    .any(|error| error.kind() == Kind::Denied) =>
+        {
+            (Err(failure), MemberResult::Failed)
+        }
         failure => (failure, MemberResult::Unreachable),
     };
     match outcome {

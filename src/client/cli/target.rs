@@ -4,8 +4,9 @@
 //! when called as `docker`, and otherwise `ORC_CONTEXT`; `--data-root` or `--run-root`; the context of
 //! `context use`; the local daemon.
 
-use std::path::Path;
-use std::sync::OnceLock;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use orc_apply::kubeconfig::{self, Access};
 use orc_base::{Error, Result};
@@ -48,17 +49,19 @@ impl DaemonEndpoint {
 
     /// The selected context, if it is a member of a group.
     pub(crate) fn member_name(&self) -> Option<String> {
+        self.member_and_peers().map(|(name, _)| name)
+    }
+
+    /// Like [`Self::member_name`], with all members of its groups.
+    pub(crate) fn member_and_peers(&self) -> Option<(String, Vec<String>)> {
         // The default context also stands for whichever daemon a variable names.
         let name = Some(self.context_name()).filter(|name| {
             self.client.kubeconfig().is_none() && (name != DEFAULT || self.client.context.is_some())
         })?;
-        self.contexts()
-            .ok()?
-            .list()
-            .ok()?
-            .iter()
-            .any(|group| group.members().contains(&name))
-            .then_some(name)
+        let contexts = self.contexts().ok()?.list().ok()?;
+        let groups = contexts.iter().map(|group| group.members());
+        let peers = Vec::from_iter(groups.filter(|members| members.contains(&name)).flatten());
+        (!peers.is_empty()).then_some((name, peers))
     }
 
     /// The context that a flag or a variable selects.
@@ -87,6 +90,11 @@ impl DaemonEndpoint {
                     "context `{context}` is a group, which supports only up, plan, ps, logs, apply, delete and down: select a member, as in `--context {member}`"
                 )));
             }
+            if store.kubeconfig(&stored).is_some() {
+                return Err(Error::invalid(format!(
+                    "context `{context}` holds a kubeconfig, not the address of a daemon"
+                )));
+            }
             return Ok(store.endpoint(&stored));
         }
         let host = match self.explicit_host() {
@@ -99,20 +107,32 @@ impl DaemonEndpoint {
         })
     }
 
-    /// The cluster address and credentials from `--kubeconfig`.
+    /// The file of `--kubeconfig`, or else that of the context in use.
+    pub(crate) fn kubeconfig(&self) -> Option<PathBuf> {
+        self.client.kubeconfig().cloned().or_else(|| {
+            let name = Some(self.context_name()).filter(|name| name != DEFAULT)?;
+            let store = self.contexts().ok()?;
+            store.kubeconfig(&store.get(&name).ok()?)
+        })
+    }
+
+    /// The cluster address and credentials from [`Self::kubeconfig`].
     pub(crate) fn kubeconfig_access(&self) -> Result<Option<Access>> {
-        let Some(file) = self.client.kubeconfig() else {
+        let Some(file) = self.kubeconfig() else {
             return Ok(None);
         };
-        if self.explicit_host().is_some() {
+        if self.client.kubeconfig().is_some() && self.explicit_host().is_some() {
             return Err(Error::invalid(
                 "`--kubeconfig` (ORC_KUBECONFIG) conflicts with `--host` (ORC_HOST): remove one of them",
             ));
         }
         // The file may be a pipe, which can be read only once.
-        static ACCESS: OnceLock<Result<Access>> = OnceLock::new();
-        let read = || kubeconfig::access(&kubeconfig::load(std::slice::from_ref(file))?, None);
-        ACCESS.get_or_init(read).clone().map(Some)
+        static LOADED: Mutex<BTreeMap<PathBuf, Result<Access>>> = Mutex::new(BTreeMap::new());
+        let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
+        let access = loaded.entry(file).or_insert_with_key(|file| {
+            kubeconfig::access(&kubeconfig::load(std::slice::from_ref(file))?, None)
+        });
+        access.clone().map(Some)
     }
 
     /// The selected daemon, or `None` if it is the local one, which a command may start.

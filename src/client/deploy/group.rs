@@ -1,6 +1,6 @@
 //! The members of a context group, and the images that one builds for all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::TryStreamExt as _;
@@ -17,6 +17,8 @@ pub struct Group {
     pub members: Vec<String>,
     /// Those of the members that have had their turn.
     builds: Mutex<Vec<Build>>,
+    /// The first member that runs each scheduled service.
+    schedules: Mutex<BTreeMap<String, String>>,
 }
 
 #[derive(Clone)]
@@ -42,6 +44,7 @@ impl Group {
         Arc::new(Self {
             members,
             builds: Mutex::default(),
+            schedules: Mutex::default(),
         })
     }
 
@@ -72,6 +75,24 @@ impl Member {
             group: group.clone(),
             shared: OnceLock::new(),
         }
+    }
+
+    /// A warning for each scheduled service that an earlier member runs too.
+    pub fn repeated_schedules(&self, project: &Project) -> Vec<String> {
+        let mut schedules = self
+            .group
+            .schedules
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let services = project.services.values();
+        let scheduled = services.filter(|service| service.schedule.is_some());
+        Vec::from_iter(scheduled.filter_map(|service| {
+            let (name, member) = (&service.name, &self.name);
+            let first = schedules.entry(name.clone()).or_insert_with(|| member.clone());
+            (*first != *member).then(|| format!(
+                "service {name} has x-orc-schedule, and runs on both {first} and {member}: to run it once, define it only in one member's override file"
+            ))
+        }))
     }
 
     /// Copies the images that earlier members have built. Returns whether any was missing or different.

@@ -116,7 +116,16 @@ impl FileFlags {
                 &member.name,
                 &member.group.members,
             )?,
-            None => [self.files.clone(), Vec::new()],
+            None => match session.endpoint.member_and_peers() {
+                Some((name, peers)) if cluster.kubeconfig.is_none() => {
+                    let (stdin, paths): (Vec<_>, Vec<_>) =
+                        self.files.iter().cloned().partition(|file| file == "-");
+                    let [sources, overrides] =
+                        files::for_member(&paths, self.recursive, &name, &peers)?;
+                    [[sources, stdin].concat(), overrides]
+                }
+                _ => [self.files.clone(), Vec::new()],
+            },
         };
         let read = async |sources: &[String]| {
             files::read(sources, self.recursive)

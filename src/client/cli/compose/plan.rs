@@ -84,6 +84,7 @@ impl Plan {
             orc_deploy::deploy::up::preview(&context, options, self.converge.yes).await?;
         if let Some(member) = &session.member {
             plan = member.without_copied_images(plan);
+            plan.warnings.extend(member.repeated_schedules(&project));
             let volumes = project.volumes.keys();
             plan.warnings.extend(volumes.map(|name| {
                 format!("volume {name} is separate on each member: its data is not replicated")

@@ -300,7 +300,7 @@ impl Up {
         if session.member.is_some() {
             // The next member needs the verdict. A member that missed a release must not pass on its old image.
             self.wait |= !self.no_start;
-            self.converge.build = true;
+            self.converge.build |= session.endpoint.kubeconfig().is_none();
         }
         self.validate()?;
         let yes = self.converge.yes;
@@ -310,6 +310,9 @@ impl Up {
         if project.services.is_empty() && !flags.all_resources {
             let text = "no service selected: name one, or enable a profile with `--profile`";
             return Err(Error::invalid(text).into());
+        }
+        if let Some(member) = &session.member {
+            orc_terminal::out::warnings(&member.repeated_schedules(&project));
         }
         let watch = self.start_watch(&mut project, &flags)?;
         for service in self

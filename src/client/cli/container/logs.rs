@@ -66,7 +66,7 @@ impl Logs {
         let as_docker = session.endpoint.client.as_docker;
         let mut not_found = None;
         if !self.all && query.selector.namespace.is_empty() {
-            if session.endpoint.client.kubeconfig().is_some() && query.pattern.is_empty() {
+            if session.endpoint.kubeconfig().is_some() && query.pattern.is_empty() {
                 let tasks = orc_deploy::target::select::all_containers(session, None).await?;
                 if let Some(task) = tasks.iter().find(|task| {
                     task.name == name || name.len() >= 12 && task.id.starts_with(&name)

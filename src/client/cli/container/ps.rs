@@ -71,8 +71,7 @@ impl Ps {
         let format = self.format.parse_for(Listing::Containers)?;
         let server_filters =
             Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
-        let lists_projects =
-            session.endpoint.client.kubeconfig().is_some() || session.member.is_some();
+        let lists_projects = session.endpoint.kubeconfig().is_some() || session.member.is_some();
         let containers = if lists_projects && server_filters.is_empty() {
             let mut tasks = orc_deploy::target::select::all_containers(session, None).await?;
             tasks.retain(|task| selection.matches(task));

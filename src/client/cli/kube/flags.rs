@@ -33,7 +33,7 @@ impl ClusterFlags {
     /// Connects to the selected cluster, if there is one.
     pub(crate) async fn connect(&self, session: &Session) -> Result<Option<Cluster>> {
         match self.find_reachable(session).await? {
-            Some(source) => self.open(&source).await.map(Some),
+            Some(source) => self.open(session, &source).await.map(Some),
             None => Ok(None),
         }
     }
@@ -47,8 +47,11 @@ impl ClusterFlags {
     pub(crate) async fn init(&self, session: &Session) -> Result<Cluster> {
         let membership = session.membership().await?;
         init_cluster(&*membership).await?;
-        self.open(&with_forwarded_server(local_config(&*membership).await?, &*membership).await?)
-            .await
+        self.open(
+            session,
+            &with_forwarded_server(local_config(&*membership).await?, &*membership).await?,
+        )
+        .await
     }
 
     /// Like [`Self::find`], with an address that this process can connect to.
@@ -67,11 +70,11 @@ impl ClusterFlags {
     pub(crate) async fn find(&self, session: &Session) -> Result<Option<LoadedConfig>> {
         if let Some(file) = self
             .kubeconfig
-            .as_ref()
-            .or(session.endpoint.client.kubeconfig())
+            .clone()
+            .or_else(|| session.endpoint.kubeconfig())
         {
             return Ok(Some(LoadedConfig {
-                config: kubeconfig::load(std::slice::from_ref(file))?,
+                config: kubeconfig::load(&[file])?,
                 is_local: false,
             }));
         }
@@ -94,9 +97,10 @@ impl ClusterFlags {
         }
     }
 
-    async fn open(&self, source: &LoadedConfig) -> Result<Cluster> {
+    async fn open(&self, session: &Session, source: &LoadedConfig) -> Result<Cluster> {
         let access = kubeconfig::access(&source.config, self.context.as_deref())?;
-        if !source.is_local && self.kubeconfig.is_none() {
+        if !source.is_local && self.kubeconfig.is_none() && session.endpoint.kubeconfig().is_none()
+        {
             out::note(&format!("Using cluster {} from KUBECONFIG", access.server));
         }
         Ok(Cluster {

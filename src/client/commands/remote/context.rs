@@ -3,6 +3,7 @@
 //! Below the configuration directory, `contexts/meta/ID/meta.json` describes a context and
 //! `contexts/tls/ID/docker/` has its TLS files, where `ID` is the SHA-256 of its name. `currentContext`
 //! in `config.json` names the one in use. Members that orc does not know are kept.
+//! A context can hold a kubeconfig instead, in `contexts/tls/ID/kubeconfig`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,6 +21,8 @@ use crate::remote::tcp::{MAX_PEM_BYTES, Tls};
 /// The context that flags and environment variables describe. It is never stored.
 pub const DEFAULT: &str = "default";
 const CURRENT_CONTEXT_KEY: &str = "currentContext";
+/// The name of the endpoint, and of its file.
+const KUBECONFIG: &str = "kubeconfig";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The content of `meta.json`.
@@ -41,9 +44,10 @@ impl Context {
         }
     }
 
-    /// The daemon's address; empty if it has none.
+    /// The address of the daemon or cluster; empty if it has none.
     pub fn host(&self) -> &str {
         self.endpoint_field("Host")
+            .or_else(|| self.endpoints.get(KUBECONFIG)?.get("Host"))
             .and_then(Value::as_str)
             .unwrap_or_default()
     }
@@ -52,6 +56,7 @@ impl Context {
     pub fn set_endpoint(&mut self, endpoint: &Endpoint) {
         let skip_verify = endpoint.tls.as_ref().is_some_and(|tls| tls.skip_verify);
         let docker = json!({"Host": endpoint.host, "SkipTLSVerify": skip_verify});
+        self.endpoints.remove(KUBECONFIG);
         self.endpoints.insert("docker".into(), docker);
     }
 
@@ -146,6 +151,25 @@ impl Store {
         }
     }
 
+    /// The kubeconfig of a stored context, if it holds one.
+    pub fn kubeconfig(&self, context: &Context) -> Option<PathBuf> {
+        let file = self.directory("tls", &context.name).join(KUBECONFIG);
+        context.endpoints.contains_key(KUBECONFIG).then_some(file)
+    }
+
+    /// Creates or replaces a context that holds a kubeconfig for `server`. It has no Docker endpoint, so other
+    /// clients cannot use it.
+    pub fn save_kubeconfig(&self, mut context: Context, server: &str, text: &str) -> Result<()> {
+        check_name(&context.name)?;
+        write(
+            &self.directory("tls", &context.name),
+            KUBECONFIG,
+            text.as_bytes(),
+        )?;
+        context.endpoints = Map::from_iter([(KUBECONFIG.to_owned(), json!({"Host": server}))]);
+        self.save(&context, None)
+    }
+
     /// Creates or replaces a context, with copies of its TLS files.
     pub fn save(&self, context: &Context, tls: Option<&Tls>) -> Result<()> {
         check_name(&context.name)?;
@@ -162,6 +186,10 @@ impl Store {
             if !files.iter().any(|(new, _)| *new == name) {
                 fs::remove_file(old)?;
             }
+        }
+        let unused = self.directory("tls", &context.name).join(KUBECONFIG);
+        if self.kubeconfig(context).is_none() && unused.exists() {
+            fs::remove_file(&unused)?;
         }
         write(
             &self.directory("meta", &context.name),
@@ -251,4 +279,13 @@ fn reads_a_stored_group() {
     let stored = include_str!("../../../../tests/fixtures/optional-members/context-group.json");
     let group: Context = serde_json::from_str(stored).unwrap();
     assert_eq!(group.members(), ["eu", "us"]);
+}
+
+#[test]
+fn reads_a_stored_context_with_a_kubeconfig() {
+    let stored =
+        include_str!("../../../../tests/fixtures/optional-members/context-kubeconfig.json");
+    let context: Context = serde_json::from_str(stored).unwrap();
+    assert_eq!(context.host(), "https://192.0.2.1:2377");
+    assert!(Store::new("orc".into()).kubeconfig(&context).is_some());
 }

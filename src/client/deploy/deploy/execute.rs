@@ -269,9 +269,13 @@ impl ProjectContext<'_> {
         Ok(())
     }
 
-    /// See [`crate::group::Member::copy_images`]. Does nothing outside a context group.
+    /// See [`crate::group::Member::copy_images`]. Does nothing outside a context group, or with a kubeconfig.
     pub async fn copy_group_images(&self, up: &Up) -> Result<bool> {
-        let Some(member) = self.connection.member() else {
+        let Some(member) = self
+            .connection
+            .member()
+            .filter(|_| !self.connection.is_scoped())
+        else {
             return Ok(false);
         };
         member

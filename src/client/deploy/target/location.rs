@@ -151,6 +151,12 @@ pub(crate) async fn check_worker(connection: &dyn Connection, project: &Project)
         let found = host.inspect_network(&network.name).await;
         is_deployed |= found.is_ok_and(|found| stack_of(&found.spec.labels) == Some(name));
     }
+    // On a member of a group, a new project belongs on the cluster.
+    if let Ok(LocalState::Error { node, error }) = state
+        && (connection.member().is_some() || is_deployed && node.is_locked)
+    {
+        return Err(Error::unavailable(error).within(format!("project {name} needs the cluster")));
+    }
     if is_deployed {
         return Err(Error::conflict(format!(
             "project {name} runs on the cluster, which this node cannot manage: run the command on a manager, or choose another project name with `-p`"
