@@ -28,6 +28,12 @@ pub fn locate_error(project: &Project, service: &str, error: &Error) -> Error {
     )
 }
 
+/// Whether a service sets a key, which may be a path such as `logging.driver`.
+pub fn has_key(project: &Project, service: &str, key: &str) -> bool {
+    let path = Vec::from_iter(["services", service].into_iter().chain(key.split('.')));
+    project.tree.at(&path).is_some()
+}
+
 /// Prefixes `PATH: TEXT` with the position of the path. Any other message is unchanged.
 pub fn locate(project: &Project, message: &str) -> String {
     let path = message.split_once(": ").map_or("", |(path, _)| path);

@@ -3,3 +3,4 @@
 pub(crate) mod check;
 pub(crate) mod confined;
 pub mod dial;
+pub(crate) mod refusal;

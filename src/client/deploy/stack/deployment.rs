@@ -18,6 +18,7 @@ use orc_terminal::progress::Progress;
 
 use crate::connection::Connection;
 use crate::deploy::execute::{ProjectContext, with_ticks};
+use crate::scoped::refusal;
 use crate::stack::images::{self, Resolve};
 use crate::stack::services::{deployed, execute};
 use crate::stack::{credentials, platforms, routes, volumes};
@@ -203,7 +204,8 @@ pub(super) async fn provision(
                 .volumes()
                 .await?
                 .prepare_volumes(&all)
-                .await?
+                .await
+                .map_err(|error| refusal::explain(context.project, &all.services, error))?
                 .warnings,
         );
     } else if volumes::prepare(&*membership, &stack.services, request.allow_empty_volumes).await?

@@ -109,7 +109,7 @@ impl Cluster {
             Err(error) if error.kind() == Kind::Denied => return "refused".into(),
             result => result.unwrap(),
         };
-        let mut allowed = Vec::new();
+        let mut allowed = Vec::<&str>::new();
         for namespace in NAMESPACES {
             let rules = Policy::local(&*self.objects).rules(&user, namespace).await;
             allowed.extend(rules.unwrap().first().map(|_| namespace));

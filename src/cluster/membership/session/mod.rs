@@ -5,6 +5,7 @@
 //! this daemon, and filters the response.
 
 mod backups;
+mod claims;
 mod cluster;
 mod host;
 mod view;

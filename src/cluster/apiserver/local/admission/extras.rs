@@ -18,12 +18,13 @@ const ALLOWED_OPTIONS: &str = "annotations anonymous_volumes command entrypoint 
 const TMPFS_OPTIONS: &str = "exec gid mode nodev noexec nosuid nr_inodes ro rw size uid";
 /// Other drivers open connections from the host's network namespace.
 const LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
+pub(super) const HOST_ACCESS: &str = "host access in orc.dev/extras";
 
 /// The name of each `baseline` level check, and whether the extras violate it.
 pub(super) fn baseline(pod: &Object) -> [(&'static str, bool); 4] {
     let is_allowed = |ulimit: &str| is_in("core nofile nproc stack", ulimit);
     [
-        ("host access in orc.dev/extras", has_host_access(pod)),
+        (HOST_ACCESS, !host_access(pod).is_empty()),
         (
             "privileged hook",
             any_extras(pod, |extras| hooks(extras).any(|hook| hook.privileged)),
@@ -47,22 +48,38 @@ pub(super) fn baseline(pod: &Object) -> [(&'static str, bool); 4] {
     ]
 }
 
-/// Invalid extras count as host access.
-fn has_host_access(pod: &Object) -> bool {
+/// The options, resources and mounts that reach the host. Invalid extras count as host access.
+pub(super) fn host_access(pod: &Object) -> Vec<String> {
     let Some(text) = pod.annotation(EXTRAS) else {
-        return false;
+        return Vec::new();
     };
     let raw: Value = serde_json::from_str(text).unwrap_or_default();
-    let is_known = |extras: &Value| {
-        extras.is_object()
-            && fields(extras, "container")
-                .all(|(key, value)| value.is_null() || is_in(ALLOWED_OPTIONS, key))
+    let all = || items(&raw, "beside").iter().chain([&raw]);
+    let main = match serde_json::from_str::<Extras>(text) {
+        Ok(main) if all().all(Value::is_object) => main,
+        _ => return vec!["invalid value".to_owned()],
     };
-    !items(&raw, "beside").iter().chain([&raw]).all(is_known)
-        || serde_json::from_str::<Extras>(text).is_err()
-        || any_extras(pod, |extras| {
-            !is_confined(&extras.container, pod.namespace())
-        })
+    let options = all()
+        .flat_map(|extras| fields(extras, "container"))
+        .filter(|(key, value)| !value.is_null() && !is_in(ALLOWED_OPTIONS, key));
+    let mut found = Vec::from_iter(options.map(|(key, _)| key.to_owned()));
+    for extras in main.sidecars.iter().chain([&main]) {
+        let mut part = ContainerSpec {
+            resources: extras.container.resources.clone(),
+            ..ContainerSpec::default()
+        };
+        if !is_confined(&part, pod.namespace()) {
+            found.push("resources".to_owned());
+        }
+        part.resources = Resources::default();
+        for mount in &extras.container.mounts {
+            part.mounts = vec![mount.clone()];
+            if !is_confined(&part, pod.namespace()) {
+                found.push(format!("mount {}", mount.target()));
+            }
+        }
+    }
+    found
 }
 
 /// Whether the extras could override `runAsNonRoot`, which violates `restricted`.

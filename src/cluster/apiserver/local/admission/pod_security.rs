@@ -121,9 +121,12 @@ fn failed_checks(level: Option<&str>, pod: &Object) -> Option<(&'static str, Str
         .into_iter()
         .chain(extras::baseline(pod))
         .chain(stricter);
-    let violations: Vec<&str> = checks
+    let violations: Vec<String> = checks
         .filter(|(_, violated)| *violated)
-        .map(|(name, _)| name)
+        .map(|(name, _)| match name {
+            extras::HOST_ACCESS => format!("{name} ({})", extras::host_access(pod).join(", ")),
+            _ => name.to_owned(),
+        })
         .collect();
     (!violations.is_empty()).then(|| (level, violations.join(", ")))
 }
