@@ -156,12 +156,7 @@ impl Info {
         }
         let info = session.host().await?.info().await?;
         let cluster_state = session.membership().await?.state().await?;
-        let endpoint = &session.endpoint;
-        views::info::print(
-            info,
-            &cluster_state,
-            &endpoint.context_endpoint(&endpoint.context_name())?.host,
-        );
+        views::info::print(info, &cluster_state, &session.address()?);
         Ok(OK)
     }
 }

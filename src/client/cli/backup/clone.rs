@@ -67,10 +67,7 @@ pub(super) fn prepare(
     directory: PathBuf,
     force: bool,
 ) -> Result<Restore> {
-    let host = target
-        .endpoint
-        .context_endpoint(&target.endpoint.context_name())?
-        .host;
+    let host = target.address()?;
     let restore = Restore {
         directory,
         files: Vec::new(),
