@@ -26,6 +26,15 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long ssh may take to exit after it has closed its output.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Like `scp`, these turn off what a user configures for interactive logins. `ConnectTimeout` is left to the user:
+/// a value here would override theirs, and Windows' OpenSSH before 8.5 always waits for all of it.
+const OPTIONS: [&str; 4] = [
+    "ClearAllForwardings=yes",
+    "PermitLocalCommand=no",
+    "RemoteCommand=none",
+    "ServerAliveInterval=30",
+];
+
 pub(crate) struct Ssh {
     url: String,
     address: SshAddress,
@@ -100,13 +109,10 @@ pub(crate) fn command(address: &SshAddress) -> Command {
         user, host, port, ..
     } = address;
     let mut command = Command::new("ssh");
-    command.args([
-        "-T",
-        "-o",
-        "ConnectTimeout=30",
-        "-o",
-        "ServerAliveInterval=30",
-    ]);
+    command.arg("-T");
+    for option in OPTIONS {
+        command.args(["-o", option]);
+    }
     if let Some(user) = user {
         command.args(["-l", user.as_str()]);
     }
@@ -166,4 +172,18 @@ impl fmt::Display for Ssh {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.url)
     }
+}
+
+#[test]
+fn only_the_settings_for_interactive_logins_are_overridden() {
+    let command = command(&"ann@prod.example".parse().unwrap());
+    let line = format!("{:?}", command.as_std());
+    for option in [
+        "RemoteCommand=none",
+        "ClearAllForwardings=yes",
+        "PermitLocalCommand=no",
+    ] {
+        assert!(line.contains(option), "{line}");
+    }
+    assert!(!line.contains("ConnectTimeout"), "{line}");
 }
