@@ -434,6 +434,10 @@ impl orc_host::Registries for Engine {
         registries::resolve_manifest(&self.core, reference, credentials).await
     }
 
+    async fn check_image(&self, reference: &str, credentials: Option<Credentials>) -> Result<()> {
+        registries::check_manifest(&self.core, reference, credentials).await
+    }
+
     async fn push_artifact(
         &self,
         reference: &str,

@@ -209,6 +209,15 @@ impl Images {
         artifact::resolve_manifest(self.http(), reference, credentials).await
     }
 
+    /// Succeeds if the registry would serve the image.
+    pub async fn check_manifest(
+        &self,
+        reference: &Reference,
+        credentials: Option<Credentials>,
+    ) -> Result<()> {
+        artifact::check_manifest(self.http(), reference, credentials).await
+    }
+
     /// Pushes an OCI artifact.
     pub async fn push_artifact(
         &self,

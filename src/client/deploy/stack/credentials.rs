@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::Credentials;
 use orc_terminal::out;
 
 /// The time allowed for the anonymous lookup that shows an image to be public.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The credentials that the nodes get for `image`. If `share` is `None`, the `stored` credentials are shared
 /// only for a private image.
@@ -22,8 +23,22 @@ pub async fn for_nodes(
     }
     let stored = stored.await?;
     if share.is_none() {
-        if !is_private(host, image).await {
+        let local = host.inspect_image(image).await;
+        if local.is_ok_and(|local| local.digests.is_empty()) {
             return None;
+        }
+        let probe = is_private(|login| host.check_image(image, Some(login)), &stored);
+        let answer = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
+        match answer.unwrap_or_else(|_| Err(Error::timeout("the registry is busy or unreachable")))
+        {
+            Ok(true) => {}
+            Ok(false) => return None,
+            Err(error) => {
+                out::warning(&format!(
+                    "cannot tell whether {image} is private, so your registry credentials are not stored: {error}; deploy again if nodes cannot pull it"
+                ));
+                return None;
+            }
         }
         out::note(&format!(
             "Storing your registry credentials for {image} in the cluster so that nodes can pull it"
@@ -32,18 +47,44 @@ pub async fn for_nodes(
     Some(stored)
 }
 
-/// Whether the image comes from a registry and cannot be read there anonymously.
-async fn is_private(host: &dyn Host, image: &str) -> bool {
-    if host
-        .inspect_image(image)
-        .await
-        .is_ok_and(|local| local.digests.is_empty())
-    {
-        return false;
+/// Only a refusal counts, because the namespace's editors can read a stored login.
+async fn is_private<F>(check: impl Fn(Credentials) -> F, login: &Credentials) -> Result<bool>
+where
+    F: Future<Output = Result<()>>,
+{
+    match check(Credentials::default()).await {
+        Ok(()) => Ok(false),
+        Err(error) if error.kind() == Kind::Denied => Ok(true),
+        // Some registries hide a private repository.
+        Err(error) if error.kind() == Kind::NotFound => check(login.clone()).await.map(|()| true),
+        Err(error) => Err(error),
     }
-    let anonymous = host.resolve_image(image, Some(Credentials::default()));
-    !matches!(
-        tokio::time::timeout(PROBE_TIMEOUT, anonymous).await,
-        Ok(Ok(_))
-    )
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_means_private() {
+        let login = Credentials::basic("ann", "pw");
+        for (anonymous, logged_in, expected) in [
+            (None, None, Some(false)),
+            (Some(Kind::Denied), None, Some(true)),
+            (Some(Kind::NotFound), None, Some(true)),
+            (Some(Kind::NotFound), Some(Kind::NotFound), None),
+            (Some(Kind::Unavailable), None, None),
+            (Some(Kind::Timeout), None, None),
+            (Some(Kind::Invalid), None, None),
+        ] {
+            let check = |sent: Credentials| {
+                let failure = if sent == login { logged_in } else { anonymous };
+                std::future::ready(Error::all(failure.map(|kind| Error::new(kind, "no"))))
+            };
+            let found = is_private(check, &login).now_or_never().unwrap();
+            assert_eq!(found.ok(), expected, "{anonymous:?}");
+        }
+    }
 }

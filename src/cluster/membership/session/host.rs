@@ -196,6 +196,11 @@ restricted! {
         self.authorize_images().await?;
         self.daemon.resolve_image(name, credentials).await
     }
+
+    async fn check_image(&self, name: &str, credentials: Option<Credentials>) -> Result<()> {
+        self.authorize_images().await?;
+        self.daemon.check_image(name, credentials).await
+    }
 }
 
 // The handlers fall back to overlay networks when the host has no network of that name.

@@ -44,6 +44,11 @@ pub trait Registries: Send + Sync {
         ))
     }
 
+    /// Succeeds if the registry would serve the image. Unlike a lookup, this need not count as a pull.
+    async fn check_image(&self, reference: &str, credentials: Option<Credentials>) -> Result<()> {
+        self.resolve_image(reference, credentials).await.map(drop)
+    }
+
     /// Pushes an OCI artifact and returns the digest of its manifest.
     async fn push_artifact(
         &self,

@@ -56,6 +56,17 @@ pub(crate) async fn resolve_manifest(
         .await
 }
 
+pub(crate) async fn check_manifest(
+    core: &Core,
+    reference: &str,
+    credentials: Option<Credentials>,
+) -> Result<()> {
+    let reference = Reference::parse(reference)?;
+    core.request_images()
+        .check_manifest(&reference, credentials)
+        .await
+}
+
 /// Pushes an OCI artifact and returns its digest.
 pub(crate) async fn push_artifact(
     core: &Core,

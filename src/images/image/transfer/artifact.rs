@@ -262,6 +262,15 @@ pub(crate) async fn resolve_manifest(
         .context(|| format!("resolve {}", reference.familiar()))
 }
 
+pub(crate) async fn check_manifest(
+    http: &Arc<HttpClient>,
+    reference: &Reference,
+    credentials: Option<Credentials>,
+) -> Result<()> {
+    let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
+    session.check_manifest(reference).await
+}
+
 /// The platform in an image config. Empty if the blob is not an image config.
 async fn platform(session: &Session, config: &Descriptor) -> Result<Vec<Platform>> {
     let bytes = match session.fetch_small_blob(config, MAX_CONFIG_BYTES).await {

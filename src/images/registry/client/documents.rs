@@ -50,6 +50,16 @@ impl Session {
         Digest::parse(response.header(DIGEST_HEADER)?).ok()
     }
 
+    /// Tests access to a manifest with HEAD, which Docker Hub does not count against its pull limit.
+    pub async fn check_manifest(&self, reference: &Reference) -> Result<()> {
+        let name = reference.digest().map(Digest::as_str).or(reference.tag());
+        let name = name.ok_or_else(|| Error::invalid("the reference has no tag or digest"))?;
+        let build = |endpoint: &Endpoint| manifest_request(endpoint, Method::HEAD, name);
+        self.request(&build, Operation::Manifest, &[])
+            .await
+            .map(drop)
+    }
+
     /// Fetches the manifest that an index entry refers to, and verifies its size and digest.
     pub async fn manifest_by_descriptor(&self, descriptor: &Descriptor) -> Result<FetchedManifest> {
         if descriptor.size > MAX_DOCUMENT_BYTES {
