@@ -1,5 +1,6 @@
 //! Determines which namespace owns a cluster-wide Docker name.
 
+use orc_host::volume::aside::Aside;
 use orc_kube::Object;
 use serde_json::Value;
 
@@ -33,6 +34,17 @@ pub fn namespaces_of(name: &str) -> Vec<String> {
     }
 }
 
+/// Whether a volume only seems to be the namespace's: `shop_test_db` fits the projects `shop` and `shop_test`.
+/// `project` is from its labels, which a volume loses when it is set aside.
+pub fn is_foreign_volume(namespace: &str, volume: &str, project: Option<&str>) -> bool {
+    match project {
+        Some(project) => volume.starts_with(&format!("{project}_")) && label(project) != namespace,
+        None => {
+            Aside::of(volume).is_some() && prefix_namespaces(volume).any(|other| other != namespace)
+        }
+    }
+}
+
 /// Whether a stored revision consists of a workload followed by Services, all in the namespace of `workload`.
 /// This matters because a rollback writes them with the privileges of the control plane.
 pub fn is_revision_of(workload: &Object, objects: &[Value]) -> bool {
@@ -48,4 +60,36 @@ pub fn is_revision_of(workload: &Object, objects: &[Value]) -> bool {
             && matches!(metadata["annotations"], Value::Null | Value::Object(_))
             && object["spec"].is_object()
     })
+}
+
+#[test]
+fn a_volume_belongs_to_the_project_that_made_it() {
+    for (namespace, volume, project, is_foreign) in [
+        ("shop", "shop_test_db", Some("shop"), false),
+        ("shop", "shop_test_db", Some("shop_test"), true),
+        ("shop-test", "shop_test_db", Some("shop"), true),
+        ("shop-test", "shop_test_db", Some("shop_test"), false),
+        ("shop", "shop_test_db", None, false),
+        ("shop", "shop_inbox", Some("bank"), false),
+        ("shop", "shop_db.diverged-20270101T120000", None, false),
+        ("shop", "shop_test_db.diverged-20270101T120000", None, true),
+        (
+            "shop",
+            "shop_test_db.replaced-20270101T120000123",
+            None,
+            true,
+        ),
+        (
+            "shop-test",
+            "shop_test_db.standby-20270101T120000",
+            None,
+            true,
+        ),
+    ] {
+        assert_eq!(
+            is_foreign_volume(namespace, volume, project),
+            is_foreign,
+            "{namespace} {volume}"
+        );
+    }
 }

@@ -16,6 +16,7 @@ pub mod exec;
 #[cfg(feature = "fake")]
 pub mod fake;
 pub mod image;
+pub mod image_owner;
 pub mod ingress;
 pub mod journal;
 pub mod label;

@@ -9,7 +9,7 @@ use orc_compose::model::Project;
 use orc_compose::record::paths::escaped_path;
 pub(crate) use orc_compose::record::paths::volume;
 use orc_compose::stack::position;
-use orc_host::volume::project_files::{BIND_VOLUME, FILE_VOLUME, FILES_IMAGE};
+use orc_host::volume::project_files::{BIND_VOLUME, FILE_VOLUME};
 
 /// A path as it is written in the Compose file: `./data`, `../shared` or `.`.
 pub(crate) fn relative_path(project: &Project, path: &Path) -> String {
@@ -31,9 +31,7 @@ pub(super) fn with_location(project: &Project, path: &Path) -> String {
 
 /// The part of a project's image names that precedes the fingerprint.
 pub(super) fn image_prefix(project: &Project) -> String {
-    // A repository name does not allow every sequence of `_` and `-` that a project name does.
-    let name = project.name.replace('_', ".u").replace('-', ".d");
-    format!("{FILES_IMAGE}{name}:")
+    orc_host::image_owner::files_prefix(&project.name)
 }
 
 pub(super) fn versioned_volume(project: &Project, path: &Path, fingerprint: &str) -> String {

@@ -9,6 +9,7 @@ use orc_archive::project::Source;
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::{ImportSource, ImportTar};
+use orc_host::image_owner::FILES_COMMENT;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::volumes::MoveEvent;
 use orc_host::swarm::{LocalState, Membership};
@@ -109,7 +110,7 @@ async fn upload(host: &dyn Host, name: &str, source: &Source, verify: bool) -> R
         reference: None,
         platform: None,
         changes: Vec::new(),
-        message: Some(format!("Project files from {}", source.path.display())),
+        message: Some(format!("{FILES_COMMENT}{}", source.path.display())),
     });
     let progress: Vec<_> = import.await?.try_collect().await?;
     let id = progress.into_iter().rev().find_map(|line| line.image);

@@ -8,6 +8,8 @@ use orc_host::swarm::volumes::local_volume;
 use orc_host::volume::VolumeContent;
 use orc_kube::Target;
 use orc_kube::kinds::NODE;
+use orc_kube::pod_rules::is_static;
+use orc_reconcile::object::ResourceExt;
 use orc_reconcile::volume::inventory;
 use orc_reconcile::volume::mounts::may_have_volumes;
 use orc_volumes::adopt::check_host_project;
@@ -19,7 +21,7 @@ use crate::execute::hooks::Hooks;
 use crate::execute::inputs::gather_inputs;
 use crate::execute::inspect::inspect_attempt;
 use crate::execute::outcome::{Failure, Outcome};
-use crate::execute::{anonymous_volumes, orphans, restored};
+use crate::execute::{anonymous_volumes, orphans, owners, restored};
 use crate::images::mounted;
 use crate::naming;
 use crate::probe::handler::HandlerTarget;
@@ -159,6 +161,9 @@ async fn create_and_start(
         create_directories(ctx, &translated).await?;
         // Fetches the images again, because no container protects a seed image from removal.
         mounted::fetch(&shared.images, &translated.spec.mounts).await?;
+        if !is_static(&ctx.uid) {
+            owners::check(&shared.deps, desired.pod.namespace(), &translated.spec).await?;
+        }
         mounted::seed(&*shared.deps.host, &name, &translated.spec.mounts).await?;
         create_container(ctx, &name, &translated.spec).await
     };

@@ -4,7 +4,7 @@
 //! The files form layers, and each imports only from the layers before its own:
 //!
 //! 1. `context`, `outcome`, `hooks`, `identity`, `inspect` and `token`: types and helpers.
-//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `orphans`, `restored` and `storage`: steps of operations.
+//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `orphans`, `owners`, `restored` and `storage`: steps of operations.
 //! 3. `sandbox`, `projection`, `image`, `create`, `probe`, `stop` and `remove`: the operations.
 //! 4. `run`: dispatches an operation.
 
@@ -21,6 +21,7 @@ mod inputs;
 pub(crate) mod inspect;
 mod orphans;
 pub(crate) mod outcome;
+mod owners;
 mod probe;
 pub(crate) mod projection;
 pub(crate) mod remove;

@@ -261,7 +261,7 @@ async fn follow_referrals(deps: &AgentDeps, holder: &str, name: &str) -> Option<
 }
 
 /// The images in the status of the other live nodes. Empty if the API is unreachable.
-pub(super) async fn peer_images(deps: &AgentDeps) -> PeerImages {
+pub(crate) async fn peer_images(deps: &AgentDeps) -> PeerImages {
     reported_images(deps, &list_nodes(deps).await, false)
 }
 

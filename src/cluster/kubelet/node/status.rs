@@ -111,10 +111,9 @@ pub(crate) fn volumes_in_use(volumes: &[Volume]) -> Value {
     json!((!names.is_empty()).then_some(names))
 }
 
-/// An entry of `status.images`, with every name that the image can be requested by.
+/// An entry of `status.images`.
 fn image(image: &Image) -> Value {
-    let names = image.digests.iter().chain(&image.tags).chain([&image.id]);
-    json!({ "names": names.collect::<Vec<_>>(), "sizeBytes": image.size_bytes })
+    json!({ "names": orc_host::image_owner::names(image), "sizeBytes": image.size_bytes })
 }
 
 fn conditions(observed: &HostSnapshot, old: &Value, now: Time) -> Vec<Value> {

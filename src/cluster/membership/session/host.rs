@@ -16,6 +16,7 @@ use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_host::image::registry::{Login, RemoteManifest};
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
+use orc_host::image_owner;
 use orc_host::network::cluster::POD_NAMESPACE;
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
 use orc_host::storage::unused::{PruneReport, PruneRequest};
@@ -48,9 +49,22 @@ impl ScopedDaemon {
         }
     }
 
-    /// A user who may create pods can already pull and run any image on the nodes.
+    /// A user who may create pods can already pull and run the images that have no owner.
     async fn authorize_images(&self) -> Result<()> {
         self.authorize("create", &POD).await
+    }
+
+    fn is_foreign(&self, image: &Image) -> bool {
+        image_owner::is_foreign(&image_owner::names(image), self.session.namespace())
+    }
+
+    /// Whether the image is another project's, and no administrator has deployed it in this namespace.
+    async fn is_hidden(&self, image: &Image) -> Result<bool> {
+        if !self.is_foreign(image) {
+            return Ok(false);
+        }
+        let deployed = self.namespace_images().await?;
+        Ok(deployed.iter().all(|other| other.id != image.id))
     }
 
     /// Other projects share this node's tags, so a pull must not move a tag to another platform or away from
@@ -71,6 +85,11 @@ impl ScopedDaemon {
         ];
         let architecture = platform.and_then(|platform| platform.split('/').nth(1));
         let existing = self.daemon.inspect_image(name).await;
+        if let Ok(image) = &existing
+            && self.is_hidden(image).await?
+        {
+            return Err(Error::denied(image_owner::refusal(name)));
+        }
         if architecture.is_some_and(|architecture| !native.contains(&architecture))
             || existing.is_ok_and(|image| name.contains('@') || image.digests.is_empty())
         {
@@ -100,6 +119,8 @@ impl ScopedDaemon {
         let mut images = BTreeMap::new();
         for name in names {
             match self.daemon.inspect_image(name).await {
+                // Admission has checked an ID, but a service can have any other name.
+                Ok(image) if image.id != *name && self.is_foreign(&image) => {}
                 Ok(image) => drop(images.insert(image.id.clone(), image)),
                 Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Invalid) => {}
                 Err(error) => return Err(error),
@@ -176,7 +197,11 @@ restricted! {
 
     async fn inspect_image(&self, name: &str) -> Result<Image> {
         self.authorize_images().await?;
-        self.daemon.inspect_image(name).await
+        let image = self.daemon.inspect_image(name).await?;
+        if self.is_hidden(&image).await? {
+            return Err(Error::not_found(format!("No such image: {name}")));
+        }
+        Ok(image)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Prevents a user of one namespace from using the names, networks and ports of others.
+//! Prevents a user of one namespace from using the names, images, networks and ports of others.
 //!
 //! Only references that a write adds are checked, so an object keeps those set by an administrator or an
 //! earlier release.
@@ -6,9 +6,10 @@
 use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
+use orc_host::image_owner;
 use orc_host::network::Network;
 use orc_kube::kinds::{
-    CONFIG_MAP, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, PERSISTENT_VOLUME, SERVICE,
+    CONFIG_MAP, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, SERVICE,
 };
 use orc_kube::node_keys::OVERLAY_SELECTOR;
 use orc_kube::pki::identity::ADMIN_GROUP;
@@ -91,6 +92,7 @@ impl Plugin for NamespaceBoundary {
             networks: OnceCell::new(),
             foreign_service_ids: OnceCell::new(),
             volumes: OnceCell::new(),
+            nodes: OnceCell::new(),
         };
         for (reference, key) in changes {
             if let Some(reason) = checker.check(reference).await? {
@@ -154,6 +156,7 @@ struct OwnershipChecker<'a> {
     networks: OnceCell<Vec<(Network, bool)>>,
     foreign_service_ids: OnceCell<Vec<String>>,
     volumes: OnceCell<Vec<Object>>,
+    nodes: OnceCell<Vec<Object>>,
 }
 
 impl OwnershipChecker<'_> {
@@ -164,6 +167,7 @@ impl OwnershipChecker<'_> {
                 .then(|| format!("project {stack:?} does not belong to namespace {namespace}")),
             Reference::Name(name) => self.check_name(name),
             Reference::Volume(name) => self.check_volume(name).await?,
+            Reference::Image(name) => self.check_image(name).await?,
             Reference::ServiceId(id) => (!id::is_valid(id)
                 || self.foreign_service_ids().await?.contains(id))
             .then(|| format!("service ID {id:?} is invalid or belongs to another namespace")),
@@ -237,6 +241,23 @@ impl OwnershipChecker<'_> {
         Ok(self
             .check_name(name)
             .or(other.map(|project| format!("volume {name:?} belongs to project {project}"))))
+    }
+
+    async fn check_image(&self, name: &str) -> Result<Option<String>> {
+        let read = || {
+            self.request
+                .cluster
+                .list_stored(&NODE, "", Consistency::Latest)
+        };
+        let nodes = self.nodes.get_or_try_init(read).await?;
+        let reported = nodes
+            .iter()
+            .flat_map(|node| node.list(&["status", "images"]))
+            .filter_map(|image| image["names"].as_array())
+            .filter(|names| names.iter().any(|other| other.as_str() == Some(name)));
+        let mut names = vec![name];
+        names.extend(reported.flatten().filter_map(serde_json::Value::as_str));
+        Ok(image_owner::is_foreign(&names, self.namespace).then(|| image_owner::refusal(name)))
     }
 
     async fn check_network(&self, requested: &str, as_internal: bool) -> Result<Option<String>> {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_host::container::{ContainerSpec, Mount};
 use orc_host::swarm::ServiceSpec;
+use orc_host::volume::project_files::{is_cluster_image, required_images};
 use orc_kube::Object;
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::{ALIASES, INTERNAL_NETWORKS, NETWORK_ALIASES, NETWORKS, SERVICE};
@@ -22,6 +23,8 @@ pub(super) enum Reference {
     /// A service, secret or config.
     Name(String),
     Volume(String),
+    /// An image ID, or the name of a file image. Nodes check all other names, whose meaning can change.
+    Image(String),
     ServiceId(String),
     /// The name of a network that the object defines.
     Definition(String),
@@ -121,6 +124,14 @@ impl Collector {
                 self.add("spec", Reference::Port(kind, number));
             }
         }
+        let containers = ["initContainers", "containers", "ephemeralContainers"]
+            .into_iter()
+            .flat_map(|list| object.list(&["spec", list]));
+        let volumes = object.list(&["spec", "volumes"]).iter();
+        let images = containers
+            .map(|container| &container["image"])
+            .chain(volumes.map(|volume| &volume["image"]["reference"]));
+        self.visit_images("spec", images.filter_map(Value::as_str));
         let templates = ["template", "jobTemplate"].map(|field| object.get(&["spec", field]));
         for template in templates
             .into_iter()
@@ -137,6 +148,12 @@ impl Collector {
             {
                 self.visit_object(&template);
             }
+        }
+    }
+
+    fn visit_images<'a>(&mut self, key: &str, images: impl Iterator<Item = &'a str>) {
+        for image in images.filter(|image| is_cluster_image(image)) {
+            self.add(key, Reference::Image(image.into()));
         }
     }
 
@@ -237,6 +254,7 @@ impl Collector {
 
     fn visit_container(&mut self, key: &str, container: &ContainerSpec) {
         self.visit_labels(&container.labels);
+        self.visit_images(key, required_images(container));
         for endpoint in &container.networks {
             self.add(key, Reference::Network(endpoint.network.clone()));
         }
@@ -294,6 +312,35 @@ impl Collector {
             .filter_map(|port| port.published)
         {
             self.add(key, Reference::Port(PortKind::Published, number));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn finds_an_image_in_every_field_of_a_pod() {
+        let image = "sha256:72";
+        for spec in [
+            json!({ "containers": [{ "image": image }, { "image": "nginx" }] }),
+            json!({ "initContainers": [{ "image": image }] }),
+            json!({ "ephemeralContainers": [{ "image": image }] }),
+            json!({ "volumes": [{ "image": { "reference": image } }] }),
+        ] {
+            let pod = json!({ "spec": spec });
+            let job = json!({ "spec": { "template": pod } });
+            let cron_job = json!({ "spec": { "jobTemplate": job } });
+            for object in [pod, job, cron_job] {
+                let found = collect(&Object::from_value(object).unwrap());
+                assert_eq!(
+                    Vec::from_iter(found.into_keys()),
+                    [Reference::Image(image.into())]
+                );
+            }
         }
     }
 }
