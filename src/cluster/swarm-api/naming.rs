@@ -6,6 +6,7 @@ use orc_reconcile::operation::Action;
 use orc_swarm::id;
 use orc_swarm::identity::{Identity, JOB_STEM_LEN, short_name};
 use orc_swarm::keys::NAME;
+use orc_swarm::lower::check::check_namespace_is_free;
 use orc_swarm::names::check_distinct;
 use serde_json::json;
 
@@ -47,5 +48,6 @@ pub(crate) fn new_identity(
             }
         }
     }
+    check_namespace_is_free(spec, groups.iter().map(|group| &group.service))?;
     Ok((identity, actions))
 }

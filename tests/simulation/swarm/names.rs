@@ -64,6 +64,7 @@ async fn colliding_projects_and_long_swarm_names_are_refused() {
         .unwrap();
     for (spec, text) in [
         (compose("my-app", "web"), "projects my-app and my_app share"),
+        (compose("my-app", "db"), "projects my-app and my_app share"),
         (service(&"x".repeat(64), "web:1"), "up to 63"),
     ] {
         let error = cluster.swarm.create_service(&spec).await.unwrap_err();

@@ -2,14 +2,14 @@
 
 use orc_base::{Error, Result};
 use orc_host::network;
-use orc_host::swarm::{Service, ServiceSpec, SourceKind};
+use orc_host::swarm::{STACK, Service, ServiceSpec, SourceKind};
 use orc_kube::field::Causes;
 use orc_kube::{Object, kinds};
 
 use crate::identity::Identity;
 use crate::lower::warnings::Warnings;
 use crate::lower::{check_autoscale, template};
-use crate::names::{NamespacedName, check_distinct, check_name};
+use crate::names::{NamespacedName, check_distinct, check_name, label};
 use crate::references::{Network, References, SourceObject};
 
 /// Checks the name and the workload of a service that is deployed after `others`. Its networks, secrets and configs
@@ -64,7 +64,31 @@ pub fn check_projects(
             check_distinct((&spec.name, &spec.labels), (&other.name, &other.labels))?;
         }
     }
-    Ok(())
+    services
+        .iter()
+        .try_for_each(|spec| check_namespace_is_free(spec, existing_services.iter()))
+}
+
+/// Keeps a new project out of a Compose project's namespace, whose editors could read its secrets. Two projects
+/// that already share one keep working.
+pub fn check_namespace_is_free<'a>(
+    spec: &ServiceSpec,
+    existing: impl Iterator<Item = &'a Service>,
+) -> Result<()> {
+    let Some(project) = spec.labels.get(STACK) else {
+        return Ok(());
+    };
+    let (namespace, mut holder) = (label(project), None);
+    for Service { spec: other, .. } in existing {
+        match other.labels.get(STACK) {
+            Some(name) if name == project => return Ok(()),
+            Some(name) if other.is_compose() && label(name) == namespace => holder = Some(name),
+            _ => {}
+        }
+    }
+    Error::all(holder.map(|holder| Error::conflict(format!(
+        "projects {project} and {holder} share the cluster's namespace {namespace}: choose another project name with `-p`"
+    ))))
 }
 
 /// Placeholder references for the networks, secrets and configs of a service.
