@@ -392,6 +392,26 @@ mod tests {
     }
 
     #[test]
+    fn no_error_quotes_a_login() {
+        for login in ["https://a:MARK@h", "ftp://a:MARK/b@h", "https://MARK@h/ x"] {
+            for (key, example) in EXAMPLES {
+                // In place of the whole value, and of each string in it.
+                let parts = Vec::from_iter(example.split('"'));
+                let inside = (1..parts.len()).step_by(2).map(|index| {
+                    let mut parts = parts.clone();
+                    parts[index] = login;
+                    parts.join("\"")
+                });
+                for value in inside.chain([format!("{login:?}")]) {
+                    if let Err(error) = parse(&format!("{{{key:?}: {value}}}")) {
+                        assert!(!error.to_string().contains("MARK"), "{error}");
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
     fn accepts_what_dockerd_accepts() {
         for text in ["", " \r\n", "\u{feff}{}", r#"{"log-level": null}"#] {
             assert_eq!(parse(text).expect(text).log_level, "info");

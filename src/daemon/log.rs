@@ -20,7 +20,8 @@ struct LossyWriter;
 
 impl Write for LossyWriter {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let _ = super::log_rotation::write(bytes);
+        let line = orc_base::redact::logins(String::from_utf8_lossy(bytes));
+        let _ = super::log_rotation::write(line.as_bytes());
         Ok(bytes.len())
     }
 

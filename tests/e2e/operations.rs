@@ -38,6 +38,7 @@ macro_rules! transcripts {
 transcripts! {
     alerts: host;
     audit: host;
+    marked_secrets: host;
     cluster_alerts: cluster;
     paths: cluster;
     blocked_update: host;

@@ -246,6 +246,28 @@ mod tests {
     }
 
     #[test]
+    fn every_flag_for_a_secret_gets_a_marked_one() {
+        let transcript = include_str!("../../../tests/e2e/operations/marked_secrets.txt");
+        let mut root = help::command::<Cli>();
+        root.build();
+        let mut commands = vec![&root];
+        while let Some(command) = commands.pop() {
+            commands.extend(command.get_subcommands());
+            let shown = command.get_arguments().filter(|arg| !arg.is_hide_set());
+            for flag in shown.filter_map(clap::Arg::get_long) {
+                let stem = flag.trim_end_matches("-file").trim_end_matches("-stdin");
+                let words = ["password", "token", "secret", "key"];
+                if words.iter().any(|word| stem.ends_with(word)) {
+                    assert!(
+                        transcript.contains(&format!(" --{flag} ")),
+                        "add --{flag} to marked_secrets.txt"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
     fn usage_errors_are_one_line() {
         check(
             "netwrk",

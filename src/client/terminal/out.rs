@@ -110,7 +110,8 @@ pub fn note(text: &str) {
 
 /// Writes an escaped `warning:` line to stderr.
 pub fn warning(text: &str) {
-    note(&format!("warning: {}", crate::escape::line(text)));
+    let text = orc_base::redact::logins(text);
+    note(&format!("warning: {}", crate::escape::line(&text)));
 }
 
 /// Prints each warning.

@@ -6,6 +6,8 @@
 
 use std::fmt;
 
+use crate::redact;
+
 /// What a caller can do about an error. A new kind needs a caller who acts on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
@@ -52,7 +54,7 @@ impl Error {
     pub fn new(kind: Kind, message: impl Into<String>) -> Self {
         Self(Box::new(Inner {
             kind,
-            trail: vec![message.into()],
+            trail: vec![redact::logins(message)],
         }))
     }
 
@@ -116,7 +118,7 @@ impl Error {
     /// The same error with one more level of context, printed before what is there.
     #[must_use]
     pub fn within(mut self, context: impl Into<String>) -> Self {
-        self.0.trail.push(context.into());
+        self.0.trail.push(redact::logins(context));
         self
     }
 
@@ -213,6 +215,8 @@ fn plain(error: &std::io::Error) -> String {
 
 /// Shortens and escapes untrusted text for an error message.
 pub fn excerpt(text: &str) -> String {
+    // A login that is cut short would no longer be recognized.
+    let text = redact::logins(text);
     let start = text.chars().take(80);
     start.flat_map(char::escape_default).collect()
 }

@@ -20,6 +20,7 @@ pub mod metrics;
 pub mod name;
 pub mod os;
 mod random_name;
+pub mod redact;
 pub mod revision;
 pub mod route;
 pub mod schedule;

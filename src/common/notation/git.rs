@@ -95,15 +95,9 @@ pub fn is_git_source(text: &str) -> bool {
     }
 }
 
-/// A URL for a message: without its password, truncated, and with control characters escaped.
+/// A URL for a message: without its login, truncated, and with control characters escaped.
 pub fn redact(text: &str) -> String {
-    let without_password = text.split_once("://").and_then(|(scheme, rest)| {
-        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (credentials, host) = authority.rsplit_once('@')?;
-        let (user, _) = credentials.split_once(':')?;
-        Some(format!("{scheme}://{user}@{host}{path}"))
-    });
-    let text = without_password.as_deref().unwrap_or(text);
+    let text = orc_base::redact::logins(text);
     let mut redacted = String::new();
     for c in text.chars().take(MAX_DISPLAY_CHARS) {
         if c.is_control() {

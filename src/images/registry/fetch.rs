@@ -134,15 +134,11 @@ fn too_large() -> Error {
     Error::exhausted(format!("download exceeds {MAX_BYTES} bytes"))
 }
 
-/// Masks the password in `url` and truncates it for use in a message.
+/// A URL for a message: truncated, and without its login and its query, which may be a signature.
 pub fn redact_url(url: &str) -> String {
-    let Ok(mut parsed) = Url::parse(url) else {
-        return url.chars().take(200).flat_map(char::escape_debug).collect();
-    };
-    if parsed.password().is_some() {
-        let _ = parsed.set_password(Some("xxxxx"));
-    }
-    parsed.as_str().chars().take(200).collect()
+    let url = orc_base::redact::logins(url);
+    let shown = url.chars().take_while(|c| *c != '?').take(200);
+    shown.flat_map(char::escape_debug).collect()
 }
 
 fn client(http: &Arc<HttpClient>) -> Result<Client> {
@@ -241,7 +237,7 @@ mod tests {
             assert_eq!(file_name(&Url::parse(url).unwrap()), expected, "{url}");
         }
         assert!(parse("file:///etc/passwd").is_err());
-        assert!(!redact_url("http://me:secret@a/b").contains("secret"));
+        assert!(!redact_url("http://me:secret@a/b?signature=secret").contains("secret"));
     }
 
     #[tokio::test]

@@ -215,10 +215,13 @@ mod tests {
         let address = Address::parse("https://me:secret@example.com/x.git#main:sub")
             .unwrap()
             .unwrap();
-        assert_eq!(address.redacted(), "https://me@example.com/x.git#main:sub");
+        assert_eq!(
+            address.redacted(),
+            "https://xxxxx@example.com/x.git#main:sub"
+        );
         assert_eq!(
             address.display_file(Path::new("sub/compose.yaml")),
-            "https://me@example.com/x.git/sub/compose.yaml"
+            "https://xxxxx@example.com/x.git/sub/compose.yaml"
         );
         let error = Address::parse("https://me:secret@example.com/x").unwrap_err();
         assert!(!error.to_string().contains("secret"), "{error}");

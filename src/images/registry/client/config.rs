@@ -87,7 +87,10 @@ impl Mirror {
         if !valid || !url.is_ok_and(|url| url.path() == path) {
             return Err(Error::invalid(format!(
                 "invalid mirror address `{}`: use host[:port] or http[s]://host[:port][/path]",
-                text.escape_debug().take(100).collect::<String>()
+                orc_host::system::proxy::mask(text)
+                    .escape_debug()
+                    .take(100)
+                    .collect::<String>()
             )));
         }
         Ok(Self {
