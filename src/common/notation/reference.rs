@@ -43,11 +43,7 @@ impl Reference {
     /// its tag is `latest`.
     pub fn parse(text: &str) -> Result<Self> {
         parse(text).map_err(|why| {
-            let shown: String = text
-                .chars()
-                .take(80)
-                .flat_map(char::escape_default)
-                .collect();
+            let shown = orc_base::error::excerpt(text);
             Error::invalid(format!("invalid image reference `{shown}`: {why}"))
         })
     }

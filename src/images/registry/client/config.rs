@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use reqwest::Url;
 
 use orc_base::{Error, Result};
-use orc_host::system::proxy::Proxies;
+use orc_host::system::proxy::{Proxies, mask};
 use orc_notation::reference::{DEFAULT_REGISTRY, Reference};
 
 /// Settings for all registries.
@@ -87,10 +87,7 @@ impl Mirror {
         if !valid || !url.is_ok_and(|url| url.path() == path) {
             return Err(Error::invalid(format!(
                 "invalid mirror address `{}`: use host[:port] or http[s]://host[:port][/path]",
-                orc_host::system::proxy::mask(text)
-                    .escape_debug()
-                    .take(100)
-                    .collect::<String>()
+                mask(text).escape_debug().take(100).collect::<String>()
             )));
         }
         Ok(Self {
@@ -146,7 +143,7 @@ pub fn check_host(host: &str) -> Result<()> {
         Ok(reference) if reference.registry() == host => Ok(()),
         _ => Err(Error::invalid(format!(
             "invalid registry `{}`: use host or host:port as in image references; it must contain a dot or a port",
-            host.escape_debug().take(100).collect::<String>()
+            mask(host).escape_debug().take(100).collect::<String>()
         ))),
     }
 }
@@ -166,7 +163,7 @@ impl RegistryConfig {
         if bare.parse::<IpNet>().is_err() && !is_authority(bare) {
             return Err(Error::invalid(format!(
                 "invalid registry `{}`: use host, host:port or a CIDR range such as 10.0.0.0/24",
-                entry.escape_debug().take(100).collect::<String>()
+                mask(entry).escape_debug().take(100).collect::<String>()
             )));
         }
         self.insecure.push(bare.to_owned());
