@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orc_host::container::{ContainerSpec, Mount};
 use orc_host::swarm::ServiceSpec;
-use orc_host::volume::project_files::{is_cluster_image, required_images};
+use orc_host::volume::project_files::{is_cluster_image, mounted_image, required_images};
 use orc_kube::Object;
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::{ALIASES, INTERNAL_NETWORKS, NETWORK_ALIASES, NETWORKS, SERVICE};
@@ -259,6 +259,10 @@ impl Collector {
             self.add(key, Reference::Network(endpoint.network.clone()));
         }
         for mount in &container.mounts {
+            // A node would expand it to a name that admission has not seen.
+            if let Some(template) = mounted_image(mount).filter(|image| image.contains("{{")) {
+                self.add(key, Reference::Invalid(template.into()));
+            }
             if let Mount::Volume { name, labels, .. } = mount {
                 self.visit_labels(labels);
                 if !name.is_empty() {
