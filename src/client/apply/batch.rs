@@ -28,7 +28,7 @@ pub async fn apply(
                 Ok(Applied {
                     outcome: ApplyOutcome::Created,
                     object: manifest.object.clone(),
-                    warnings: Vec::new(),
+                    warnings: manifest.warnings.clone(),
                 })
             }
             applied => applied,

@@ -6,6 +6,7 @@ use orc_base::{Error, Time, spelling};
 use orc_compose::yaml::documents::Document;
 use orc_kube::kinds::{self, KINDS};
 use orc_kube::{Object, ObjectKind, Status, Target, validate_offline};
+use orc_marathon::lower::Lowered;
 
 /// Limit on nested `List` objects.
 const MAX_LIST_DEPTH: usize = 4;
@@ -17,6 +18,8 @@ pub struct Manifest {
     pub object: Object,
     /// The source document. `None` for a generated object.
     pub document: Option<Document>,
+    /// From the conversion of a Marathon app.
+    pub warnings: Vec<String>,
 }
 
 /// The namespace for objects that specify none.
@@ -34,6 +37,7 @@ impl Manifest {
             kind: kinds::by_kind(object.api_version(), object.kind())?,
             object,
             document: None,
+            warnings: Vec::new(),
         })
     }
 
@@ -132,16 +136,15 @@ fn collect(
 ) {
     let json = document.json();
     if orc_marathon::is_definition(&json) {
-        match orc_marathon::manifests(json, namespace.name) {
-            Ok(objects) => {
-                parsed.extend(objects.into_iter().filter_map(Manifest::from_object).map(
-                    |manifest| Manifest {
-                        document: Some(document.clone()),
-                        ..manifest
-                    },
-                ));
-            }
-            Err(error) => errors.push(document.field_error(&error.field, &error.message)),
+        match orc_marathon::manifests(&json, namespace.name) {
+            Ok(apps) => parsed.extend(
+                apps.into_iter()
+                    .flat_map(|app| app_manifests(app, &document)),
+            ),
+            Err(all) => errors.extend(
+                all.iter()
+                    .map(|error| document.field_error(&error.field, &error.message)),
+            ),
         }
         return;
     }
@@ -160,6 +163,20 @@ fn collect(
             Err(error) => errors.push(error),
         },
     }
+}
+
+/// The app's Deployment gets its warnings.
+fn app_manifests(app: Lowered, document: &Document) -> Vec<Manifest> {
+    let mut all = Vec::from_iter(app.objects.into_iter().filter_map(Manifest::from_object));
+    for manifest in &mut all {
+        manifest.document = Some(document.clone());
+    }
+    if let Some(workload) = all.first_mut() {
+        let name = workload.display_name();
+        workload.warnings =
+            Vec::from_iter(app.warnings.iter().map(|text| format!("{name}: {text}")));
+    }
+    all
 }
 
 fn parse_manifest(
@@ -214,6 +231,7 @@ fn parse_manifest(
         kind: known,
         object,
         document: Some(document),
+        warnings: Vec::new(),
     })
 }
 

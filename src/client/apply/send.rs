@@ -34,7 +34,7 @@ pub struct Applied {
     pub outcome: ApplyOutcome,
     /// The object as the server returned it.
     pub object: Object,
-    /// Warnings from the server.
+    /// The manifest's warnings, and the server's.
     pub warnings: Vec<String>,
 }
 
@@ -66,7 +66,7 @@ pub async fn apply(
     Ok(Applied {
         outcome,
         object: written.object,
-        warnings: written.warnings,
+        warnings: [manifest.warnings.clone(), written.warnings].concat(),
     })
 }
 

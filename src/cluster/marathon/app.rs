@@ -8,12 +8,10 @@ use serde_json::{Value, json};
 use crate::container::{DockerNetwork, Parameter, VolumeMode};
 use crate::id::PathId;
 use crate::input::{Invalid, OtherFields, decode, ensure, remove_nulls};
+use crate::limits::{Budget, MAX_DEPENDENCIES, at_most, check_lists};
 
 /// A definition that was read from the API has these.
 const READ_ONLY: &str = "deployments lastTaskFailure readinessCheckResults tasks taskStats tasksStats tasksHealthy tasksRunning tasksStaged tasksUnhealthy version versionInfo";
-const WITHOUT_EFFECT: &str = "acceptedResourceRoles backoffFactor backoffSeconds executorResources killSelection maxLaunchDelaySeconds role taskRateLimit unreachableStrategy";
-/// These would be ambiguous in a URL.
-const RESERVED_NAMES: [&str; 3] = ["restart", "tasks", "versions"];
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -46,7 +44,7 @@ pub struct App {
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     #[serde(default)]
-    networks: Vec<Network>,
+    pub(crate) networks: Vec<Network>,
     pub port_definitions: Option<Vec<PortDefinition>>,
     #[serde(skip_serializing)]
     ports: Option<Vec<u16>>,
@@ -56,8 +54,11 @@ pub struct App {
     #[serde(default)]
     pub upgrade_strategy: UpgradeStrategy,
     pub tty: Option<bool>,
+    /// Given fields that have no effect and are not stored.
+    #[serde(skip)]
+    pub(crate) dropped: Vec<String>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 fn number<T: From<u16>, const N: u16>() -> T {
@@ -71,7 +72,7 @@ pub struct Container {
     pub port_mappings: Option<Vec<PortMapping>>,
     pub volumes: Vec<Volume>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -86,7 +87,7 @@ pub struct Docker {
     #[serde(skip_serializing)]
     port_mappings: Vec<PortMapping>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -97,15 +98,15 @@ pub struct Volume {
     pub host_path: String,
     pub mode: Option<VolumeMode>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-struct Network {
+pub(crate) struct Network {
     mode: NetworkMode,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -137,7 +138,7 @@ pub struct PortMapping {
     pub protocol: Protocol,
     pub name: Option<String>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -147,7 +148,7 @@ pub struct PortDefinition {
     pub protocol: Protocol,
     pub name: Option<String>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -169,7 +170,7 @@ pub struct HealthCheck {
     #[serde(default = "number::<_, 15>")]
     pub delay_seconds: i32,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -182,7 +183,7 @@ pub struct ReadinessCheck {
     pub timeout_seconds: Option<i32>,
     pub(crate) http_status_codes_for_ready: Option<Vec<u16>>,
     #[serde(flatten)]
-    other: OtherFields,
+    pub(crate) other: OtherFields,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -221,13 +222,15 @@ pub(crate) fn dependencies_of(
     definition: &Value,
     base: &PathId,
 ) -> Result<BTreeSet<PathId>, Invalid> {
+    let count = orc_kube::json::items(definition, "dependencies").len();
+    at_most("dependencies", count, MAX_DEPENDENCIES)?;
     let paths = decode::<Option<Vec<String>>>(definition["dependencies"].clone());
     let ids = paths.and_then(|paths| paths.iter().flatten().map(|path| base.join(path)).collect());
     ids.map_err(|error| Invalid::new("dependencies", error.message))
 }
 
 impl App {
-    /// Missing fields get the values of `base`, or else their defaults.
+    /// Missing fields get the values of `base`, or else their defaults. `lower` validates the result.
     pub fn parse(id: &PathId, mut definition: Value, base: Option<&Self>) -> Result<Self, Invalid> {
         remove_nulls(&mut definition);
         let Value::Object(mut fields) = definition else {
@@ -248,12 +251,16 @@ impl App {
             fields = old;
         }
         let mut definition = Value::Object(fields);
+        check_lists(&definition)?;
+        Budget::for_request().spend_on(&definition)?;
         definition["id"] = json!(id);
         definition["dependencies"] = json!(dependencies_of(&definition, &id.parent())?);
         let mut app: Self = decode(definition)?;
         app.normalize_networks()?;
-        app.reject_unsupported()?;
-        app.validate()?;
+        // The name of the default executor.
+        app.other
+            .0
+            .retain(|name, value| name != "executor" || value != "//cmd");
         Ok(app)
     }
 
@@ -306,7 +313,15 @@ impl App {
             });
             self.port_definitions.get_or_insert(definitions.collect());
         } else {
-            self.port_definitions = None;
+            if self
+                .port_definitions
+                .take()
+                .is_some_and(|all| !all.is_empty())
+            {
+                self.dropped.push("portDefinitions".into());
+            } else if ports.iter().any(|port| *port != 0) {
+                self.dropped.push("ports".into());
+            }
             for mapping in port_mappings.get_or_insert(vec![PortMapping::default()]) {
                 mapping.host_port = mapping
                     .host_port
@@ -314,114 +329,5 @@ impl App {
             }
         }
         Ok(())
-    }
-
-    fn reject_unsupported(&mut self) -> Result<(), Invalid> {
-        fn each<'a, T: 'a>(
-            list: &str,
-            items: impl IntoIterator<Item = &'a T>,
-            other: fn(&T) -> &OtherFields,
-            ignored: &str,
-        ) -> Result<(), Invalid> {
-            items.into_iter().enumerate().try_for_each(|(index, item)| {
-                other(item).reject(&format!("{list}[{index}]."), ignored)
-            })
-        }
-        // The name of the default executor.
-        self.other
-            .0
-            .retain(|name, value| name != "executor" || value != "//cmd");
-        let container = &self.container;
-        self.other.reject("", WITHOUT_EFFECT)?;
-        container.other.reject("container.", "type")?;
-        container.docker.other.reject("container.docker.", "")?;
-        each(
-            "container.volumes",
-            &container.volumes,
-            |item| &item.other,
-            "",
-        )?;
-        each(
-            "container.portMappings",
-            container.port_mappings.iter().flatten(),
-            |item| &item.other,
-            "labels networkNames",
-        )?;
-        each(
-            "portDefinitions",
-            self.port_definitions.iter().flatten(),
-            |item| &item.other,
-            "labels",
-        )?;
-        each(
-            "networks",
-            &self.networks,
-            |item| &item.other,
-            "name labels",
-        )?;
-        each(
-            "healthChecks",
-            &self.health_checks,
-            |item| &item.other,
-            "ignoreHttp1xx ipProtocol",
-        )?;
-        each(
-            "readinessChecks",
-            &self.readiness_checks,
-            |item| &item.other,
-            "name preserveLastResponse",
-        )
-    }
-
-    fn validate(&self) -> Result<(), Invalid> {
-        let has_name = self
-            .id
-            .last_segment()
-            .is_some_and(|name| !RESERVED_NAMES.contains(&name));
-        ensure(
-            has_name,
-            "id",
-            "must end in a name other than restart, tasks and versions",
-        )?;
-        ensure(
-            !self.container.docker.image.is_empty(),
-            "container.docker.image",
-            "apps without an image are not supported",
-        )?;
-        ensure(
-            self.cmd.is_none() || self.args.is_empty(),
-            "args",
-            "cannot be combined with cmd",
-        )?;
-        ensure(
-            self.health_checks.len() <= 1,
-            "healthChecks",
-            "only one health check is supported",
-        )?;
-        ensure(
-            self.readiness_checks.len() <= 1,
-            "readinessChecks",
-            "only one readiness check is supported",
-        )?;
-        for (field, amount) in [
-            ("instances", self.instances.into()),
-            ("cpus", self.cpus),
-            ("mem", self.mem),
-            ("disk", self.disk),
-        ] {
-            ensure(amount >= 0.0, field, "must not be negative")?;
-        }
-        let UpgradeStrategy {
-            minimum_health_capacity,
-            maximum_over_capacity,
-        } = self.upgrade_strategy;
-        let are_fractions = [minimum_health_capacity, maximum_over_capacity]
-            .iter()
-            .all(|capacity| (0.0..=1.0).contains(capacity));
-        ensure(
-            are_fractions,
-            "upgradeStrategy",
-            "the capacities must be between 0 and 1",
-        )
     }
 }

@@ -6,16 +6,20 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use orc_swarm::node_labels::encode;
 use regex_syntax::hir::literal::Extractor;
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::container::PodBuilder;
+use crate::limits::Budget;
 
 const MAX_ALTERNATIVES: usize = 1000;
+const MAX_PATTERN_BYTES: usize = 64 << 10;
 
 /// `tasks` selects the app's pods.
 pub(crate) fn add(
     builder: &mut PodBuilder,
     constraint: &[String],
     tasks: &LabelSelector,
+    budget: &mut Budget,
 ) -> Result<(), String> {
     let (field, operator, value) = match constraint {
         [field, operator] => (field, operator, ""),
@@ -45,7 +49,7 @@ pub(crate) fn add(
                 key: key.clone(),
                 operator: operator.into(),
                 values: (!values.is_empty())
-                    .then(|| values.iter().map(|value| encode(label, value).1).collect()),
+                    .then(|| values.iter().map(|value| encode(&key, value).1).collect()),
             });
     };
     let spread = |builder: &mut PodBuilder, max_skew, min_domains| {
@@ -92,15 +96,20 @@ pub(crate) fn add(
         ("CLUSTER" | "IS", _) => require(builder, "In", &[value.into()]),
         ("LIKE", ".*" | ".+") => require(builder, "Exists", &[]),
         ("UNLIKE", ".*" | ".+") => require(builder, "DoesNotExist", &[]),
-        ("LIKE", _) => require(builder, "In", &alternatives(value)?),
-        ("UNLIKE", _) => require(builder, "NotIn", &alternatives(value)?),
+        ("LIKE", _) => require(builder, "In", &alternatives(value, budget)?),
+        ("UNLIKE", _) => require(builder, "NotIn", &alternatives(value, budget)?),
         _ => return Err(format!("unknown operator {operator:?}")),
     }
     Ok(())
 }
 
 /// All strings that a regular expression matches.
-fn alternatives(pattern: &str) -> Result<Vec<String>, String> {
+fn alternatives(pattern: &str, budget: &mut Budget) -> Result<Vec<String>, String> {
+    if pattern.len() > MAX_PATTERN_BYTES {
+        return Err(format!(
+            "the pattern is too long: the limit is {MAX_PATTERN_BYTES} bytes"
+        ));
+    }
     // The dots of host names are rarely escaped.
     let mut escaped = String::new();
     for (index, c) in pattern.char_indices() {
@@ -116,6 +125,11 @@ fn alternatives(pattern: &str) -> Result<Vec<String>, String> {
         .unicode(false)
         .build()
         .parse(&escaped);
+    if let Ok(parsed) = &parsed {
+        let mut work = 0;
+        count_matches(parsed, &mut work);
+        budget.spend(work).map_err(|error| error.message)?;
+    }
     let all = parsed.ok().map(|parsed| {
         Extractor::new()
             .limit_class(64)
@@ -131,4 +145,26 @@ fn alternatives(pattern: &str) -> Result<Vec<String>, String> {
         .iter()
         .map(|literal| String::from_utf8_lossy(literal.as_bytes()).into_owned())
         .collect())
+}
+
+/// Also adds to `work` the strings that [`Extractor`] builds on the way. They can be far more than its result:
+/// each `()` after `[0-9]{3}` copies a thousand.
+fn count_matches(pattern: &Hir, work: &mut usize) -> usize {
+    let count: usize = match pattern.kind() {
+        HirKind::Empty | HirKind::Literal(_) | HirKind::Look(_) => 1,
+        HirKind::Class(Class::Bytes(class)) => class.iter().map(|range| range.len()).sum(),
+        HirKind::Class(Class::Unicode(class)) => class.iter().map(|range| range.len()).sum(),
+        HirKind::Capture(group) => count_matches(&group.sub, work),
+        HirKind::Repetition(repeated) => count_matches(&repeated.sub, work)
+            .saturating_pow(repeated.min.max(1))
+            .saturating_add(usize::from(repeated.min == 0)),
+        HirKind::Alternation(parts) => parts.iter().map(|part| count_matches(part, work)).sum(),
+        HirKind::Concat(parts) => parts.iter().fold(1, |count: usize, part| {
+            *work += count;
+            MAX_ALTERNATIVES.min(count * count_matches(part, work))
+        }),
+    };
+    let count = count.min(MAX_ALTERNATIVES);
+    *work += count;
+    count
 }

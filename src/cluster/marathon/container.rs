@@ -1,6 +1,6 @@
 //! Builds the pod spec of a task, from the settings that Mesos and Marathon have in common.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1 as api;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -15,6 +15,9 @@ const SANDBOX: &str = "/mnt/mesos/sandbox";
 /// Mesos' `executor_shutdown_grace_period`.
 const DEFAULT_GRACE_SECONDS: i64 = 5;
 const NOBODY: i64 = 65534;
+const MAX_HOSTNAME_LENGTH: usize = 63;
+/// The failure threshold of a probe that only has to pass once.
+pub const NEVER_FAILS: i32 = i32::MAX;
 pub const MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +54,7 @@ pub struct CheckTiming {
 pub struct PodBuilder {
     pub pod: api::PodSpec,
     pub container: api::Container,
+    pub warnings: Vec<Invalid>,
 }
 
 impl PodBuilder {
@@ -68,6 +72,7 @@ impl PodBuilder {
                 image_pull_policy: Some(if force_pull { "Always" } else { "IfNotPresent" }.into()),
                 ..Default::default()
             },
+            warnings: Vec::new(),
         };
         let sandbox = api::Volume {
             empty_dir: Some(Default::default()),
@@ -79,11 +84,22 @@ impl PodBuilder {
         builder
     }
 
-    pub fn build(self) -> api::PodSpec {
-        api::PodSpec {
-            containers: vec![self.container],
-            ..self.pod
+    /// Returns the warnings too.
+    pub fn build(mut self) -> (api::PodSpec, Vec<Invalid>) {
+        if let Some(variables) = &mut self.container.env {
+            let mut names = BTreeSet::new();
+            variables.reverse();
+            variables.retain(|variable| names.insert(variable.name.clone()));
+            variables.reverse();
         }
+        if let Some(ports) = &mut self.container.ports {
+            let mut seen = BTreeSet::new();
+            ports.retain(|port| {
+                seen.insert((port.container_port, port.host_port, port.protocol.clone()))
+            });
+        }
+        self.pod.containers = vec![self.container];
+        (self.pod, self.warnings)
     }
 
     /// As in Mesos, memory is a limit and CPUs are a weight.
@@ -120,10 +136,9 @@ impl PodBuilder {
         });
     }
 
-    /// Replaces a variable with an empty one.
+    /// Adds an empty variable. The last one of a name counts.
     pub(crate) fn variable(&mut self, name: &str) -> &mut api::EnvVar {
         let all = self.container.env.get_or_insert_default();
-        all.retain(|variable| variable.name != name);
         all.push_mut(api::EnvVar {
             name: name.into(),
             ..Default::default()
@@ -142,10 +157,32 @@ impl PodBuilder {
             protocol: Some(protocol.to_ascii_uppercase()),
             ..Default::default()
         };
-        let ports = self.container.ports.get_or_insert_default();
-        if !ports.contains(&port) {
-            ports.push(port);
+        self.container.ports.get_or_insert_default().push(port);
+    }
+
+    /// The network must have been chosen.
+    pub fn hostname(&mut self, field: &str, name: &str) -> Result<(), Invalid> {
+        let name = name.to_ascii_lowercase();
+        ensure(
+            name.is_empty()
+                || name.len() <= MAX_HOSTNAME_LENGTH
+                    && orc_kube::names::subdomain(&name).is_empty(),
+            field,
+            &format!("expected a DNS name of at most {MAX_HOSTNAME_LENGTH} characters"),
+        )?;
+        let is_on_host = self.pod.host_network == Some(true);
+        if is_on_host {
+            self.warnings.push(Invalid::new(
+                field,
+                "a host name has no effect in the host's network",
+            ));
         }
+        (self.pod.hostname, self.pod.hostname_override) = if name.contains('.') {
+            (None, (!is_on_host).then_some(name))
+        } else {
+            (Some(name), None)
+        };
+        Ok(())
     }
 
     /// A relative `target` is in the sandbox.
@@ -222,52 +259,67 @@ impl PodBuilder {
         Ok(())
     }
 
+    /// The network must have been chosen. Fails with all errors.
     pub fn docker_options(
         &mut self,
         privileged: bool,
         parameters: &[Parameter],
-    ) -> Result<(), Invalid> {
+    ) -> Result<(), Vec<Invalid>> {
         if privileged {
             self.security().privileged = Some(true);
         }
-        for (index, Parameter { key, value }) in parameters.iter().enumerate() {
-            let field = format!("container.docker.parameters[{index}]");
-            let pair = |separator| {
-                value
-                    .split_once(separator)
-                    .ok_or_else(|| Invalid::new(&field, format!("expected NAME{separator}VALUE")))
-            };
-            match key.as_str() {
-                "add-host" => {
-                    let (name, ip) = pair(':')?;
-                    let alias = api::HostAlias {
-                        hostnames: Some(vec![name.into()]),
-                        ip: ip.into(),
-                    };
-                    self.pod.host_aliases.get_or_insert_default().push(alias);
-                }
-                "cap-add" | "cap-drop" => {
-                    let sets = self.security().capabilities.get_or_insert_default();
-                    let set = if key == "cap-add" {
-                        &mut sets.add
-                    } else {
-                        &mut sets.drop
-                    };
-                    set.get_or_insert_default()
-                        .push(value.to_ascii_uppercase().replace("CAP_", ""));
-                }
-                "env" => pair('=').map(|(name, value)| self.env(name, value))?,
-                "hostname" => self.pod.hostname = Some(value.clone()),
-                "label" => {}
-                "read-only" => self.security().read_only_root_filesystem = Some(value != "false"),
-                "user" => self.user(&field, value)?,
-                "workdir" => self.container.working_dir = Some(value.clone()),
-                _ => {
-                    return Err(Invalid::new(
-                        field,
-                        format!("the parameter {key:?} is not supported"),
-                    ));
-                }
+        let mut errors = Vec::new();
+        for (index, parameter) in parameters.iter().enumerate() {
+            errors.extend(self.parameter(index, parameter).err());
+        }
+        if errors.is_empty() {
+            Ok(())
+        } else {
+            Err(errors)
+        }
+    }
+
+    fn parameter(&mut self, index: usize, parameter: &Parameter) -> Result<(), Invalid> {
+        let Parameter { key, value } = parameter;
+        let field = format!("container.docker.parameters[{index}]");
+        let pair = |separator| {
+            value
+                .split_once(separator)
+                .ok_or_else(|| Invalid::new(&field, format!("expected NAME{separator}VALUE")))
+        };
+        match key.as_str() {
+            "add-host" => {
+                let (name, ip) = pair(':')?;
+                let alias = api::HostAlias {
+                    hostnames: Some(vec![name.into()]),
+                    ip: ip.into(),
+                };
+                self.pod.host_aliases.get_or_insert_default().push(alias);
+            }
+            "cap-add" | "cap-drop" => {
+                let sets = self.security().capabilities.get_or_insert_default();
+                let set = if key == "cap-add" {
+                    &mut sets.add
+                } else {
+                    &mut sets.drop
+                };
+                set.get_or_insert_default()
+                    .push(value.to_ascii_uppercase().replace("CAP_", ""));
+            }
+            "env" => pair('=').map(|(name, value)| self.env(name, value))?,
+            "hostname" => self.hostname(&field, value)?,
+            "label" => self.warnings.push(Invalid::new(
+                &field,
+                "the parameter \"label\" has no effect",
+            )),
+            "read-only" => self.security().read_only_root_filesystem = Some(value != "false"),
+            "user" => self.user(&field, value)?,
+            "workdir" => self.container.working_dir = Some(value.clone()),
+            _ => {
+                return Err(Invalid::new(
+                    field,
+                    format!("the parameter {key:?} is not supported"),
+                ));
             }
         }
         Ok(())
@@ -284,7 +336,7 @@ impl PodBuilder {
             ..check.clone()
         };
         let startup_seconds = match timing.max_failures {
-            0 => i32::MAX,
+            0 => NEVER_FAILS,
             failures => timing
                 .grace
                 .saturating_add(failures.saturating_mul(interval)),

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::input::{Invalid, ensure};
+use crate::limits::text_weight;
 
 /// Leaves room for the suffix of the Service with the published ports.
 const MAX_NAME_LENGTH: usize = 53;
@@ -52,6 +53,13 @@ impl PathId {
         Self(self.0[..self.0.len().saturating_sub(1)].to_vec())
     }
 
+    /// The groups that this is in, from its parent to the root.
+    pub fn groups(&self) -> impl Iterator<Item = Self> {
+        (0..self.0.len())
+            .rev()
+            .map(move |depth| Self(self.0[..depth].to_vec()))
+    }
+
     pub(crate) fn last_segment(&self) -> Option<&str> {
         self.0.last().map(String::as_str)
     }
@@ -70,6 +78,11 @@ impl PathId {
                 .filter(|_| self.contains(other))?
                 .to_vec(),
         ))
+    }
+
+    /// What a copy costs of a [`Budget`](crate::limits::Budget).
+    pub fn weight(&self) -> usize {
+        self.0.iter().map(|segment| text_weight(segment)).sum()
     }
 
     /// The prefix of task IDs.

@@ -4,12 +4,12 @@ use std::fmt;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-/// A field that is invalid or unsupported.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A field that is invalid or unsupported, as an error or a warning.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Invalid {
-    /// A path such as `container.volumes[0].mode`.
+    /// A path such as `container.volumes[0].mode`. Empty for the whole input.
     pub field: String,
     pub message: String,
 }
@@ -22,13 +22,34 @@ impl Invalid {
         }
     }
 
+    pub fn without_effect(field: impl Into<String>) -> Self {
+        Self::new(field, "not supported, and has no effect")
+    }
+
+    /// The APIs report only one error.
+    pub fn first(errors: Vec<Self>) -> Self {
+        errors.into_iter().next().unwrap_or_default()
+    }
+
     pub fn within(self, parent: &str) -> Self {
-        Self::new(format!("{parent}.{}", self.field), self.message)
+        Self::new(join(parent, &self.field), self.message)
+    }
+}
+
+/// Joins the paths of two fields.
+pub(crate) fn join(parent: &str, field: &str) -> String {
+    if parent.is_empty() || field.is_empty() || field.starts_with('[') {
+        format!("{parent}{field}")
+    } else {
+        format!("{parent}.{field}")
     }
 }
 
 impl fmt::Display for Invalid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.field.is_empty() {
+            return f.write_str(&self.message);
+        }
         write!(f, "{}: {}", self.field, self.message)
     }
 }
@@ -64,28 +85,67 @@ pub fn remove_nulls(value: &mut Value) {
 pub struct OtherFields(pub(crate) Map<String, Value>);
 
 impl OtherFields {
-    /// Rejects the first field that has a value and is not among the space-separated `ignored`.
-    pub fn reject(&self, prefix: &str, ignored: &str) -> Result<(), Invalid> {
-        let is_rejected = |(name, value): &(&String, &Value)| {
-            !is_empty(value) && !ignored.split(' ').any(|known| known == *name)
-        };
-        let Some((name, _)) = self.0.iter().find(is_rejected) else {
-            return Ok(());
-        };
-        let message = match name.as_str() {
-            "executor" => {
-                "custom executors are not supported: run the program in a container image"
-            }
-            "fetch" | "uris" => "downloads are not supported: add the files to the image",
-            "persistent" | "external" | "residency" => {
-                "managed volumes are not supported: use a Compose file or a StatefulSet"
-            }
-            "credential" | "pullConfig" => {
-                "not supported: add imagePullSecrets to the namespace's default ServiceAccount"
-            }
-            _ => "unknown or unsupported field",
-        };
-        Err(Invalid::new(format!("{prefix}{name}"), message))
+    /// An error for each field that has a value and is not among the space-separated `accepted`.
+    pub(crate) fn errors(&self, prefix: &str, accepted: &str) -> Vec<Invalid> {
+        self.0
+            .iter()
+            .filter(|(name, value)| !is_empty(value) && !is_in(accepted, name))
+            .map(|(name, _)| Invalid::new(format!("{prefix}{name}"), refusal(name)))
+            .collect()
+    }
+
+    /// Fails with the first such error.
+    pub fn reject(&self, prefix: &str, accepted: &str) -> Result<(), Invalid> {
+        self.errors(prefix, accepted)
+            .into_iter()
+            .next()
+            .map_or(Ok(()), Err)
+    }
+
+    /// A warning for each field that asks for something and is not among the space-separated `harmless`.
+    pub fn warnings(&self, prefix: &str, harmless: &str) -> Vec<Invalid> {
+        self.0
+            .iter()
+            .filter(|(name, value)| !is_default(name, value) && !is_in(harmless, name))
+            .map(|(name, _)| Invalid::without_effect(format!("{prefix}{name}")))
+            .collect()
+    }
+}
+
+fn is_in(names: &str, name: &str) -> bool {
+    names.split_whitespace().any(|known| known == name)
+}
+
+/// Exports and client libraries spell the defaults out. Some differ between releases of Marathon.
+fn is_default(name: &str, value: &Value) -> bool {
+    match name {
+        "acceptedResourceRoles" => is_empty(value) || *value == json!(["*"]),
+        "backoffFactor" => value.as_f64() == Some(1.15),
+        "backoffSeconds" => value.as_u64() == Some(1),
+        "ipProtocol" | "protocol" => value == "IPv4",
+        "killSelection" => value == "YOUNGEST_FIRST",
+        "maxLaunchDelaySeconds" => matches!(value.as_u64(), Some(300 | 3600)),
+        "role" => value == "*",
+        "unreachableStrategy" => value
+            .as_object()
+            .is_some_and(|all| all.values().all(is_empty)),
+        // Even an empty object turns these on.
+        "ipAddress" | "revocable" | "shared" | "tty_info" => false,
+        _ => is_empty(value),
+    }
+}
+
+fn refusal(name: &str) -> &'static str {
+    match name {
+        "executor" => "custom executors are not supported: run the program in a container image",
+        "fetch" | "uris" => "downloads are not supported: add the files to the image",
+        "persistent" | "external" | "residency" => {
+            "managed volumes are not supported: use a Compose file or a StatefulSet"
+        }
+        "credential" | "pullConfig" => {
+            "not supported: add imagePullSecrets to the namespace's default ServiceAccount"
+        }
+        _ => "unknown or unsupported field",
     }
 }
 

@@ -9,7 +9,11 @@ pub mod container;
 pub mod group;
 pub mod id;
 pub mod input;
+pub mod limits;
 pub mod lower;
 pub mod ports;
+mod support;
+#[cfg(test)]
+mod tests;
 
 pub use group::{is_definition, manifests};

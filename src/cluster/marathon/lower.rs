@@ -1,7 +1,7 @@
 //! Converts an app to a Deployment and its Services, laid out like those of a Swarm service. Performs no I/O.
 
 use k8s_openapi::api::apps::v1::{DeploymentSpec, DeploymentStrategy, RollingUpdateDeployment};
-use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec, Probe, ServiceSpec};
+use k8s_openapi::api::core::v1::{PodTemplateSpec, Probe, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use orc_kube::Object;
@@ -9,10 +9,12 @@ use orc_swarm::lower::ports::published_service_name;
 use serde_json::{Value, json};
 
 use crate::app::{App, HealthCheck, ReadinessCheck};
-use crate::constraints;
-use crate::container::{self, CheckTiming, PodBuilder, VolumeMode};
+use crate::container::{self, CheckTiming, NEVER_FAILS, PodBuilder, VolumeMode};
+use crate::id::PathId;
 use crate::input::{Invalid, ensure};
+use crate::limits::{Budget, MAX_APP_BYTES, MAX_CONSTRAINTS, MAX_DEPENDENCIES, at_most};
 use crate::ports::{self, Port};
+use crate::{constraints, support};
 
 /// A label with the hash of the app's ID, and the Deployment's annotation with its definition. The selector is
 /// immutable, so an app cannot replace another workload that has the same name.
@@ -20,13 +22,24 @@ pub const APP: &str = "orc.dev/marathon-app";
 /// On a pod: the version that last changed the tasks.
 pub const VERSION: &str = "orc.dev/marathon-version";
 
-/// Returns the Deployment first.
-pub fn lower(app: &App, namespace: &str) -> Result<Vec<Object>, Invalid> {
+/// A converted app.
+#[derive(Debug)]
+pub struct Lowered {
+    /// The Deployment is the first.
+    pub objects: Vec<Object>,
+    pub warnings: Vec<Invalid>,
+}
+
+/// Validates and converts an app. Fails with all its errors.
+pub fn lower(app: &App, namespace: &str, budget: &mut Budget) -> Result<Lowered, Vec<Invalid>> {
+    let definition = bounded_definition(app, budget).map_err(|error| vec![error])?;
     let (name, ports) = (app.id.object_name(), ports::ports(app));
     let selector = LabelSelector {
         match_labels: Some([(APP.into(), app.id.hash())].into()),
         match_expressions: None,
     };
+    let (pod, mut warnings) = pod_builder(app, &ports, &selector, budget)?.build();
+    warnings.extend(support::warnings(app));
     let labels = selector.match_labels.clone();
     let object = |api: &str, kind: &str, name: &str, spec: Value| {
         let mut object = Object::new(api, kind, namespace, name);
@@ -42,7 +55,7 @@ pub fn lower(app: &App, namespace: &str) -> Result<Vec<Object>, Invalid> {
                 labels: labels.clone(),
                 ..Default::default()
             }),
-            spec: Some(pod_spec(app, &ports, &selector)?),
+            spec: Some(pod),
         },
         selector,
         ..Default::default()
@@ -56,7 +69,7 @@ pub fn lower(app: &App, namespace: &str) -> Result<Vec<Object>, Invalid> {
         object("apps/v1", "Deployment", &name, json!(spec)),
         object("v1", "Service", &name, json!(headless)),
     ];
-    objects[0].set(&["metadata", "annotations", APP], app.to_json().to_string());
+    objects[0].set(&["metadata", "annotations", APP], definition);
     let published = ports::service_ports(&ports);
     if !published.is_empty() {
         let spec = ServiceSpec {
@@ -77,7 +90,33 @@ pub fn lower(app: &App, namespace: &str) -> Result<Vec<Object>, Invalid> {
         );
         objects.push(service);
     }
-    Ok(objects)
+    for object in &objects {
+        for part in ["metadata", "spec"] {
+            budget
+                .spend_on(object.get(&[part]))
+                .map_err(|error| vec![error])?;
+        }
+    }
+    Ok(Lowered { objects, warnings })
+}
+
+/// The app in JSON, if it is within the limits.
+fn bounded_definition(app: &App, budget: &mut Budget) -> Result<String, Invalid> {
+    budget.spend(app.dependencies.iter().map(PathId::weight).sum())?;
+    at_most("constraints", app.constraints.len(), MAX_CONSTRAINTS)?;
+    at_most("dependencies", app.dependencies.len(), MAX_DEPENDENCIES)?;
+    let definition = app.to_json();
+    budget.spend_on(&definition)?;
+    let text = definition.to_string();
+    ensure(
+        text.len() <= MAX_APP_BYTES,
+        "",
+        &format!(
+            "the app has {} bytes: the limit is {MAX_APP_BYTES}",
+            text.len()
+        ),
+    )?;
+    Ok(text)
 }
 
 fn strategy(app: &App) -> DeploymentStrategy {
@@ -94,7 +133,13 @@ fn strategy(app: &App) -> DeploymentStrategy {
     }
 }
 
-fn pod_spec(app: &App, ports: &[Port<'_>], selector: &LabelSelector) -> Result<PodSpec, Invalid> {
+fn pod_builder(
+    app: &App,
+    ports: &[Port<'_>],
+    selector: &LabelSelector,
+    budget: &mut Budget,
+) -> Result<PodBuilder, Vec<Invalid>> {
+    let mut errors = support::errors(app);
     let docker = &app.container.docker;
     let mut builder = PodBuilder::new(
         &docker.image,
@@ -108,37 +153,45 @@ fn pod_spec(app: &App, ports: &[Port<'_>], selector: &LabelSelector) -> Result<P
         None => builder.exec(None, &app.args),
     }
     if let Some(user) = &app.user {
-        builder.user("user", user)?;
+        errors.extend(builder.user("user", user).err());
     }
     ports::configure(&mut builder, app, ports);
-    environment(&mut builder, app)?;
-    builder.docker_options(docker.privileged, &docker.parameters)?;
+    environment(&mut builder, app);
+    if let Err(all) = builder.docker_options(docker.privileged, &docker.parameters) {
+        errors.extend(all);
+    }
     for (index, volume) in app.container.volumes.iter().enumerate() {
-        let field = format!("container.volumes[{index}].hostPath");
-        builder.bind(
-            &field,
-            &volume.host_path,
-            &volume.container_path,
-            volume.mode.unwrap_or(VolumeMode::Rw),
-        )?;
+        // Another kind of volume already has its error.
+        if volume.other.reject("", "").is_ok() {
+            let field = format!("container.volumes[{index}].hostPath");
+            let mode = volume.mode.unwrap_or(VolumeMode::Rw);
+            let bound = builder.bind(&field, &volume.host_path, &volume.container_path, mode);
+            errors.extend(bound.err());
+        }
     }
     for (index, constraint) in app.constraints.iter().enumerate() {
-        constraints::add(&mut builder, constraint, selector)
-            .map_err(|message| Invalid::new(format!("constraints[{index}]"), message))?;
+        if let Err(message) = constraints::add(&mut builder, constraint, selector, budget) {
+            errors.push(Invalid::new(format!("constraints[{index}]"), message));
+        }
     }
-    if let Some(check) = app.health_checks.first() {
-        health_check(&mut builder, check, ports)
-            .map_err(|error| error.within("healthChecks[0]"))?;
+    if let Some(check) = app.health_checks.first()
+        && let Err(error) = health_check(&mut builder, check, ports)
+    {
+        errors.push(error.within("healthChecks[0]"));
     }
-    if let Some(check) = app.readiness_checks.first() {
-        builder.container.startup_probe = Some(
-            readiness_check(check, ports).map_err(|error| error.within("readinessChecks[0]"))?,
-        );
+    if let Some(check) = app.readiness_checks.first()
+        && let Err(error) = readiness_check(&mut builder, check, ports)
+    {
+        errors.push(error.within("readinessChecks[0]"));
     }
-    Ok(builder.build())
+    if errors.is_empty() {
+        Ok(builder)
+    } else {
+        Err(errors)
+    }
 }
 
-fn environment(builder: &mut PodBuilder, app: &App) -> Result<(), Invalid> {
+fn environment(builder: &mut PodBuilder, app: &App) {
     builder.env_from_field("HOST", "status.hostIP");
     builder.env_from_field(
         "MARATHON_APP_VERSION",
@@ -164,14 +217,8 @@ fn environment(builder: &mut PodBuilder, app: &App) -> Result<(), Invalid> {
     }
     builder.env("MARATHON_APP_LABELS", &names.join(" "));
     for (name, value) in &app.env {
-        builder.env(
-            name,
-            value
-                .as_str()
-                .ok_or_else(|| Invalid::new(format!("env.{name}"), "only strings are supported"))?,
-        );
+        builder.env(name, value.as_str().unwrap_or_default());
     }
-    Ok(())
 }
 
 fn health_check(
@@ -232,10 +279,23 @@ fn health_check(
 }
 
 /// It holds up a deployment until it first passes, and never kills the task.
-fn readiness_check(check: &ReadinessCheck, ports: &[Port<'_>]) -> Result<Probe, Invalid> {
-    let mut codes = check.http_status_codes_for_ready.iter().flatten();
+fn readiness_check(
+    builder: &mut PodBuilder,
+    check: &ReadinessCheck,
+    ports: &[Port<'_>],
+) -> Result<(), Invalid> {
+    let codes = check
+        .http_status_codes_for_ready
+        .as_deref()
+        .unwrap_or_default();
+    if codes.iter().any(|code| *code != 200) {
+        builder.warnings.push(Invalid::new(
+            "readinessChecks[0].httpStatusCodesForReady",
+            "every status from 200 to 399 counts as ready",
+        ));
+    }
     ensure(
-        codes.all(|code| (200..400).contains(code)),
+        codes.iter().all(|code| (200..400).contains(code)),
         "httpStatusCodesForReady",
         "only 200 to 399 are supported",
     )?;
@@ -243,14 +303,25 @@ fn readiness_check(check: &ReadinessCheck, ports: &[Port<'_>]) -> Result<Probe, 
     let port = ports.iter().find(|port| port.name == Some(name));
     let port = port
         .ok_or_else(|| Invalid::new("portName", format!("the app has no port named {name:?}")))?;
-    Ok(Probe {
+    let probe = Probe {
         period_seconds: check.interval_seconds.or(Some(30)),
         timeout_seconds: check.timeout_seconds.or(Some(10)),
-        failure_threshold: Some(i32::MAX),
+        failure_threshold: Some(NEVER_FAILS),
         ..container::http_probe(
             check.protocol.as_deref().unwrap_or("HTTP"),
             port.container,
             check.path.as_deref(),
         )
-    })
+    };
+    // A health check that kills needs the startup probe for its grace period.
+    if builder.container.liveness_probe.is_some() {
+        builder.container.readiness_probe = Some(probe);
+        builder.warnings.push(Invalid::new(
+            "healthChecks[0].maxConsecutiveFailures",
+            "with a readiness check, a failing task counts as healthy until this many failures restart it",
+        ));
+    } else {
+        builder.container.startup_probe = Some(probe);
+    }
+    Ok(())
 }

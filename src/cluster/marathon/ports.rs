@@ -2,12 +2,14 @@
 //!
 //! All pods of a Deployment have the same spec, so a task cannot get a random host port. It gets a network
 //! namespace instead, and the app's service port, which is open on every node, stands in for the host port.
+//! A port to which Marathon-LB would restrict access is not opened.
 
 use k8s_openapi::api::core::v1::ServicePort;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::app::{App, Protocol};
 use crate::container::PodBuilder;
+use crate::input::Invalid;
 
 /// A task that leaves the choice to Marathon listens on this port plus the port's index.
 const FIRST_DYNAMIC_PORT: u16 = 10000;
@@ -20,6 +22,8 @@ pub struct Port<'a> {
     pub host: Option<u16>,
     /// The requested node port, or 0 for any. `None` if the port is not published.
     pub(crate) service: Option<u16>,
+    /// The label that keeps it from being published.
+    closed_by: Option<&'a str>,
     protocols: &'static [&'static str],
 }
 
@@ -31,6 +35,7 @@ pub fn ports(app: &App) -> Vec<Port<'_>> {
             container: host.unwrap_or(0),
             host,
             service: host.is_none().then_some(definition.port),
+            closed_by: None,
             protocols: protocols(definition.protocol),
         }
     });
@@ -43,6 +48,7 @@ pub fn ports(app: &App) -> Vec<Port<'_>> {
             container: mapping.container_port,
             host,
             service: is_published.then_some(mapping.service_port),
+            closed_by: None,
             protocols: protocols(mapping.protocol),
         }
     });
@@ -54,7 +60,41 @@ pub fn ports(app: &App) -> Vec<Port<'_>> {
     {
         port.container = port.host.unwrap_or(dynamic);
     }
+    for (index, port) in all.iter_mut().enumerate() {
+        port.closed_by = port.service.and_then(|_| restriction(app, index));
+        if port.closed_by.is_some() {
+            port.service = None;
+        }
+    }
     all
+}
+
+/// The label with which Marathon-LB restricts access to the port with this index.
+fn restriction(app: &App, index: usize) -> Option<&str> {
+    let settings = [
+        "AUTH",
+        "BACKEND_NETWORK_ALLOWED_ACL",
+        "HTTP_BACKEND_NETWORK_ALLOWED_ACL",
+        "BIND_ADDR",
+        "ENABLED",
+        "GROUP",
+    ];
+    settings.into_iter().find_map(|setting| {
+        let names = [
+            format!("HAPROXY_{index}_{setting}"),
+            format!("HAPROXY_{setting}"),
+        ];
+        let (name, value) = names
+            .iter()
+            .find_map(|name| app.labels.get_key_value(name))?;
+        let restricts = match setting {
+            "BIND_ADDR" => !matches!(value.as_str(), "" | "*" | "0.0.0.0" | "::"),
+            "ENABLED" => value.eq_ignore_ascii_case("false"),
+            "GROUP" => value.eq_ignore_ascii_case("internal"),
+            _ => !value.is_empty(),
+        };
+        restricts.then_some(name.as_str())
+    })
 }
 
 fn protocols(protocol: Protocol) -> &'static [&'static str] {
@@ -69,9 +109,35 @@ fn protocols(protocol: Protocol) -> &'static [&'static str] {
 pub(crate) fn configure(builder: &mut PodBuilder, app: &App, ports: &[Port<'_>]) {
     if app.port_definitions.is_some() && ports.iter().all(|port| port.host.is_some()) {
         builder.use_host_network();
+    } else if app.port_definitions.is_some() {
+        builder.warnings.push(Invalid::new(
+            "networks",
+            "host mode with random ports is not supported, so each task gets its own network: listen on $PORT0, or list the ports in portDefinitions and set requirePorts",
+        ));
+    }
+    if ports.iter().any(|port| port.service.is_some()) {
+        let field = if app.port_definitions.is_some() {
+            "portDefinitions"
+        } else {
+            "container.portMappings"
+        };
+        builder.warnings.push(Invalid::new(
+            field,
+            "service ports are open on every node: the label HAPROXY_GROUP=internal closes them",
+        ));
     }
     let mut numbers = Vec::new();
     for (index, port) in ports.iter().enumerate() {
+        if let Some(label) = port.closed_by {
+            let message = format!(
+                "cannot be enforced, so the service port stays closed: inside the cluster, connect to {}:{}",
+                app.id.object_name(),
+                port.container
+            );
+            builder
+                .warnings
+                .push(Invalid::new(format!("labels.{label}"), message));
+        }
         for protocol in port.protocols {
             builder.port(port.container, port.host, protocol);
         }

@@ -11,3 +11,4 @@ mod http;
 pub mod marathon;
 mod pods;
 pub mod scheduler;
+mod warnings;

@@ -4,10 +4,10 @@ use orc_kube::{
     DeleteOptions, LabelSelector, ListOptions, Object, ObjectKind, Objects, Result, Scope, Target,
     Watch, WatchOptions, Write,
 };
-use orc_marathon::container::CONTAINER;
+use orc_marathon::container::{CONTAINER, NEVER_FAILS};
 use serde_json::Value;
 
-/// A condition of a pod or a node, or null.
+/// A condition of an object, or null.
 pub(crate) fn condition<'o>(object: &'o Object, kind: &str) -> &'o Value {
     let mut conditions = object.list(&["status", "conditions"]).iter();
     conditions
@@ -38,9 +38,15 @@ pub(crate) fn container_status(pod: &Object) -> &Value {
 /// `None` if the task has no health check, or has not passed its first one.
 pub(crate) fn health(pod: &Object) -> Option<bool> {
     let status = container_status(pod);
-    let has_check = task_container(pod.list(&["spec", "containers"]))["readinessProbe"].is_object();
+    let probe = &task_container(pod.list(&["spec", "containers"]))["readinessProbe"];
     let has_result = status["started"] == true || status["restartCount"].as_u64() > Some(0);
-    (has_check && has_result).then(|| is_ready(pod))
+    // Such a probe is Marathon's readiness check, which says nothing about health.
+    let is_healthy = if probe["failureThreshold"] == NEVER_FAILS {
+        status["started"] == true && condition(pod, "Ready")["reason"] != "NodeNotReady"
+    } else {
+        is_ready(pod)
+    };
+    (probe.is_object() && has_result).then_some(is_healthy)
 }
 
 pub(crate) fn deletion(

@@ -222,6 +222,9 @@ impl Apply {
     }
 
     fn client_dry_run(&self, manifests: &[Manifest]) -> Outcome {
+        for manifest in manifests {
+            out::warnings(&manifest.warnings);
+        }
         for manifest in manifests.iter().filter(|_| !self.prints_objects()) {
             out::line(&match self.output {
                 Some(Output::Name) => manifest.display_name(),

@@ -3,7 +3,9 @@
 use orc_kube::{LabelSelector, Status};
 use orc_marathon::app::{App, id_of};
 use orc_marathon::id::PathId;
-use orc_marathon::input::ensure;
+use orc_marathon::input::{Invalid, ensure};
+use orc_marathon::limits::Budget;
+use orc_marathon::lower::lower;
 use serde_json::{Value, json};
 
 use crate::http;
@@ -88,14 +90,16 @@ pub(super) async fn update_several(context: &Context<'_>) -> Result {
     let Value::Array(definitions) = context.body()? else {
         return Err(Status::bad_request("expected a list of apps").into());
     };
-    let changes = definitions.into_iter().map(|definition| {
-        change(
-            context,
-            &id_of(&definition, &PathId::default())?,
-            definition,
-        )
-    });
-    let changes = changes.collect::<Result<_>>()?;
+    let (mut changes, mut budget) = (Vec::new(), Budget::for_request());
+    for definition in definitions {
+        let id = id_of(&definition, &PathId::default())?;
+        let change = change(context, &id, definition)?;
+        // An item with only an ID expands to the whole stored app, so each is counted before the next is read.
+        if let Some(app) = change.app() {
+            lower(app, "", &mut budget).map_err(Invalid::first)?;
+        }
+        changes.push(change);
+    }
     context.deploy(200, changes).await
 }
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::http;
 use crate::marathon::plan::{Change, Planner};
 use crate::marathon::state::{Apps, FIELD_MANAGER, StoredApp};
+use crate::warnings::with_warnings;
 
 pub(super) type Result<T = Response> = std::result::Result<T, Failure>;
 
@@ -119,21 +120,19 @@ impl Context<'_> {
             .ok_or_else(|| Failure::not_found("App", id))
     }
 
-    pub(super) async fn commit(&self, writes: Vec<Write>) -> Result<()> {
-        if !writes.is_empty() {
-            let dry_run = self.flag("dryRun") == Some(true);
-            let options = WriteOptions {
-                force: true,
-                dry_run,
-                ..WriteOptions::by(FIELD_MANAGER)
-            };
-            self.request
-                .objects
-                .transact(writes, &options)
-                .await
-                .map_err(|error| error.status)?;
+    /// Returns the warnings of admission.
+    pub(super) async fn commit(&self, writes: Vec<Write>) -> Result<Vec<String>> {
+        if writes.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let options = WriteOptions {
+            force: true,
+            dry_run: self.flag("dryRun") == Some(true),
+            ..WriteOptions::by(FIELD_MANAGER)
+        };
+        let written = self.request.objects.transact(writes, &options).await;
+        let written = written.map_err(|error| error.status)?;
+        Ok(written.into_iter().flat_map(|each| each.warnings).collect())
     }
 
     pub(super) fn check_unlocked(&self, changes: &[Change]) -> Result<()> {
@@ -189,10 +188,13 @@ impl Context<'_> {
             deployment_id: &id,
             version: &self.version,
         };
-        writes.extend(planner.writes(changes)?);
+        let plan = planner.plan(changes)?;
+        writes.extend(plan.writes);
         self.check_owners(&writes).await?;
-        self.commit(writes).await?;
+        let mut warnings = self.commit(writes).await?;
+        warnings.extend(plan.warnings);
         let response = reply(code, json!({ "deploymentId": id, "version": self.version }));
+        let response = with_warnings(response, &warnings);
         Ok(http::with_header(response, "marathon-deployment-id", &id))
     }
 

@@ -41,15 +41,17 @@ fn plan(workloads: &[Object]) -> Vec<Write> {
             .iter()
             .filter_map(|workload| Some((workload, or_warn(STEP.get(workload))?))),
     );
+    let deploying = std::collections::BTreeSet::from_iter(
+        steps
+            .iter()
+            .map(|(workload, _)| (workload.namespace(), workload.name())),
+    );
     let advance = |(workload, step): &(&Object, Step)| {
         if is_rolled_out(workload) {
             return Some(finish(workload));
         }
-        let is_deploying = |name: String| {
-            steps
-                .iter()
-                .any(|(other, _)| other.namespace() == workload.namespace() && other.name() == name)
-        };
+        let is_deploying =
+            |name: String| deploying.contains(&(workload.namespace(), name.as_str()));
         let may_resume =
             !step.after.is_empty() && !step.after.iter().any(|id| is_deploying(id.object_name()));
         (may_resume && workload.flag(&["spec", "paused"])).then(|| resume(workload, &json!({})))

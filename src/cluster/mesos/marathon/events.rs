@@ -90,16 +90,21 @@ impl Tracker {
         }
     }
 
-    fn deployments(&self) -> BTreeMap<String, Value> {
-        view::deployments(
-            self.apps
-                .values()
-                .filter_map(|stored| Some((stored, stored.step.as_ref()?))),
-        )
+    /// The deployment of the app with this name, unless another app is in it too. Only then can a change to the
+    /// app start or end it.
+    fn sole_deployment(&self, name: &str) -> BTreeMap<String, Value> {
+        let is_shared = |id: &str| {
+            self.apps.iter().any(|(other, stored)| {
+                other != name && stored.step.as_ref().is_some_and(|step| step.id == id)
+            })
+        };
+        let stored = self.apps.get(name);
+        let part = stored.and_then(|stored| Some((stored, stored.step.as_ref()?)));
+        view::deployments(part.into_iter().filter(|(_, step)| !is_shared(&step.id)))
     }
 
     fn app_changed(&mut self, workload: &Object, exists: bool) {
-        let before = self.deployments();
+        let before = self.sole_deployment(workload.name());
         let old = self.apps.remove(workload.name());
         if let Some(new) = StoredApp::new(workload.clone()).filter(|_| exists) {
             if old
@@ -115,7 +120,7 @@ impl Tracker {
             self.events
                 .push(("deployment_success", json!({ "id": workload.uid() })));
         }
-        let after = self.deployments();
+        let after = self.sole_deployment(workload.name());
         let end = if old.is_some_and(|old| is_rolled_out(&old.workload)) {
             "deployment_success"
         } else {

@@ -1,6 +1,7 @@
 //! `/v2/groups`.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
 use orc_marathon::app::id_of;
 use orc_marathon::group::flatten;
@@ -17,8 +18,9 @@ use crate::marathon::view;
 fn members<'a>(context: &'a Context<'_>, id: &PathId) -> Vec<&'a StoredApp> {
     context
         .apps
-        .values()
-        .filter(|stored| id.child_towards(&stored.app.id).is_some())
+        .range::<PathId, _>((Bound::Excluded(id), Bound::Unbounded))
+        .take_while(|(app, _)| id.contains(app))
+        .map(|(_, stored)| stored)
         .collect()
 }
 
@@ -87,10 +89,14 @@ pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
         let old = members(context, id)
             .into_iter()
             .map(|stored| &stored.app.id);
-        let removed = old.filter(|old| {
-            is_replaced(old, id, &definition) && apps.iter().all(|app| app.id != **old)
-        });
-        changes.extend(removed.cloned().map(Change::Remove));
+        let listed = BTreeSet::from_iter(apps.iter().map(|app| &app.id));
+        let missing = Vec::from_iter(old.filter(|old| !listed.contains(old)));
+        changes.extend(
+            replaced(missing, id, &definition)
+                .into_iter()
+                .cloned()
+                .map(Change::Remove),
+        );
         changes.extend(apps.into_iter().map(Change::Set));
     } else {
         let factor = definition["scaleBy"]
@@ -107,19 +113,31 @@ pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
     context.deploy(200, changes).await
 }
 
-/// Whether the definition has the list that the app belongs in. A missing list leaves its members as they are.
-fn is_replaced(app: &PathId, group: &PathId, definition: &Value) -> bool {
-    if app.parent() == *group {
-        return definition["apps"].is_array();
+/// Those of a group's apps that belong in a list which the definition has. A missing list leaves its members
+/// as they are.
+fn replaced<'a>(apps: Vec<&'a PathId>, group: &PathId, definition: &Value) -> Vec<&'a PathId> {
+    let (mut found, nested): (Vec<_>, Vec<_>) =
+        apps.into_iter().partition(|app| app.parent() == *group);
+    if !definition["apps"].is_array() {
+        found.clear();
     }
-    definition["groups"].as_array().is_some_and(|groups| {
-        let mut groups = groups
-            .iter()
-            .filter_map(|child| Some((id_of(child, group).ok()?, child)));
-        groups
-            .find(|(id, _)| id.child_towards(app).is_some())
-            .is_none_or(|(id, child)| is_replaced(app, &id, child))
-    })
+    let Some(children) = definition["groups"].as_array() else {
+        return found;
+    };
+    let mut nested = BTreeSet::from_iter(nested);
+    for child in children {
+        let Ok(id) = id_of(child, group) else {
+            continue;
+        };
+        let following = nested.range::<PathId, _>((Bound::Excluded(&id), Bound::Unbounded));
+        let members = Vec::from_iter(following.copied().take_while(|app| id.contains(app)));
+        for app in &members {
+            nested.remove(app);
+        }
+        found.extend(replaced(members, &id, child));
+    }
+    found.extend(nested);
+    found
 }
 
 pub(super) async fn delete(context: &Context<'_>, id: &PathId) -> Result {
@@ -128,4 +146,23 @@ pub(super) async fn delete(context: &Context<'_>, id: &PathId) -> Result {
         .map(|stored| Change::Remove(stored.app.id.clone()))
         .collect();
     context.deploy(200, changes).await
+}
+
+#[test]
+fn an_update_replaces_only_the_lists_that_it_has() {
+    let root = PathId::default();
+    let apps = ["a", "g/b", "g/h/c", "gg/d"].map(|path| root.join(path).unwrap());
+    for (definition, expected) in [
+        (json!({}), json!([])),
+        (json!({ "apps": [] }), json!(["/a"])),
+        (json!({ "groups": [] }), json!(["/g/b", "/g/h/c", "/gg/d"])),
+        (json!({ "groups": [{ "id": "g" }] }), json!(["/gg/d"])),
+        (
+            json!({ "groups": [{ "id": "g", "apps": [] }, { "id": "gg" }] }),
+            json!(["/g/b"]),
+        ),
+    ] {
+        let found = replaced(apps.iter().collect(), &root, &definition);
+        assert_eq!(json!(found), expected, "{definition}");
+    }
 }

@@ -7,6 +7,7 @@ use orc_kube::{Object, Patch, Target, Write};
 use orc_marathon::app::App;
 use orc_marathon::id::PathId;
 use orc_marathon::input::{Invalid, ensure};
+use orc_marathon::limits::Budget;
 use orc_marathon::lower::{VERSION, lower};
 use serde_json::json;
 
@@ -34,7 +35,7 @@ impl Change {
         }
     }
 
-    fn app(&self) -> Option<&App> {
+    pub(super) fn app(&self) -> Option<&App> {
         match self {
             Self::Set(app) | Self::Restart(app) | Self::Restore(Revision { app, .. }) => Some(app),
             Self::Remove(_) => None,
@@ -49,17 +50,34 @@ pub(super) struct Planner<'a> {
     pub(super) version: &'a str,
 }
 
+pub(super) struct Plan {
+    pub(super) writes: Vec<Write>,
+    pub(super) warnings: Vec<String>,
+}
+
 impl Planner<'_> {
-    pub(super) fn writes(&self, changes: &[Change]) -> Result<Vec<Write>, Invalid> {
+    pub(super) fn plan(&self, changes: &[Change]) -> Result<Plan, Invalid> {
         self.check_ids(changes)?;
-        let order = dependencies(changes)?;
-        let mut writes = Vec::new();
+        let mut budget = Budget::for_request();
+        let order = dependencies(changes, &mut budget)?;
+        let (mut writes, mut warnings) = (Vec::new(), Vec::new());
         for change in changes {
             let old = self.apps.get(change.id());
-            let desired = match change.app() {
-                Some(app) => self.objects(app, change, old, &order[&app.id])?,
-                None => Vec::new(),
-            };
+            let mut desired = Vec::new();
+            if let Some(app) = change.app() {
+                let lowered = lower(app, self.namespace, &mut budget).map_err(Invalid::first)?;
+                // An ID can be far longer than its name.
+                let name = app.id.object_name();
+                warnings.extend(
+                    lowered
+                        .warnings
+                        .iter()
+                        .map(|text| format!("{name}: {text}")),
+                );
+                desired = lowered.objects;
+                self.annotate(&mut desired[0], change, old, &order[&app.id]);
+                budget.spend_on(desired[0].get(&["metadata", "annotations", HISTORY.name]))?;
+            }
             let kind = |object: &Object| {
                 if object.kind() == SERVICE.kind {
                     &SERVICE
@@ -78,44 +96,41 @@ impl Planner<'_> {
                 patch: Patch::Apply(object.into_value()),
             }));
         }
-        Ok(writes)
+        Ok(Plan { writes, warnings })
     }
 
     fn check_ids(&self, changes: &[Change]) -> Result<(), Invalid> {
-        let untouched = self
-            .apps
-            .keys()
-            .filter(|id| changes.iter().all(|change| change.id() != *id));
-        let mut others = Vec::from_iter(untouched.map(|id| (id, id.object_name())));
+        let changed = BTreeSet::from_iter(changes.iter().map(Change::id));
+        let mut ids = BTreeSet::from_iter(self.apps.keys().filter(|id| !changed.contains(id)));
+        let mut names = BTreeMap::from_iter(ids.iter().map(|id| (id.object_name(), *id)));
         for App { id, .. } in changes.iter().filter_map(Change::app) {
-            let name = id.object_name();
-            if let Some((other, _)) = others
-                .iter()
-                .find(|(other, taken)| other.contains(id) || id.contains(other) || *taken == name)
-            {
+            let conflict = names
+                .insert(id.object_name(), id)
+                .or_else(|| within(&ids, id).next())
+                .or_else(|| id.groups().find_map(|group| ids.get(&group).copied()));
+            if let Some(other) = conflict {
                 return Err(Invalid::new(
                     "id",
                     format!("{id} conflicts with app {other}"),
                 ));
             }
-            others.push((id, name));
+            ids.insert(id);
         }
         Ok(())
     }
 
-    fn objects(
+    /// Adds the version, the history and the step to an app's Deployment.
+    fn annotate(
         &self,
-        app: &App,
+        workload: &mut Object,
         change: &Change,
         old: Option<&StoredApp>,
         after: &BTreeSet<PathId>,
-    ) -> Result<Vec<Object>, Invalid> {
-        let mut objects = lower(app, self.namespace)?;
-        let workload = &mut objects[0];
+    ) {
         let template = ["spec", "template"];
         let has_same_tasks = |old: &StoredApp| {
-            lower(&old.app, self.namespace)
-                .is_ok_and(|old| old[0].at(&template) == workload.at(&template))
+            lower(&old.app, self.namespace, &mut Budget::for_request())
+                .is_ok_and(|old| old.objects[0].at(&template) == workload.at(&template))
         };
         let (action, tasks_version) = match (change, old) {
             (_, None) => (Action::Start, Some(self.version)),
@@ -161,28 +176,47 @@ impl Planner<'_> {
             &["metadata", "annotations", HISTORY.name],
             json!(history).to_string(),
         );
-        Ok(objects)
     }
 }
 
+/// Those of `ids` that are `path` or below it. They sort directly after it.
+fn within<'a>(ids: &BTreeSet<&'a PathId>, path: &'a PathId) -> impl Iterator<Item = &'a PathId> {
+    let following = ids.range::<&PathId, _>(path..).copied();
+    following.take_while(move |id| path.contains(id))
+}
+
 /// For each app of the deployment, the others that it waits for.
-fn dependencies(changes: &[Change]) -> Result<BTreeMap<&PathId, BTreeSet<PathId>>, Invalid> {
+fn dependencies<'a>(
+    changes: &'a [Change],
+    budget: &mut Budget,
+) -> Result<BTreeMap<&'a PathId, BTreeSet<PathId>>, Invalid> {
     let apps = changes.iter().filter_map(Change::app);
-    let graph = BTreeMap::from_iter(apps.clone().map(|app| {
-        let needed = apps
-            .clone()
-            .filter(|other| app.dependencies.iter().any(|path| path.contains(&other.id)));
-        (
-            &app.id,
-            BTreeSet::from_iter(needed.map(|other| other.id.clone())),
-        )
-    }));
-    let mut waiting = BTreeSet::from_iter(graph.keys().copied());
-    while let Some(&free) = waiting
-        .iter()
-        .find(|id| graph[**id].iter().all(|other| !waiting.contains(other)))
-    {
-        waiting.remove(free);
+    let ids = BTreeSet::from_iter(apps.clone().map(|app| &app.id));
+    let mut graph = BTreeMap::new();
+    let mut dependents = BTreeMap::<&PathId, Vec<&PathId>>::new();
+    let mut waiting = BTreeMap::<&PathId, usize>::new();
+    for app in apps {
+        let mut needed = BTreeSet::new();
+        for other in app.dependencies.iter().flat_map(|path| within(&ids, path)) {
+            budget
+                .spend(other.weight())
+                .map_err(|error| error.within("dependencies"))?;
+            needed.insert(other.clone());
+            dependents.entry(other).or_default().push(&app.id);
+            *waiting.entry(&app.id).or_default() += 1;
+        }
+        graph.insert(&app.id, needed);
+    }
+    let mut free = Vec::from_iter(ids.into_iter().filter(|id| !waiting.contains_key(id)));
+    while let Some(id) = free.pop() {
+        for dependent in dependents.remove(id).unwrap_or_default() {
+            let count = waiting.entry(dependent).or_default();
+            *count -= 1;
+            if *count == 0 {
+                waiting.remove(dependent);
+                free.push(dependent);
+            }
+        }
     }
     ensure(
         waiting.is_empty(),

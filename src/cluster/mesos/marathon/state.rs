@@ -148,14 +148,18 @@ impl StoredApp {
         format!("{}.{}", self.app.id.safe_path(), pod.name())
     }
 
-    /// The node port of the app's port with this index.
-    pub(super) fn service_port(&self, index: usize) -> Option<u16> {
-        let mut ports = self
+    /// The node ports, by the index of the app's port.
+    pub(super) fn service_ports(&self) -> BTreeMap<usize, u16> {
+        let ports = self
             .services
             .iter()
             .flat_map(|service| service.list(&["spec", "ports"]));
-        let port = ports.find(|port| text(port, "name").ends_with(&format!("-{index}")))?;
-        port["nodePort"].as_u64()?.try_into().ok()
+        // The first of a port's protocols wins.
+        let numbers = ports.rev().filter_map(|port| {
+            let index: usize = text(port, "name").rsplit_once('-')?.1.parse().ok()?;
+            Some((index, u16::try_from(port["nodePort"].as_u64()?).ok()?))
+        });
+        numbers.collect()
     }
 }
 

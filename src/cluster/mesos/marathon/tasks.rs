@@ -1,5 +1,7 @@
 //! `/v2/tasks`, and the tasks of an app.
 
+use std::collections::BTreeSet;
+
 use orc_kube::Object;
 use orc_kube::kinds::POD;
 use orc_marathon::id::PathId;
@@ -73,7 +75,7 @@ pub(super) async fn kill_all(context: &Context<'_>, app: &PathId) -> Result {
 pub(super) async fn kill_listed(context: &Context<'_>) -> Result {
     #[derive(Deserialize)]
     struct Body {
-        ids: Vec<String>,
+        ids: BTreeSet<String>,
     }
     let Body { ids } = decode(context.body()?)?;
     let mut tasks = select(context, None)?;

@@ -2,16 +2,21 @@
 
 use orc_base::Time;
 use orc_kube::{Object, kinds};
+use orc_marathon::app::App;
 use orc_marathon::group::manifests;
+use orc_marathon::id::PathId;
 use orc_marathon::input::Invalid;
 use serde_json::{Value, json};
 
-use crate::marathon::state::StoredApp;
-use crate::marathon::view::merged;
+use crate::marathon::plan::{Change, Plan, Planner};
+use crate::marathon::state::{Apps, StoredApp};
+use crate::marathon::view::{self, merged};
+use crate::pods;
 
 fn convert(fields: Value) -> Result<Vec<Object>, Invalid> {
     let app = json!({ "id": "shop/web", "container": { "docker": { "image": "busybox" } } });
-    let objects = manifests(merged(app, fields), "default")?;
+    let mut apps = manifests(&merged(app, fields), "default").map_err(Invalid::first)?;
+    let objects = apps.remove(0).objects;
     for object in &objects {
         let kind = kinds::by_kind(object.api_version(), object.kind()).unwrap();
         orc_kube::validate_offline(kind, object, Time::EPOCH).unwrap();
@@ -133,4 +138,72 @@ fn reads_a_stored_app() {
         stored.workload.label("orc.dev/marathon-app"),
         Some(&*stored.app.id.hash())
     );
+}
+
+/// Each word is an app's ID and its dependencies, separated by `>`.
+fn plan(apps: &str) -> Result<Plan, Invalid> {
+    let changes = Vec::from_iter(apps.split(' ').map(|word| {
+        let mut paths = word.split('>');
+        let id = PathId::default().join(paths.next().unwrap()).unwrap();
+        let app = json!({ "container": { "docker": { "image": "busybox" } }, "dependencies": Vec::from_iter(paths) });
+        Change::Set(App::parse(&id, app, None).unwrap())
+    }));
+    let planner = Planner {
+        apps: &Apps::new(),
+        namespace: "default",
+        deployment_id: "1",
+        version: "1",
+    };
+    planner.plan(&changes)
+}
+
+#[test]
+fn conflicts_and_cycles_are_refused() {
+    for (apps, field) in [
+        ("a/b ab a/c", None),
+        ("a a", Some("id")),
+        ("a a/b/c", Some("id")),
+        ("a/b/c a", Some("id")),
+        ("a/b a-b", Some("id")),
+        ("a>/g>/g/b g/b>c g/c>/missing", None),
+        ("a>a", Some("dependencies")),
+        ("a>/g g/b>/a c", Some("dependencies")),
+    ] {
+        let found = plan(apps).err().map(|error| error.field);
+        assert_eq!(found.as_deref(), field, "{apps}");
+    }
+}
+
+#[test]
+fn dependencies_on_groups_are_bounded() {
+    let apps = Vec::from_iter((0..400).map(|index| format!("a/{index}>/b b/{index}")));
+    let error = plan(&apps.join(" ")).err().unwrap();
+    assert_eq!(error.field, "dependencies");
+    assert!(error.message.contains("expand to more than"), "{error}");
+}
+
+#[test]
+fn an_app_shows_why_its_pods_are_refused() {
+    let mut workload = convert(json!({})).unwrap().remove(0);
+    let conditions =
+        json!([{ "type": "ReplicaFailure", "status": "True", "message": "exceeded quota" }]);
+    workload.set(&["status", "conditions"], conditions);
+    let app = view::app(&StoredApp::new(workload).unwrap(), false);
+    assert_eq!(app["lastTaskFailure"]["message"], "exceeded quota");
+}
+
+#[test]
+fn a_task_can_be_healthy_before_it_is_ready() {
+    for (checks, healthy) in [(json!([{}]), true), (json!([]), false)] {
+        let spec = pod(
+            json!({ "portDefinitions": [{ "name": "http-api" }], "healthChecks": [{}], "readinessChecks": checks }),
+        );
+        let mut task = Object::new("v1", "Pod", "default", "web");
+        task.set(&["spec"], spec);
+        task.set(
+            &["status", "containerStatuses"],
+            json!([{ "name": "task", "started": true }]),
+        );
+        assert_eq!(pods::health(&task), Some(healthy));
+    }
 }

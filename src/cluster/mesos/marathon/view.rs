@@ -24,8 +24,9 @@ pub(super) fn definition(stored: &StoredApp) -> Value {
         .iter_mut()
         .flatten()
         .map(|mapping| &mut mapping.service_port);
+    let node_ports = stored.service_ports();
     for (index, port) in definitions.chain(mappings).enumerate() {
-        *port = stored.service_port(index).unwrap_or(*port);
+        *port = node_ports.get(&index).copied().unwrap_or(*port);
     }
     let (mut value, version) = (app.to_json(), stored.history.version.as_str());
     value["version"] = version.into();
@@ -52,7 +53,7 @@ pub(super) fn app(stored: &StoredApp, with_tasks: bool) -> Value {
         .iter()
         .map(|step| json!({ "id": step.id }))
         .collect();
-    value["lastTaskFailure"] = last_failure(stored).into();
+    value["lastTaskFailure"] = refusal(stored).or_else(|| last_failure(stored)).into();
     if with_tasks {
         value["tasks"] = stored.pods.iter().map(|pod| task(stored, pod)).collect();
     }
@@ -95,11 +96,12 @@ pub(super) fn merged(mut value: Value, more: Value) -> Value {
 
 pub(super) fn task(stored: &StoredApp, pod: &Object) -> Value {
     let id = stored.task_id(pod);
+    let node_ports = stored.service_ports();
     let reachable = ports(&stored.app)
         .into_iter()
         .enumerate()
         .filter_map(|(index, port)| {
-            let service = stored.service_port(index);
+            let service = node_ports.get(&index).copied();
             port.host.or(service).zip(service.or(port.host))
         });
     let (host_ports, service_ports): (Vec<_>, Vec<_>) = reachable.unzip();
@@ -125,6 +127,22 @@ pub(super) fn task(stored: &StoredApp, pod: &Object) -> Value {
         "healthCheckResults": Vec::from_iter(health),
     });
     merged(task_origin(stored, pod), fields)
+}
+
+/// Why the app's pods cannot be created: Pod Security, a quota or a webhook.
+fn refusal(stored: &StoredApp) -> Option<Value> {
+    let condition = pods::condition(&stored.workload, "ReplicaFailure");
+    (condition["status"] == "True").then(|| {
+        json!({
+            "appId": stored.app.id,
+            "host": "",
+            "taskId": "",
+            "state": "TASK_ERROR",
+            "message": condition["message"],
+            "timestamp": time(&condition["lastTransitionTime"]),
+            "version": stored.history.version,
+        })
+    })
 }
 
 fn last_failure(stored: &StoredApp) -> Option<Value> {

@@ -143,6 +143,9 @@ impl CallContext<'_> {
                 operation.kind
             )));
         }
+        accept
+            .check_size()
+            .map_err(|error| Status::bad_request(error.to_string()))?;
         let mut offer = self.merge_offers(&accept.offer_ids);
         let mut taken = BTreeSet::from_iter(
             self.cluster
@@ -171,7 +174,8 @@ impl CallContext<'_> {
             match ensure(taken.insert(id.clone()), "task_id", "duplicate ID")
                 .and_then(|()| launch::pod(task, self.owner, self.info, offer))
             {
-                Ok((pod, size)) => {
+                Ok((pod, size, warnings)) => {
+                    self.subscription.warn(&warnings);
                     self.subscription.last_task_size = Some(size);
                     ids.push(id);
                     writes.push(Write::Create {

@@ -1,16 +1,19 @@
 //! A framework, and the state of its subscription.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use orc_kube::Object;
+use orc_marathon::input::Invalid;
 use serde_json::{Value, json};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
 use crate::scheduler::resources::Scalars;
 use crate::scheduler::wire::FrameworkInfo;
+use crate::warnings::{MAX_WARNINGS, printable};
 
 /// The value of the label `orc.dev/part-of` on a framework's ConfigMap.
 pub(super) const FRAMEWORK: &str = "mesos-framework";
@@ -22,6 +25,7 @@ const MIN_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RECOVERY_TIMEOUT: Duration = Duration::from_secs(600);
 /// A scheduler that falls further behind is disconnected.
 const MAX_QUEUED_BATCHES: usize = 4096;
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 const MAX_SECONDS: f64 = 365.0 * 86400.0;
 const MAX_NAME_LENGTH: usize = 40;
 
@@ -71,6 +75,18 @@ impl Framework {
     }
 }
 
+/// Events that count against [`MAX_QUEUED_BYTES`] until the connection has written them.
+struct Batch {
+    text: String,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Batch {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
 pub(super) struct Subscription {
     pub(super) stream_id: String,
     pub(super) suppressed: BTreeSet<String>,
@@ -82,6 +98,11 @@ pub(super) struct Subscription {
     /// When each unacknowledged update was last sent, by UUID.
     pub(super) sent_updates: BTreeMap<String, Instant>,
     sender: mpsc::Sender<Bytes>,
+    /// A permit for each byte that may still be queued.
+    room: Arc<Semaphore>,
+    /// Those of the current call.
+    warnings: BTreeSet<String>,
+    logged_warnings: BTreeSet<String>,
     batch: String,
     flushed: Instant,
 }
@@ -97,6 +118,9 @@ impl Subscription {
             last_task_size: None,
             sent_updates: BTreeMap::new(),
             sender,
+            room: Arc::new(Semaphore::new(MAX_QUEUED_BYTES)),
+            warnings: BTreeSet::new(),
+            logged_warnings: BTreeSet::new(),
             batch: String::new(),
             flushed: Instant::now(),
         };
@@ -133,9 +157,36 @@ impl Subscription {
         // It ends every batch, because clients that read lines see an event only when the next one starts.
         self.send("HEARTBEAT", Value::Null);
         self.flushed = Instant::now();
-        self.sender
-            .try_send(std::mem::take(&mut self.batch).into())
-            .is_ok()
+        let text = std::mem::take(&mut self.batch);
+        let size = u32::try_from(text.len()).unwrap_or(u32::MAX);
+        let Ok(permit) = self.room.clone().try_acquire_many_owned(size) else {
+            return false;
+        };
+        let batch = Batch {
+            text,
+            _permit: permit,
+        };
+        self.sender.try_send(Bytes::from_owner(batch)).is_ok()
+    }
+
+    pub(super) fn warn(&mut self, warnings: &[Invalid]) {
+        self.warnings.extend(
+            warnings
+                .iter()
+                .map(|warning| printable(&warning.to_string())),
+        );
+    }
+
+    /// The warnings for the response. Few schedulers show its headers, so each is also logged once.
+    pub(super) fn take_warnings(&mut self, framework: &str) -> Vec<String> {
+        for warning in &self.warnings {
+            if self.logged_warnings.len() < MAX_WARNINGS
+                && self.logged_warnings.insert(warning.clone())
+            {
+                tracing::warn!("Mesos framework {framework}: {warning}");
+            }
+        }
+        Vec::from_iter(std::mem::take(&mut self.warnings))
     }
 
     pub(super) fn refuse(&mut self, offer: Offer, duration: Duration) {
@@ -157,4 +208,18 @@ pub(super) fn seconds(value: f64) -> Duration {
 pub(super) fn name_prefix(name: &str) -> String {
     let name: String = name.chars().take(MAX_NAME_LENGTH).collect();
     orc_base::name::dns_label(&format!("mesos-{name}")) + "-"
+}
+
+#[test]
+fn unread_events_are_bounded_in_bytes() {
+    let (mut subscription, mut receiver) = Subscription::new(BTreeSet::new());
+    subscription.room = Arc::new(Semaphore::new(1000));
+    let mut send = || {
+        subscription.send("UPDATE", json!("x".repeat(600)));
+        subscription.flush()
+    };
+    assert!(send());
+    drop(receiver.try_recv().unwrap());
+    assert!(send());
+    assert!(!send());
 }

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Pod, PodSpec, Toleration};
+use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Pod, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use orc_kube::Object;
 use orc_marathon::container::{self, CheckTiming, DockerNetwork, PodBuilder};
 use orc_marathon::input::{Invalid, decode, ensure};
+use orc_marathon::limits::check_lists;
 use serde_json::json;
 
 use crate::scheduler::framework::{Offer, name_prefix};
 use crate::scheduler::resources::{NAMES, Scalars};
+use crate::scheduler::support::check_task;
 use crate::scheduler::task::{TASK, TaskRecord};
 use crate::scheduler::wire::{
     CommandInfo, DurationInfo, FrameworkInfo, HealthCheck, Number, TaskHeader, TaskInfo,
@@ -20,20 +22,22 @@ use crate::scheduler::wire::{
 /// When Mesos gives up an agent: after five pings of 15 s.
 const AGENT_TIMEOUT_SECONDS: i64 = 75;
 
-/// Returns the pod and its size, and takes its resources out of the offer. `owner` is the framework's ConfigMap.
+/// Returns the pod, its size and the warnings, and takes its resources out of the offer. `owner` is the
+/// framework's ConfigMap.
 pub(super) fn pod(
     header: TaskHeader,
     owner: &Object,
     framework: &FrameworkInfo,
     offer: &mut Offer,
-) -> Result<(Pod, Scalars), Invalid> {
+) -> Result<(Pod, Scalars, Vec<Invalid>), Invalid> {
     ensure(
         is_valid_name(&header.task_id.value),
         "task_id",
         "invalid ID",
     )?;
+    check_lists(&header.info)?;
     let task: TaskInfo = decode(header.info)?;
-    task.other.reject("", "slave_id labels discovery data")?;
+    let ignored = check_task(&task)?;
     ensure(
         task.agent_id
             .as_ref()
@@ -42,7 +46,10 @@ pub(super) fn pod(
         "is not the agent of the offer",
     )?;
     let (size, ports) = resources(&task, offer)?;
-    let mut spec = spec(&task, size, &ports, &offer.agent)?;
+    let mut builder = pod_builder(&task, size, &ports, &offer.agent)?;
+    default_user(&mut builder, &task, &framework.user)?;
+    let (mut spec, mut warnings) = builder.build();
+    warnings.extend(ignored);
     // By default, a pod that fits no other node waits for its own forever.
     if !framework.has_capability("PARTITION_AWARE") {
         let tolerations = ["unreachable", "not-ready"].map(|state| Toleration {
@@ -55,7 +62,9 @@ pub(super) fn pod(
         spec.tolerations = Some(tolerations.into());
     }
     offer.scalars = offer.scalars - size;
-    offer.ports = &offer.ports - &ports;
+    for port in &ports {
+        offer.ports.remove(port);
+    }
     let record = TaskRecord {
         id: header.task_id.value,
         agent: offer.agent.clone(),
@@ -84,15 +93,29 @@ pub(super) fn pod(
             status: None,
         },
         size,
+        warnings,
     ))
+}
+
+/// Only the Mesos containerizer runs a task as the framework's user. Docker's uses that of the image.
+fn default_user(builder: &mut PodBuilder, task: &TaskInfo, user: &str) -> Result<(), Invalid> {
+    let security = builder.container.security_context.as_ref();
+    if user.is_empty() || security.is_some_and(|security| security.run_as_user.is_some()) {
+        return Ok(());
+    }
+    let field = "framework_info.user";
+    if task.container.kind == "MESOS" || task.container.docker.image.is_none() {
+        builder.user(field, user)?;
+    } else if user != "root" {
+        let message = "a DOCKER container runs as its image's user: set command.user";
+        builder.warnings.push(Invalid::new(field, message));
+    }
+    Ok(())
 }
 
 fn resources(task: &TaskInfo, offer: &Offer) -> Result<(Scalars, BTreeSet<u16>), Invalid> {
     let (mut values, mut ports) = ([0.0; 3], BTreeSet::new());
     for resource in &task.resources {
-        resource
-            .other
-            .reject("resources.", "type role allocation_info")?;
         let name = resource.name.as_str();
         match (
             NAMES.iter().position(|known| *known == name),
@@ -136,15 +159,13 @@ fn resources(task: &TaskInfo, offer: &Offer) -> Result<(Scalars, BTreeSet<u16>),
     Ok((size, ports))
 }
 
-fn spec(
+fn pod_builder(
     task: &TaskInfo,
     size: Scalars,
     ports: &BTreeSet<u16>,
     agent: &str,
-) -> Result<PodSpec, Invalid> {
+) -> Result<PodBuilder, Invalid> {
     let (container, docker) = (&task.container, &task.container.docker);
-    container.other.reject("container.", "type")?;
-    docker.other.reject("container.docker.", "")?;
     let mesos_image = &container.mesos["image"];
     let image = docker
         .image
@@ -166,24 +187,23 @@ fn spec(
     builder.resources(cpus, mem, disk);
     builder.pod.restart_policy = Some("Never".into());
     builder.pod.active_deadline_seconds = task.max_completion_time.map(DurationInfo::seconds);
-    builder.pod.hostname.clone_from(&container.hostname);
     builder.node_term().match_fields = Some(vec![NodeSelectorRequirement {
         key: "metadata.name".into(),
         operator: "In".into(),
         values: Some(vec![agent.into()]),
     }]);
     command(&mut builder, &task.command, docker.image.is_some())?;
-    builder.docker_options(docker.privileged, &docker.parameters)?;
     if matches!(docker.network, None | Some(DockerNetwork::Host))
         && container.network_infos.is_empty()
     {
         builder.use_host_network();
     }
-    for network in &container.network_infos {
-        network
-            .other
-            .reject("container.network_infos.", "name labels")?;
+    if let Some(name) = &container.hostname {
+        builder.hostname("container.hostname", name)?;
     }
+    builder
+        .docker_options(docker.privileged, &docker.parameters)
+        .map_err(Invalid::first)?;
     let network_mappings = container
         .network_infos
         .iter()
@@ -201,7 +221,6 @@ fn spec(
         );
     }
     for volume in &container.volumes {
-        volume.other.reject("container.volumes.", "")?;
         builder.bind(
             "container.volumes.host_path",
             &volume.host_path,
@@ -212,7 +231,7 @@ fn spec(
     if let Some(check) = &task.health_check {
         health_check(&mut builder, check)?;
     }
-    Ok(builder.build())
+    Ok(builder)
 }
 
 fn command(
@@ -220,7 +239,6 @@ fn command(
     command: &CommandInfo,
     is_docker: bool,
 ) -> Result<(), Invalid> {
-    command.other.reject("command.", "")?;
     match &command.value {
         Some(script) if command.shell != Some(false) => builder.shell(script),
         // The Docker containerizer keeps the image's entrypoint. The other one replaces it, and expects argv[0].
@@ -235,9 +253,6 @@ fn command(
         None => builder.exec(None, &command.arguments),
     }
     for variable in &command.environment.variables {
-        variable
-            .other
-            .reject("command.environment.variables.", "type")?;
         builder.env(&variable.name, &variable.value);
     }
     command

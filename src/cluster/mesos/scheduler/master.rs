@@ -21,7 +21,9 @@ use crate::scheduler::framework::{
 };
 use crate::scheduler::offers;
 use crate::scheduler::settings::Settings;
+use crate::scheduler::support::subscription_warnings;
 use crate::scheduler::wire::{Call, FrameworkInfo, Subscribe};
+use crate::warnings::with_warnings;
 use crate::{http, pods};
 
 pub(super) const STREAM_ID: &str = "mesos-stream-id";
@@ -225,6 +227,7 @@ impl Master<'_> {
                 "the Mesos-Stream-Id header is missing, or is not that of the current subscription",
             ));
         }
+        let mut warnings = Vec::new();
         if call.kind == "TEARDOWN" {
             write(&*request.objects, pods::deletion(&CONFIG_MAP, object, None)).await?;
             self.frameworks.remove(&id);
@@ -239,11 +242,13 @@ impl Master<'_> {
                 now: self.clock.now(),
             };
             context.handle(call).await?;
+            warnings = context.subscription.take_warnings(context.owner.name());
         }
-        Ok(http::text(202, ""))
+        Ok(with_warnings(http::text(202, ""), &warnings))
     }
 
     async fn subscribe(&mut self, request: &Request, call: Subscribe) -> Result<Response> {
+        let warnings = subscription_warnings(&call);
         let (mut subscription, mut receiver) = Subscription::new(call.suppressed_roles);
         let body = stream::poll_fn(move |context| receiver.poll_recv(context));
         let response = http::with_header(
@@ -257,6 +262,8 @@ impl Master<'_> {
         };
         let object = write(&*request.objects, change).await?;
         let id = object.uid().to_owned();
+        subscription.warn(&warnings);
+        let response = with_warnings(response, &subscription.take_warnings(object.name()));
         subscription.send("SUBSCRIBED", json!({ "framework_id": { "value": id }, "heartbeat_interval_seconds": HEARTBEAT_INTERVAL.as_secs() }));
         let framework = Framework {
             object,

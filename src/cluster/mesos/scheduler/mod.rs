@@ -14,7 +14,10 @@ mod master;
 mod offers;
 mod resources;
 mod settings;
+mod support;
 mod task;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub use api::{Mesos, ROUTES};

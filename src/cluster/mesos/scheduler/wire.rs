@@ -4,10 +4,28 @@ use std::collections::BTreeSet;
 
 use orc_marathon::container::{DockerNetwork, Parameter, VolumeMode};
 use orc_marathon::input::{Invalid, OtherFields, ensure};
-use serde::{Deserialize, Serialize};
+use orc_marathon::limits::{Budget, at_most};
+use serde::de::{Error as _, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 const MAX_ROLES: usize = 100;
+const MAX_CAPABILITIES: usize = 100;
+/// For one `ACCEPT`, whose tasks all run on one node.
+const MAX_LAUNCHES: usize = 1000;
+const MAX_IDS: usize = 50_000;
+
+/// A list of at most `N` items.
+fn bounded<'de, D, C, const N: usize>(deserializer: D) -> Result<C, D::Error>
+where
+    D: Deserializer<'de>,
+    C: IntoIterator + FromIterator<<C as IntoIterator>::Item>,
+    <C as IntoIterator>::Item: Deserialize<'de>,
+{
+    let items = Vec::<<C as IntoIterator>::Item>::deserialize(deserializer)?;
+    at_most("", items.len(), N).map_err(D::Error::custom)?;
+    Ok(items.into_iter().collect())
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Id {
@@ -49,8 +67,9 @@ pub(super) struct Call {
 #[derive(Deserialize)]
 pub(super) struct Subscribe {
     pub(super) framework_info: FrameworkInfo,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "bounded::<_, _, MAX_ROLES>")]
     pub(super) suppressed_roles: BTreeSet<String>,
+    pub(super) offer_constraints: Option<IgnoredAny>,
 }
 
 /// It is also stored in the framework's ConfigMap.
@@ -65,7 +84,18 @@ pub(super) struct FrameworkInfo {
     #[serde(default)]
     roles: BTreeSet<String>,
     #[serde(default)]
-    capabilities: Vec<Value>,
+    pub(super) capabilities: Vec<Value>,
+    /// Not stored, because a framework subscribes again before it launches tasks.
+    #[serde(default, skip_serializing)]
+    pub(super) user: String,
+    #[serde(skip_serializing)]
+    pub(super) principal: Option<IgnoredAny>,
+    #[serde(skip_serializing)]
+    pub(super) webui_url: Option<IgnoredAny>,
+    #[serde(skip_serializing)]
+    pub(super) labels: Option<IgnoredAny>,
+    #[serde(skip_serializing)]
+    pub(super) offer_filters: Option<IgnoredAny>,
 }
 
 impl FrameworkInfo {
@@ -98,11 +128,8 @@ impl FrameworkInfo {
             "roles",
             "requires the capability MULTI_ROLE",
         )?;
-        ensure(
-            self.roles.len() <= MAX_ROLES,
-            "roles",
-            &format!("the limit is {MAX_ROLES}"),
-        )?;
+        at_most("roles", self.roles.len(), MAX_ROLES)?;
+        at_most("capabilities", self.capabilities.len(), MAX_CAPABILITIES)?;
         for role in self.roles() {
             ensure(
                 !role.contains('/'),
@@ -133,9 +160,22 @@ pub(super) fn is_valid_name(text: &str) -> bool {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Accept {
+    #[serde(deserialize_with = "bounded::<_, _, MAX_IDS>")]
     pub(super) offer_ids: Vec<Id>,
+    #[serde(deserialize_with = "bounded::<_, _, MAX_LAUNCHES>")]
     pub(super) operations: Vec<Operation>,
     pub(super) filters: Filters,
+}
+
+impl Accept {
+    /// The limits on the tasks of all operations together.
+    pub(super) fn check_size(&self) -> Result<(), Invalid> {
+        let operations = self.operations.iter();
+        let mut tasks = operations.flat_map(|operation| &operation.launch.task_infos);
+        at_most("task_infos", tasks.clone().count(), MAX_LAUNCHES)?;
+        let mut budget = Budget::for_request();
+        tasks.try_for_each(|task| budget.spend_on(&task.info))
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -154,6 +194,7 @@ pub(super) struct Operation {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Launch {
+    #[serde(deserialize_with = "bounded::<_, _, MAX_LAUNCHES>")]
     pub(super) task_infos: Vec<TaskHeader>,
 }
 
@@ -168,6 +209,7 @@ pub(super) struct TaskHeader {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Roles {
+    #[serde(deserialize_with = "bounded::<_, _, MAX_ROLES>")]
     pub(super) roles: Vec<String>,
 }
 
@@ -182,6 +224,7 @@ pub(super) struct TaskCall {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Reconcile {
+    #[serde(deserialize_with = "bounded::<_, _, MAX_IDS>")]
     pub(super) tasks: Vec<TaskCall>,
 }
 
@@ -273,6 +316,8 @@ pub(super) struct Variable {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct ContainerInfo {
+    #[serde(rename = "type")]
+    pub(super) kind: Value,
     pub(super) docker: DockerInfo,
     pub(super) mesos: Value,
     pub(super) hostname: Option<String>,
@@ -298,7 +343,15 @@ pub(super) struct DockerInfo {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct NetworkInfo {
+    pub(super) ip_addresses: Vec<IpAddress>,
     pub(super) port_mappings: Vec<PortMapping>,
+    #[serde(flatten)]
+    pub(super) other: OtherFields,
+}
+
+#[derive(Deserialize)]
+pub(super) struct IpAddress {
+    pub(super) protocol: Option<String>,
     #[serde(flatten)]
     pub(super) other: OtherFields,
 }
@@ -330,6 +383,8 @@ pub(super) struct HealthCheck {
     pub(super) command: Option<CommandInfo>,
     pub(super) http: Option<PortCheck>,
     pub(super) tcp: Option<PortCheck>,
+    #[serde(flatten)]
+    pub(super) other: OtherFields,
 }
 
 #[derive(Deserialize)]
@@ -337,4 +392,6 @@ pub(super) struct PortCheck {
     pub(super) port: u16,
     pub(super) scheme: Option<String>,
     pub(super) path: Option<String>,
+    #[serde(flatten)]
+    pub(super) other: OtherFields,
 }
