@@ -14,9 +14,9 @@ use crate::attempt::OutboundRequest;
 use crate::auth::{Authorizer, RouteAuth};
 use crate::client::Client;
 use crate::forward::Forwarder;
-use crate::headers;
 use crate::replay::ReplayBody;
 use crate::response::{self, Exchange, ResponseBody, rejection};
+use crate::{headers, variables};
 
 const AUTHORIZER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The unused body of an authorizer's response is drained up to this size, so that its connection can be
@@ -96,29 +96,8 @@ pub(crate) struct OriginalRequest {
 }
 
 impl OriginalRequest {
-    /// Replaces nginx's variables, in one pass.
-    fn expand(&self, template: &str) -> String {
-        let host = headers::get_str(&self.headers, &header::HOST);
-        let escaped = orc_base::url::encode(&self.target).to_string();
-        let variables = [
-            (
-                "scheme",
-                headers::get_str(&self.headers, &headers::X_FORWARDED_PROTO),
-            ),
-            ("host", headers::split_host(host).unwrap_or_default().0),
-            ("http_host", host),
-            ("request_uri", self.target.as_str()),
-            ("escaped_request_uri", escaped.as_str()),
-        ];
-        let mut parts = template.split('$');
-        let mut text = parts.next().unwrap_or_default().to_owned();
-        for part in parts {
-            let known = variables
-                .iter()
-                .find_map(|(name, value)| Some([*value, part.strip_prefix(*name)?]));
-            text.extend(known.unwrap_or(["$", part]));
-        }
-        text
+    fn expand(&self, template: &str) -> Option<String> {
+        variables::expand(template, &self.method, &self.target, &self.headers).ok()
     }
 
     /// Sets the headers of both Traefik and ingress-nginx, so that a client can forge neither.
@@ -130,7 +109,7 @@ impl OriginalRequest {
                 headers::remove_cgi_aliases(&mut map, name.as_str());
             }
         }
-        let url = self.expand("$scheme://$http_host$request_uri");
+        let url = self.expand("$scheme://$http_host$request_uri")?;
         for (name, value) in [
             ("x-forwarded-method", self.method.as_str()),
             ("x-forwarded-uri", self.target.as_str()),
@@ -147,7 +126,7 @@ impl OriginalRequest {
         Some(OutboundRequest {
             source_ip: None,
             method: authorizer.method.clone(),
-            target: self.expand(&authorizer.spec.path).parse().ok()?,
+            target: self.expand(&authorizer.spec.path)?.parse().ok()?,
             headers: map,
             body: ReplayBody::default(),
             is_grpc: false,
@@ -216,7 +195,7 @@ async fn authorize(
         ));
     };
     if let (StatusCode::UNAUTHORIZED, Some(url)) = (response.status(), &authorizer.spec.sign_in)
-        && let Ok(location) = HeaderValue::try_from(original.expand(url))
+        && let Some(Ok(location)) = original.expand(url).map(HeaderValue::try_from)
     {
         *response.status_mut() = StatusCode::FOUND;
         response.headers_mut().insert(header::LOCATION, location);

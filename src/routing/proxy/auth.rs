@@ -9,6 +9,7 @@ use orc_host::ingress::access::{Access, ForwardAuth};
 use crate::client_certificate::ClientCertPolicy;
 use crate::filters::{header_name, header_value, invalid};
 use crate::password::Passwords;
+use crate::variables;
 
 pub(crate) struct RouteAuth {
     pub(crate) certificate: Option<ClientCertPolicy>,
@@ -61,6 +62,8 @@ impl Authorizer {
             return Err(invalid("path", &spec.path));
         }
         spec.sign_in.as_deref().map(header_value).transpose()?;
+        variables::check(&spec.path)?;
+        spec.sign_in.as_deref().map(variables::check).transpose()?;
         let method = spec.method.as_deref().unwrap_or("GET");
         let copied = |name: &String| match header_name(name)? {
             parsed

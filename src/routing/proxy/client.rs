@@ -23,6 +23,8 @@ pub(crate) struct Client {
     pub(crate) source_ip: IpAddr,
     /// The node address that the connection arrived on.
     pub(crate) local: IpAddr,
+    /// The PROXY protocol header says that the balancer terminated TLS.
+    pub(crate) is_tls_offloaded: bool,
     pub(crate) server_name: Option<String>,
     pub(crate) certificate: Option<Box<PresentedChain>>,
     pub(crate) http1_state: Arc<Http1State>,

@@ -159,16 +159,17 @@ impl Server {
             let mut stream = TcpStream::from_std(stream).ok()?;
             let has_header = port != Port::Internal
                 && AddressRange::any_contains(&server.state.table().proxy_protocol, peer.ip());
-            let (peer, port_number) = if has_header {
+            let (peer, port_number, used_tls) = if has_header {
                 let header = origin::read_proxy_header(&mut stream, (peer, port_number));
                 Box::pin(timeout(HANDSHAKE_TIMEOUT, header)).await.ok()??
             } else {
-                (peer, port_number)
+                (peer, port_number, false)
             };
             // A pod that dials another node is redirected to this one.
             let dialled = pod.and_then(|_| rustix::net::sockopt::ip_original_dst(&stream).ok());
             let mut client = Client {
                 state: server.state.clone(),
+                is_tls_offloaded: used_tls && port == Port::Http,
                 listener,
                 peer,
                 source_ip: pod.unwrap_or(peer.ip()),

@@ -8,7 +8,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::http::uri::PathAndQuery;
-use hyper::{Method, Request, Response, StatusCode, Uri, Version};
+use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use orc_base::Clock;
 use orc_base::clock::SystemClock;
 use orc_host::ingress::federation::{SERVER_NAME, TOKEN_HEADER};
@@ -106,6 +106,15 @@ pub(crate) fn decide(
         .flatten();
     let origin = Origin::from_request(&client, &table.trusted_proxies, &head.headers)
         .ok_or(StatusCode::BAD_REQUEST)?;
+    // Only an authentication service gets this hop-by-hop header, here or in another member.
+    let credentials = head.headers.get(header::PROXY_AUTHORIZATION).cloned();
+    let with_credentials = |headers: &HeaderMap| {
+        let mut headers = headers.clone();
+        if let Some(value) = &credentials {
+            headers.insert(header::PROXY_AUTHORIZATION, value.clone());
+        }
+        headers
+    };
     origin.set_headers(&mut head, &client, authority.as_ref(), port);
     if let Some(caller) = caller {
         head.headers.insert(&headers::X_ORC_CALLER, caller.clone());
@@ -181,7 +190,7 @@ pub(crate) fn decide(
         .map(|_| OriginalRequest {
             method: head.method.clone(),
             target: with_query(&path.normalized, &uri),
-            headers: head.headers.clone(),
+            headers: with_credentials(&head.headers),
         });
     let target = target(route, &path, &uri)?;
     let decision = match filters.redirect.as_ref().filter(|_| !is_secured) {
@@ -193,8 +202,8 @@ pub(crate) fn decide(
             let unfiltered = uri
                 .path_and_query()
                 .filter(|_| may_fail_over && !client.is_member());
-            let unfiltered =
-                unfiltered.map(|target| Box::new((target.clone(), head.headers.clone())));
+            let unfiltered = unfiltered
+                .map(|target| Box::new((target.clone(), with_credentials(&head.headers))));
             let mut request = outbound(route, &client, head, body, target, upgrade)?;
             request.original = unfiltered;
             // Policies apply to the real client, but a pod of another cluster may have the address of one here.

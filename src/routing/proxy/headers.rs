@@ -89,17 +89,33 @@ pub(crate) fn is_hop_by_hop(name: &str) -> bool {
     )
 }
 
-/// Whether only the proxy may set this header. CGI-style backends read `_` as `-`.
+/// Whether only the proxy may set this header: those of Traefik's `forwardedheaders`, Envoy's client
+/// certificate, and those from which frameworks read the scheme. CGI-style backends read `_` as `-`.
 fn is_reserved(name: &str) -> bool {
     match name {
-        "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" => true,
+        "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" | "x-scheme" => true,
         _ if name.starts_with("ssl-client-") => true,
         _ if (name.starts_with('x') || name.starts_with("ssl")) && name.contains('_') => {
             is_reserved(&name.replace('_', "-"))
         }
         _ => matches!(
             name.strip_prefix("x-forwarded-"),
-            Some("for" | "host" | "port" | "prefix" | "proto")
+            Some(
+                "for"
+                    | "host"
+                    | "port"
+                    | "prefix"
+                    | "proto"
+                    | "protocol"
+                    | "scheme"
+                    | "ssl"
+                    | "server"
+                    | "uri"
+                    | "method"
+                    | "client-cert"
+                    | "tls-client-cert"
+                    | "tls-client-cert-info"
+            )
         ),
     }
 }

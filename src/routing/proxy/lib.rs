@@ -55,6 +55,7 @@ mod takeover;
 mod tls;
 mod trace;
 mod upstream;
+mod variables;
 mod workers;
 
 pub use crate::acme_alpn::alpn_challenge_name;

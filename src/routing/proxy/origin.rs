@@ -35,8 +35,8 @@ impl Origin {
     ) -> Option<Self> {
         let mut origin = Self {
             ip: client.peer.ip(),
-            is_https: client.listener == ListenerKind::Https,
-            is_forwarded: false,
+            is_https: client.listener == ListenerKind::Https || client.is_tls_offloaded,
+            is_forwarded: client.is_tls_offloaded,
         };
         if !(client.is_member() || AddressRange::any_contains(trusted, origin.ip))
             || matches!(client.listener, ListenerKind::Internal(_))
@@ -120,12 +120,12 @@ fn list_items_reversed<'a>(
         .filter(|item| !item.is_empty())
 }
 
-/// Consumes a PROXY protocol header of version 1 or 2, and returns the client and the port that it connected to.
-/// A balancer's own connection, such as a health check, yields `direct`.
+/// Consumes a PROXY protocol header of version 1 or 2, and returns the client, the port that it connected to,
+/// and whether it used TLS (`PP2_TYPE_SSL`). A balancer's own connection, such as a health check, yields `direct`.
 pub(crate) async fn read_proxy_header(
     stream: &mut TcpStream,
     direct: (SocketAddr, u16),
-) -> Option<(SocketAddr, u16)> {
+) -> Option<(SocketAddr, u16, bool)> {
     let (mut buffer, mut consumed) = (vec![0; MAX_PROXY_HEADER_BYTES], 0);
     while consumed < buffer.len() {
         let seen = consumed + stream.peek(&mut buffer[consumed..]).await.ok()?;
@@ -134,7 +134,8 @@ pub(crate) async fn read_proxy_header(
                 let ends = header
                     .proxied_address()
                     .map(|ends| (ends.source, ends.destination.port()));
-                (Some(ends.unwrap_or(direct)), length)
+                let used_tls = header.ssl().is_some_and(|ssl| ssl.client_ssl());
+                (Some((ends.unwrap_or(direct), used_tls)), length)
             }
             Err(proxy_header::Error::BufferTooShort) if seen > consumed => (None, seen),
             Err(_) => return None,
@@ -143,10 +144,11 @@ pub(crate) async fn read_proxy_header(
             .read_exact(buffer.get_mut(consumed..end)?)
             .await
             .ok()?;
-        if let Some((source, port)) = found {
+        if let Some(((source, port), used_tls)) = found {
             return Some((
                 SocketAddr::new(source.ip().to_canonical(), source.port()),
                 port,
+                used_tls,
             ));
         }
     }

@@ -131,8 +131,7 @@ impl std::fmt::Debug for BasicAuth {
 /// An authorization service that receives each request's headers first. A 2xx response admits the request;
 /// any other is returned to the client.
 ///
-/// `path` and `sign_in` may contain nginx's `$scheme`, `$host`, `$http_host`, `$request_uri` and
-/// `$escaped_request_uri`.
+/// `path` and `sign_in` may contain nginx's variables, such as `$host` and `$request_uri`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct ForwardAuth {

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use hyper::body::Frame;
-use orc_host::ingress::access::{BackendTls, BasicAuth, ClientCertificate, MissingCertificate};
-use orc_host::ingress::table::{ListenerKind, PathMatch, RateLimit, RouteTable};
+use orc_host::ingress::access::{
+    BackendTls, BasicAuth, ClientCertificate, ForwardAuth, MissingCertificate,
+};
+use orc_host::ingress::table::{ListenerKind, PathMatch, RateLimit, Redirect, RouteTable};
 use orc_tls::{Identity, Trust};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::support::{
-    Client, Proxy, ReservedPort, echo_server, get, key_pair, read_head, request, stream, table,
-    web_upstream, with_timeout,
+    Client, Proxy, ReservedPort, echo_server, get, key_pair, read_head, request, stream,
+    switchable_server, table, upstream, web_upstream, with_timeout,
 };
 
 #[tokio::test]
@@ -236,5 +238,50 @@ async fn relays_early_hints() {
         assert_eq!(read_head(&mut client).await, HINT);
         backend.write_all(after_hint.as_bytes()).await.unwrap();
         assert!(read_head(&mut client).await.starts_with("HTTP/1.1 204"));
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_used_tls_to_the_balancer_is_not_redirected() {
+    let mut table = table(&[echo_server("a").address]);
+    table.proxy_protocol = vec!["127.0.0.1".parse().unwrap()];
+    table.routes[0].filters.redirect = Some(Redirect {
+        status: 308,
+        scheme: Some("https".into()),
+        ..Redirect::default()
+    });
+    let proxy = Proxy::start(&table).await;
+    for (client_flags, expected) in [(1, "seen-x-forwarded-proto: https\r"), (0, " 308 ")] {
+        let mut bytes =
+            b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x14\xc0\0\x02\x01\x7f\0\0\x01\x12\x67\x01\xbb"
+                .to_vec();
+        bytes.extend_from_slice(&[0x20, 0, 5, client_flags, 0, 0, 0, 0]);
+        bytes.extend_from_slice(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n");
+        let mut stream = TcpStream::connect(proxy.http).await.unwrap();
+        stream.write_all(&bytes).await.unwrap();
+        let head = read_head(&mut stream).await;
+        assert!(head.contains(expected), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_authentication_service_gets_proxy_authorization() {
+    for (status, seen) in [(403, "Basic YTpi"), (200, "")] {
+        let mut table = table(&[echo_server("a").address]);
+        let (server, _) = switchable_server("auth", status);
+        table
+            .upstreams
+            .insert("auth".into(), upstream(&[server.address]));
+        table.routes[0].access.forward_auth = Some(ForwardAuth {
+            upstream: "auth".into(),
+            path: "/check".into(),
+            ..ForwardAuth::default()
+        });
+        let proxy = Proxy::start(&table).await;
+        let reply = proxy
+            .send(get("/", &[("proxy-authorization", "Basic YTpi")]))
+            .await;
+        assert_eq!(reply.status, status);
+        assert_eq!(reply.header("seen-proxy-authorization"), seen);
     }
 }

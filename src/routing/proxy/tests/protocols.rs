@@ -34,6 +34,18 @@ async fn sets_forwarding_headers_and_removes_hop_by_hop_ones() {
         "private",
         "te",
         "proxy-authorization",
+        "x-scheme",
+        "x_forwarded_uri",
+        "x-forwarded-prefix",
+        "x-forwarded-protocol",
+        "x-forwarded-scheme",
+        "x-forwarded-ssl",
+        "x-forwarded-server",
+        "x-forwarded-uri",
+        "x-forwarded-method",
+        "x-forwarded-client-cert",
+        "x-forwarded-tls-client-cert",
+        "x-forwarded-tls-client-cert-info",
     ];
     let mut headers = vec![
         ("host", "Shop.test:8080"),
@@ -60,7 +72,7 @@ async fn sets_forwarding_headers_and_removes_hop_by_hop_ones() {
         replaced.map(seen),
         ["127.0.0.1", "127.0.0.1", "http", "Shop.test:8080", &port]
     );
-    assert_eq!(removed.map(seen), [""; 8]);
+    assert_eq!(removed.map(seen), [""; 20]);
     assert_eq!(
         ["host", "connection", "kept"].map(seen),
         ["Shop.test:8080", "", "1"]
