@@ -15,6 +15,7 @@ use orc_swarm::names;
 use serde_json::{Value, json};
 
 use crate::secret_data::CA_KEY;
+use crate::source::shares_auth;
 use crate::view::{Canaries, TlsPolicy, View};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
@@ -242,6 +243,15 @@ impl Services for View {
             }
             Err(error) => (format!("{prefix}{port}"), Err(error)),
         }
+    }
+
+    fn auth_scope(&self, project: &str, service: &str, user: &str) -> Option<String> {
+        [project.to_owned(), names::label(project)]
+            .into_iter()
+            .find(|namespace| {
+                self.get("Service", namespace, &self.service_name(namespace, service))
+                    .is_some_and(|service| shares_auth(service, user))
+            })
     }
 
     fn secret(&self, owner: Owner<'_>, name: &str, key: &str) -> Result<String> {

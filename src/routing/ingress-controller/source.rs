@@ -4,9 +4,14 @@ use orc_base::{Context as _, Error, Result};
 use orc_host::ingress::settings::{CANARY, IDLE_TIMEOUT, ROUTE, RouteSettings, Tls};
 use orc_kube::Object;
 use orc_kube::json::from_yaml;
+use orc_swarm::names;
 use serde_json::Value;
 
 use crate::foreign;
+
+/// A Service annotation listing the namespaces whose forward authentication may use the Service. Their
+/// clients can see its responses.
+pub(super) const SHARE_AUTH_ANNOTATION: &str = "orc.dev/share-auth";
 
 /// `KIND/NAMESPACE/NAME`.
 pub(super) fn route_name(object: &Object) -> String {
@@ -66,4 +71,17 @@ pub(super) fn service_routes(service: &Object) -> Result<Vec<RouteSettings>> {
 pub(super) fn restricts_access(object: &Object) -> bool {
     foreign::check(object, |_| false).is_err()
         || !settings(object).is_ok_and(|settings| !settings.is_protected())
+}
+
+/// Whether the routes of `namespace` may use a Service for forward authentication.
+pub(super) fn shares_auth(service: &Object, namespace: &str) -> bool {
+    let is_user = |name: &str| name == "*" || name == namespace;
+    let annotated = service
+        .annotation(SHARE_AUTH_ANNOTATION)
+        .unwrap_or_default();
+    let routes = service_routes(service).unwrap_or_default();
+    let mut projects = routes.iter().flat_map(|route| &route.share_auth);
+    service.namespace() == namespace
+        || annotated.split(',').map(str::trim).any(is_user)
+        || projects.any(|project| is_user(project) || names::label(project) == namespace)
 }

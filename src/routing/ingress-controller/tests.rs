@@ -1,6 +1,7 @@
 //! Tests of route compilation. Expected values come from the Ingress and Gateway API specifications.
 
 use orc_base::Time;
+use orc_host::ingress::settings::ROUTE;
 use orc_host::ingress::table::{ListenerKind, RouteTable};
 use orc_ingress::Builder;
 use orc_kube::json::{from_yaml, items, text};
@@ -397,4 +398,38 @@ fn listeners_are_isolated_and_gateways_report_their_conflicts() {
         found.table.routes[0].policy.timeout,
         Some(std::time::Duration::ZERO)
     );
+}
+
+/// An Ingress for `host`, with the route settings `keys`.
+fn routed_ingress(namespace: &str, host: &str, keys: &str) -> Value {
+    let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
+    let path = json!({ "path": "/", "pathType": "Prefix", "backend": backend });
+    json!({
+        "kind": "Ingress",
+        "metadata": { "name": "main", "namespace": namespace, "annotations": { ROUTE: keys } },
+        "spec": { "rules": [{ "host": host, "http": { "paths": [path] } }] },
+    })
+}
+
+#[test]
+fn forward_auth_in_another_project_needs_its_consent() {
+    let ingress = routed_ingress(
+        "a",
+        "app.test",
+        "{forward_auth: {service: sso/login, path: /check}}",
+    );
+    for (users, is_shared) in [("a", true), ("'*'", true), ("b", false), ("", false)] {
+        let route = format!("{{host: login.test, port: 80, share_auth: [{users}]}}");
+        let metadata =
+            json!({ "name": "login", "namespace": "sso", "annotations": { ROUTE: route } });
+        let service = json!({ "kind": "Service", "metadata": metadata });
+        let found = compile_objects(&format!("{ingress}\n{service}"));
+        let access = &found.table.routes[0].access;
+        let upstream = access
+            .forward_auth
+            .as_ref()
+            .map(|auth| auth.upstream.as_str());
+        assert_eq!(upstream, is_shared.then_some("login.sso:80"), "{users}");
+        assert_eq!(access.blocked, !is_shared, "{users}");
+    }
 }

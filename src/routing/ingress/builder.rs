@@ -27,6 +27,9 @@ pub trait Services: Sync {
     /// Returns the upstream name for `port` (a number or a name), and the replicas if the service exists.
     fn find(&self, scope: &str, service: &str, port: &str) -> (String, Result<Replicas>);
 
+    /// The scope of `project`, if its `service` may authenticate the requests of the scope `user`.
+    fn auth_scope(&self, project: &str, service: &str, user: &str) -> Option<String>;
+
     /// Returns the content of a secret that `owner` may use. `key` selects one of several values.
     fn secret(&self, owner: Owner<'_>, name: &str, _key: &str) -> Result<String> {
         Err(Error::not_found(format!(

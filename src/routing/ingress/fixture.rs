@@ -29,6 +29,10 @@ impl Services for Fixture {
         (format!("{scope}/{service}:{port}"), replicas)
     }
 
+    fn auth_scope(&self, project: &str, _: &str, user: &str) -> Option<String> {
+        (project == user).then(|| project.to_owned())
+    }
+
     fn secret(&self, _: Owner<'_>, name: &str, _: &str) -> Result<String> {
         let text = self.secrets.get(name).cloned();
         text.ok_or_else(|| Error::not_found(format!("secret {name} not found")))

@@ -6,7 +6,7 @@ use orc_host::ingress::access::{
     BackendTls, BasicAuth, ClientCertificate, ForwardAuth, KeyPair, MissingCertificate,
 };
 use orc_host::ingress::htpasswd;
-use orc_host::ingress::settings::{self, BackendTrust, RouteSettings};
+use orc_host::ingress::settings::{self, BackendTrust, RouteSettings, Target};
 use orc_host::ingress::table::Route;
 
 use crate::builder::{Builder, Owner};
@@ -42,7 +42,7 @@ impl Builder<'_> {
             sign_in,
         }) = settings.forward_auth.clone()
         {
-            let upstream = self.target_upstream(owner, &service.0, port);
+            let upstream = self.auth_upstream(owner, &service.0, port)?;
             let auth = ForwardAuth {
                 upstream,
                 path,
@@ -80,6 +80,24 @@ impl Builder<'_> {
             backend.upstream = self.with_tls(owner, &backend.upstream, tls.clone());
         }
         Ok(())
+    }
+
+    /// A service of another project must consent, because this route's clients see its responses.
+    fn auth_upstream(&mut self, owner: Owner<'_>, target: &Target, port: &str) -> Result<String> {
+        let Some(project) = &target.project else {
+            return Ok(self.target_upstream(owner, target, port));
+        };
+        let (service, user) = (&target.service, owner.scope);
+        let Some(scope) = self.services.auth_scope(project, service, user) else {
+            return Err(orc_base::Error::denied(format!(
+                "forward_auth: service {project}/{service} does not exist or is not shared: deploy it with `share_auth: [{user}]` in its route"
+            )));
+        };
+        let owner = Owner {
+            name: owner.name,
+            scope: &scope,
+        };
+        Ok(self.target_upstream(owner, target, port))
     }
 
     fn backend_tls(&self, owner: Owner<'_>, trust: &BackendTrust) -> Result<BackendTls> {

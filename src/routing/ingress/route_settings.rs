@@ -149,6 +149,7 @@ impl Builder<'_> {
             access_log,
             basic_auth: _,
             forward_auth: _,
+            share_auth: _,
             allow_from: _,
             deny_from: _,
             client_certificate: _,

@@ -80,6 +80,8 @@ pub struct RouteSettings {
     pub basic_auth: Option<BasicAuth>,
     /// A service that authorizes each request.
     pub forward_auth: Option<ForwardAuth>,
+    /// The other projects whose `forward_auth` may name this service, or `*`.
+    pub share_auth: Vec<String>,
     /// The only client addresses that are served.
     pub allow_from: Option<Vec<AddressRange>>,
     /// Client addresses that are never served.
@@ -285,9 +287,11 @@ impl FromStr for PositiveDuration {
     }
 }
 
-/// `SERVICE` or `SERVICE:PORT`, in the same project or namespace.
+/// `[PROJECT/]SERVICE[:PORT]`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Target {
+    /// Defaults to the route's project or namespace. Only `forward_auth` may set it.
+    pub project: Option<String>,
     pub service: String,
     /// Defaults to the route's port.
     pub port: Option<u16>,
@@ -302,11 +306,19 @@ impl FromStr for Target {
             Some((service, port)) => (service, Some(port.parse().map_err(|_| invalid())?)),
             None => (text, None),
         };
-        if !is_name(service) {
+        let (project, service) = match service.split_once('/') {
+            Some((project, service)) => (Some(project.to_owned()), service),
+            None => (None, service),
+        };
+        if !is_name(service) || project.as_deref().is_some_and(|name| !is_name(name)) {
             return Err(invalid());
         }
         let service = service.to_owned();
-        Ok(Self { service, port })
+        Ok(Self {
+            project,
+            service,
+            port,
+        })
     }
 }
 
@@ -479,13 +491,14 @@ impl RouteSettings {
         })
     }
 
-    /// The other services that the route refers to.
+    /// The other services of its project that the route refers to.
     pub fn services(&self) -> impl Iterator<Item = &str> {
         let fallback = self.fallback.iter().flat_map(|fallback| &fallback.service);
         let authorizer = self.forward_auth.iter().map(|auth| &auth.service);
         let targets = self.mirror.iter().chain(fallback).chain(authorizer);
         let intercepted = self.intercepted_service("").filter(|name| !name.is_empty());
         targets
+            .filter(|target| target.0.project.is_none())
             .map(|target| target.0.service.as_str())
             .chain(intercepted)
     }
@@ -546,6 +559,12 @@ impl RouteSettings {
                 "forward_auth.response_headers: invalid header name",
             )?;
         }
+        require(
+            self.share_auth
+                .iter()
+                .all(|name| name == "*" || is_name(name)),
+            "share_auth: expected project names, or `*`",
+        )?;
         // For an annotation, TLS is configured in the object's spec instead.
         let is_plain = self.tls.is_none() && (self.host.is_some() || self.internal.is_some());
         require(
@@ -626,6 +645,19 @@ impl RouteSettings {
     }
 
     fn check_policy(&self) -> Result<()> {
+        let fallback = self
+            .fallback
+            .as_ref()
+            .and_then(|fallback| fallback.service.as_ref());
+        for (key, target) in [
+            ("mirror", self.mirror.as_ref()),
+            ("fallback.service", fallback),
+        ] {
+            require(
+                target.is_none_or(|target| target.0.project.is_none()),
+                &format!("{key}: must be a service of this project"),
+            )?;
+        }
         require(
             self.retries.0 <= MAX_RETRIES,
             &format!("retries: at most {MAX_RETRIES}"),
@@ -751,6 +783,12 @@ mod tests {
             (json!({ "timeout": "0s" }), "timeout: invalid value"),
             (json!({ "rate_limit": "NaN" }), "more than 0"),
             (json!({ "mirror": "a:b" }), "SERVICE:PORT"),
+            (json!({ "mirror": "a/b" }), "of this project"),
+            (
+                json!({ "fallback": { "service": "a/b" } }),
+                "of this project",
+            ),
+            (json!({ "share_auth": ["a b"] }), "project names"),
             (json!({ "fallback": {} }), "fallback: set either"),
             (json!({ "basic_auth": null }), "basic_auth: needs a value"),
             (json!({ "allow_from": ["10.0.0.0/33"] }), "not an address"),

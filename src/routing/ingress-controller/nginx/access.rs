@@ -12,12 +12,8 @@ use orc_kube::json::text;
 
 use crate::nginx::annotations::{Annotations, Url, invalid};
 use crate::rules::{backend_service, paths};
-use crate::source::restricts_access;
+use crate::source::{SHARE_AUTH_ANNOTATION, restricts_access, shares_auth};
 use crate::view::View;
-
-/// A Service annotation listing the namespaces whose `auth-url` may point to the Service. Their clients can
-/// see its responses.
-const SHARE_AUTH_ANNOTATION: &str = "orc.dev/share-auth";
 
 /// Validated annotations whose Secrets and Services have not been resolved yet.
 pub(crate) struct Protection<'a> {
@@ -261,12 +257,7 @@ fn auth_upstream(
         invalid("auth-url", format!("{host} is neither a Service (NAME.NAMESPACE.svc) nor served by an open Ingress of this namespace"))
     })?;
     let (name, scope) = (service.name(), service.namespace());
-    let mut users = service
-        .annotation(SHARE_AUTH_ANNOTATION)
-        .unwrap_or_default()
-        .split(',')
-        .map(str::trim);
-    if scope != owner.scope && !users.any(|user| user == "*" || user == owner.scope) {
+    if !shares_auth(service, owner.scope) {
         return Err(invalid(
             "auth-url",
             format!(

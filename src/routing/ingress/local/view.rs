@@ -122,6 +122,16 @@ impl Services for View<'_> {
             .ok_or_else(|| Error::not_found(format!("secret {name} not found")))
     }
 
+    fn auth_scope(&self, project: &str, service: &str, user: &str) -> Option<String> {
+        let record = self.records.services.get(&format!("{project}/{service}"));
+        let is_shared = record
+            .into_iter()
+            .flat_map(|record| parse_settings(&record.routes.settings))
+            .flat_map(|route| route.share_auth)
+            .any(|name| name == "*" || name == user);
+        (is_shared || project == user).then(|| project.to_owned())
+    }
+
     fn find(&self, scope: &str, service: &str, port: &str) -> (String, Result<Replicas>) {
         let name = format!("{scope}/{service}");
         let canary = self.canaries.get(name.as_str());

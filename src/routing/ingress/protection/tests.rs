@@ -142,3 +142,11 @@ fn private_key_in_a_ca_secret_stays_out_of_the_table() {
     let compiled = Fixture::with_secret("ca", &secret).compile(&[("shop/web", keys)]);
     assert_eq!(backend_tls(&compiled, "/").unwrap().ca, Some(ca.cert.pem()));
 }
+
+#[test]
+fn reads_stored_settings_of_shared_authentication() {
+    let stored = include_str!("../../../../tests/fixtures/optional-members/shared-auth.json");
+    let stored: Value = serde_json::from_str(stored).unwrap();
+    assert_eq!(settings(&stored[0]).share_auth, ["shop"]);
+    compile(&[("shop/web", stored[1].clone())]).assert_error("shop/web", "sso/login");
+}
