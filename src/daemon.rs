@@ -125,6 +125,7 @@ pub(crate) fn run(mut config: Config, mode: &Mode) -> Result<u8> {
         config.engine.cgroup_parent = parent;
     }
     become_root(&mut config.engine)?;
+    ingress::use_proxies(config.engine.registries.proxies.clone());
     config.manager.proxy_ports = config.ingress.ports();
     let served = block_on(serve(
         config.engine,

@@ -18,9 +18,11 @@ use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
 use orc_host::swarm::{LocalState, Membership as _};
+use orc_host::system::proxy::Proxies;
 use orc_ingress::{HostIngress, HostSystem, Redirect};
 use orc_membership::Member;
 use orc_net::intercept::Interceptor;
+use orc_registry::client::proxy;
 use orc_runtime::cgroup::{Cgroup, Layout};
 use serde_json::{Map, Value};
 
@@ -45,6 +47,12 @@ pub(crate) struct Listen {
     /// Port for HTTPS [default: 443]
     #[arg(long)]
     https_port: Option<u16>,
+}
+
+/// Makes ACME use the same HTTP proxies as registries.
+pub(super) fn use_proxies(configured: Proxies) {
+    let proxies = configured.or(&Proxies::from_env());
+    orc_ingress::use_proxy(move |url| proxy::select(&proxies, url).ok()?);
 }
 
 fn may_bind_low_ports() -> bool {

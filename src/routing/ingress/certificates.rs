@@ -13,4 +13,5 @@ pub(crate) mod vault;
 
 pub use crate::certificates::issuer::Issuer;
 pub use crate::certificates::renewal::dns_names;
+pub use crate::certificates::transport::use_proxy;
 pub use crate::certificates::vault::{Vault, digest};

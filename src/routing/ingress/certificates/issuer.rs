@@ -20,7 +20,7 @@ use crate::certificates::acme;
 use crate::certificates::dns;
 use crate::certificates::identity::ProxyIdentity;
 use crate::certificates::local_ca;
-use crate::certificates::renewal::{INITIAL_BACKOFF, OrderState, Period, is_within};
+use crate::certificates::renewal::{INITIAL_BACKOFF, OrderState, Period, is_within, wildcard_of};
 use crate::certificates::transport::RetryAfter;
 use crate::certificates::vault::{Vault, digest};
 use crate::config::Config;
@@ -212,6 +212,19 @@ impl Issuer {
         let is_from_server =
             certificate.orders.issued_by.as_ref() == Some(&self.config.acme_directory);
         let needs_order = !is_from_server || certificate.is_due(now);
+        // A wildcard sorts before the names that it covers, so its state is current.
+        if needs_order
+            && !host.starts_with('*')
+            && let Some(wildcard) = self.hosts.get(&wildcard_of(host))
+            && (wildcard.error.is_none() || now < wildcard.validity.end)
+        {
+            // The host stays due, so it gets its own order once the wildcard is gone.
+            if now < wildcard.validity.end {
+                certificate.pair.clone_from(&wildcard.pair);
+            }
+            certificate.error = None;
+            return Ok(());
+        }
         let failure = certificate
             .orders
             .failure(&self.config)

@@ -40,6 +40,11 @@ pub fn dns_names(pair: &KeyPair) -> Vec<String> {
     names.unwrap_or_default()
 }
 
+/// The wildcard name that covers `host` (RFC 6125, section 6.4.3).
+pub(super) fn wildcard_of(host: &str) -> String {
+    format!("*.{}", host.split_once('.').unwrap_or_default().1)
+}
+
 /// Parses the first certificate of the chain and passes it to `read`.
 pub(super) fn with_leaf<T>(
     pair: &KeyPair,

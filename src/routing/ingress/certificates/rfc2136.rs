@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use hickory_proto::op::{Message, ResponseCode, update_message};
 use hickory_proto::rr::rdata::TXT;
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
-use hickory_proto::rr::{Name, RData, Record, RecordSet, RecordType, TSigner};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordSet, RecordType, TSigner};
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Context as _, Error, Result};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -46,7 +46,10 @@ impl Primary {
         let data = RData::TXT(TXT::try_new(std::iter::once(value.as_bytes())).map_err(invalid)?);
         let records = RecordSet::from(Record::from_rdata(absolute(name)?, TTL_SECONDS, data));
         let message = if is_present {
-            update_message::append(records, self.zone.clone(), false, false)
+            unless_alias(
+                update_message::append(records, self.zone.clone(), false, false),
+                absolute(name)?,
+            )
         } else {
             update_message::delete_by_rdata(records, self.zone.clone(), false)
         };
@@ -70,7 +73,7 @@ impl Primary {
                 false,
             )
         };
-        let mut message = delete(RecordType::A);
+        let mut message = unless_alias(delete(RecordType::A), name.clone());
         // An update uses the authority section for its changes.
         message
             .authorities
@@ -99,6 +102,11 @@ impl Primary {
         stream.read_exact(&mut bytes).await?;
         let response = Message::from_vec(&bytes).map_err(invalid)?;
         let code = response.metadata.response_code;
+        if code == ResponseCode::YXRRSet {
+            return Err(Error::conflict(
+                "the name has a CNAME record, which excludes all others: remove it from the zone",
+            ));
+        }
         if code != ResponseCode::NoError {
             let error = response
                 .signature
@@ -114,6 +122,16 @@ impl Primary {
         }
         Ok(())
     }
+}
+
+/// Adds the prerequisite that `name` has no CNAME (section 2.4.3). Without it, a server ignores a record beside
+/// a CNAME and reports success (section 3.4.2.2).
+fn unless_alias(mut message: Message, name: Name) -> Message {
+    let mut prerequisite = Record::update0(name, 0, RecordType::CNAME);
+    prerequisite.dns_class = DNSClass::NONE;
+    // An update uses the answer section for its prerequisites.
+    message.answers.push(prerequisite);
+    message
 }
 
 fn absolute(name: &str) -> Result<Name> {

@@ -9,12 +9,21 @@ use http_body_util::{BodyExt as _, Limited};
 use instant_acme::{Account, AccountBuilder, BodyWrapper, BytesResponse, HttpClient};
 use orc_base::clock::SystemClock;
 use orc_base::{Clock as _, Context as _, Error, Result};
+use reqwest::Url;
 use serde_json::Value;
 
 use crate::config::Config;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
+
+/// Process-wide, like the environment variables that it replaces.
+static PROXY: OnceLock<reqwest::Proxy> = OnceLock::new();
+
+/// Sets the function that selects the HTTP proxy for ACME requests. Only the first call has an effect.
+pub fn use_proxy(select: impl Fn(&Url) -> Option<Url> + Send + Sync + 'static) {
+    PROXY.get_or_init(|| reqwest::Proxy::custom(select));
+}
 
 /// Captures the `Retry-After` of a rejected request, because instant-acme's errors do not include headers.
 pub(super) type RetryAfter = Arc<OnceLock<Duration>>;
@@ -59,7 +68,11 @@ pub(super) fn client(config: &Config) -> Result<reqwest::Client> {
         roots.extend(orc_tls::certificates(pem.as_bytes()).context(|| "acme-ca")?);
     }
     let tls = orc_tls::client(orc_tls::Trust::Roots(roots), None);
-    reqwest::Client::builder()
+    let mut builder = reqwest::Client::builder();
+    if let Some(proxy) = PROXY.get() {
+        builder = builder.proxy(proxy.clone());
+    }
+    builder
         .user_agent(concat!("orc/", env!("CARGO_PKG_VERSION")))
         .timeout(REQUEST_TIMEOUT)
         .tls_backend_preconfigured(tls)
