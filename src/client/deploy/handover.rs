@@ -107,7 +107,7 @@ pub(crate) async fn hand_over(
     let Err(Failure { code, error }) = moved.await else {
         return or_interrupted(async {
             if up.start {
-                routes::print(to, up.wait).await;
+                routes::conclude(to, up.wait).await?;
             }
             Ok(OK)
         })

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use orc_base::{Kind, Result};
+use orc_base::{Error, Kind, Result};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::{labels, task_containers};
@@ -40,6 +40,8 @@ pub struct ServiceRoutes {
     pub is_idle: bool,
     /// Whether a port or a certificate may just need more time.
     is_pending: bool,
+    certificate_errors: BTreeSet<String>,
+    certificate_warnings: BTreeSet<String>,
 }
 
 impl ServiceRoutes {
@@ -53,6 +55,10 @@ impl ServiceRoutes {
             self.urls.push((url.clone(), certificate.cloned()));
         }
         self.problems.extend(problems(route));
+        self.certificate_errors
+            .extend(route.certificate_errors.clone());
+        self.certificate_warnings
+            .extend(route.certificate_warnings.clone());
         self.is_idle |= is_idle(route);
         self.is_pending |= !route.refused_ports.is_empty();
     }
@@ -207,7 +213,28 @@ pub(crate) async fn print(context: &ProjectContext<'_>, waits: bool) {
     }
 }
 
-async fn try_print(context: &ProjectContext<'_>, timeout: Duration) -> Result<()> {
+/// Like [`print()`], but `--wait` fails if clients reject a certificate. The release stays, because the previous
+/// one usually has the same certificate.
+pub(crate) async fn conclude(context: &ProjectContext<'_>, waits: bool) -> Result<()> {
+    if waits && !context.options.dry_run {
+        // A cluster may still report the certificate that was just replaced.
+        let is_invalid = |routes: &ServiceRoutes| !routes.certificate_errors.is_empty();
+        let routes = settled_routes(context, WAIT_TIMEOUT, is_invalid).await?;
+        Error::all(routes.iter().flat_map(|(service, routes)| {
+            let errors = routes.certificate_errors.iter();
+            errors.map(move |error| Error::conflict(format!("route of {service}: {error}")))
+        }))?;
+    }
+    print(context, waits).await;
+    Ok(())
+}
+
+/// The project's routes, once none is pending or `timeout` has passed.
+async fn settled_routes(
+    context: &ProjectContext<'_>,
+    timeout: Duration,
+    is_pending: fn(&ServiceRoutes) -> bool,
+) -> Result<BTreeMap<String, ServiceRoutes>> {
     let (host, project) = (&*context.host, context.project);
     let routed: Vec<&str> = project
         .services
@@ -217,10 +244,15 @@ async fn try_print(context: &ProjectContext<'_>, timeout: Duration) -> Result<()
         .collect();
     let deadline = Instant::now() + timeout;
     let mut routes = project_routes(host, &project.name, &routed).await?;
-    while routes.values().any(|routes| routes.is_pending) && Instant::now() < deadline {
+    while routes.values().any(is_pending) && Instant::now() < deadline {
         tokio::time::sleep(POLL_INTERVAL).await;
         routes = project_routes(host, &project.name, &routed).await?;
     }
+    Ok(routes)
+}
+
+async fn try_print(context: &ProjectContext<'_>, timeout: Duration) -> Result<()> {
+    let routes = settled_routes(context, timeout, |routes| routes.is_pending).await?;
     let mut rows = Vec::new();
     for (service, routes) in &routes {
         for (url, certificate) in &routes.urls {
@@ -244,12 +276,12 @@ async fn try_print(context: &ProjectContext<'_>, timeout: Duration) -> Result<()
         out::note(&escape::line(&format!("{service:width$}  {address}")));
     }
     for (service, routes) in &routes {
-        for problem in &routes.problems {
+        for problem in routes.problems.union(&routes.certificate_warnings) {
             out::warning(&format!("route of {service}: {problem}"));
         }
     }
     if routes.values().any(|routes| !routes.urls.is_empty()) {
-        orc_commands::ufw::warn_routes(host).await;
+        orc_commands::ufw::warn_routes(&*context.host).await;
     }
     Ok(())
 }

@@ -12,5 +12,6 @@ pub mod traffic;
 
 pub use crate::ingress::api::{
     CanaryState, CertificateState, ClusterRoutes, Ingress, LocalIngress, RouteChanges, RouteReport,
-    RouteStatus, RoutedService, ServiceRoutes, SyncReply, SyncRequest, refused_port_message,
+    RouteStatus, RoutedService, RoutingProblem, ServiceRoutes, SyncReply, SyncRequest,
+    refused_port_message,
 };

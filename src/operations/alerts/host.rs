@@ -1,11 +1,11 @@
-//! Derives the problems of containers and routes from their status, without I/O.
+//! Derives the problems of containers from their status, without I/O.
 
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::state::labels::ONE_OFF;
 use orc_docker_api::health::Problem;
 use orc_host::container::origin::Origin;
 use orc_host::container::{Container, State};
-use orc_host::ingress::{RouteStatus, refused_port_message};
+use orc_host::ingress::RouteStatus;
 
 use crate::problem;
 
@@ -39,20 +39,5 @@ pub(crate) fn container_problem(container: &Container, routes: &[RouteStatus]) -
         instance: container.name.clone(),
         cluster: !origin.pod.is_empty(),
         ..problem::new(kind, &origin.project, name, &status, &diagnosis.status)
-    })
-}
-
-pub(crate) fn route_problem(route: &RouteStatus) -> Option<Problem> {
-    let mut errors = route.errors.clone();
-    errors.extend(
-        route
-            .refused_ports
-            .iter()
-            .copied()
-            .map(refused_port_message),
-    );
-    (!errors.is_empty()).then(|| Problem {
-        cluster: route.cluster,
-        ..problem::new("route", "", &route.name, "Error", &errors.join("; "))
     })
 }

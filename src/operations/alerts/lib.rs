@@ -22,6 +22,7 @@ mod journal;
 mod notifier;
 mod problem;
 pub mod redact;
+mod routes;
 mod sources;
 mod webhook;
 

@@ -91,7 +91,9 @@ impl Sources {
                 manager = node.is_manager.then_some(node);
             }
         }
-        let routes = self.ingress.routes(true).await?.routes;
+        let report = self.ingress.routes(true).await?;
+        problems.extend(crate::routes::problems(&report));
+        let routes = report.routes;
         let all = ContainerFilter {
             all: true,
             ..ContainerFilter::default()
@@ -103,7 +105,6 @@ impl Sources {
                     .filter(|problem| !problem.cluster || manager.is_none()),
             );
         }
-        problems.extend(routes.iter().filter_map(host::route_problem));
         let policies = self.backups.policies().await?;
         problems.extend(
             policies

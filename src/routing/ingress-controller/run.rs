@@ -222,6 +222,7 @@ impl Controller<'_> {
             .refresh_identity(builder.needs_identity(), now)
             .await;
         let (mut table, mut report) = builder.finish(Some(self.issuer));
+        orc_ingress::report_certificates(&table, &mut report, now, |pair| view.is_renewed(pair));
         hosts.isolate(&mut table);
         internal::protect_aliases(view, &mut table);
         if let Err(error) = self.ownership.save(hosts.record).await {
@@ -236,7 +237,7 @@ impl Controller<'_> {
                     .apply(&config, &mut table, &mut report)
                     .await;
             }
-            Err(error) => report.warnings.push(error.to_string()),
+            Err(error) => report.add_problem("settings", error.to_string()),
         }
         report
             .routes

@@ -40,6 +40,12 @@ pub(super) fn parse_secret(object: &Object) -> Option<Object> {
             .err()
             .map(|error| error.to_string()),
     );
+    stripped.set(
+        &["renewed"],
+        object
+            .annotation("cert-manager.io/certificate-name")
+            .is_some(),
+    );
     stripped.set(&["chain"], pair.chain);
     stripped.set(&["key"], pair.key);
     Some(stripped)

@@ -62,6 +62,12 @@ impl View {
             .join("\n")
     }
 
+    /// Whether cert-manager renews the certificate.
+    pub(super) fn is_renewed(&self, pair: &KeyPair) -> bool {
+        self.all("Secret")
+            .any(|secret| secret.flag(&["renewed"]) && secret.text(&["chain"]) == pair.chain)
+    }
+
     /// Reads a `kubernetes.io/tls` Secret, or a Secret with the chain and the key in a single value.
     pub(super) fn certificate(&self, namespace: &str, name: &str) -> Result<KeyPair> {
         let secret = self

@@ -17,7 +17,7 @@ use orc_host::ingress::table::{
 };
 use orc_host::ingress::{CanaryState, CertificateState, RouteReport, RouteStatus};
 
-use crate::certificates::{Issuer, digest};
+use crate::certificates::{Issuer, digest, validity};
 
 /// How long a request waits for a service that is idle or starting.
 const STARTUP_WAIT: Duration = Duration::from_secs(60);
@@ -441,7 +441,7 @@ impl<'a> Builder<'a> {
             let hosts = status
                 .urls
                 .iter()
-                .filter_map(|url| url.strip_prefix("https://")?.split('/').next());
+                .filter_map(|url| url.strip_prefix("https://")?.split(['/', '(', '^']).next());
             for host in hosts {
                 let from_secret = || {
                     has_certificate(&self.table.certificates, host)
@@ -482,7 +482,7 @@ impl<'a> Builder<'a> {
         let report = RouteReport {
             routes: self.statuses.into_values().collect(),
             ca_certificates: issuer.map(Issuer::local_cas).unwrap_or_default(),
-            warnings: Vec::new(),
+            ..RouteReport::default()
         };
         (table, report)
     }
@@ -612,10 +612,7 @@ fn split_canary(
 }
 
 fn has_certificate(certificates: &BTreeMap<String, KeyPair>, host: &str) -> bool {
-    let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
-    [host, &wildcard, ""]
-        .iter()
-        .any(|name| certificates.contains_key(*name))
+    validity::served(certificates, host).is_some()
 }
 
 fn url(matcher: &Matcher) -> String {

@@ -1,8 +1,9 @@
 //! Compiles `x-orc-route` values against in-memory services and secrets, for unit tests.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, Time};
 use orc_host::ingress::settings::RouteSettings;
 use orc_host::ingress::table::{KeyPair, ListenerKind, PathMatch, Route, RouteTable};
 use orc_host::ingress::{RouteReport, RouteStatus};
@@ -134,4 +135,21 @@ pub(crate) fn shares(route: &Route) -> Vec<(&str, u32)> {
         .iter()
         .map(|backend| (backend.upstream.as_str(), backend.weight * 100 / total))
         .collect()
+}
+
+/// A number of days after 1970-01-01.
+pub(crate) fn day(number: i64) -> Time {
+    Time::from_secs(number * 86_400)
+}
+
+/// A certificate that is valid from [`day`] 1 to `last_day`.
+pub(crate) fn certificate(name: &str, last_day: u64) -> KeyPair {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new([name.to_owned()]).unwrap();
+    params.not_before = rcgen::date_time_ymd(1970, 1, 2);
+    params.not_after = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(last_day * 86_400);
+    KeyPair {
+        chain: params.self_signed(&key).unwrap().pem(),
+        key: key.serialize_pem(),
+    }
 }

@@ -29,7 +29,7 @@ pub(crate) async fn run_interruptible(
     let outcome = or_interrupted(async {
         run_detached(context, options, observed).await?;
         if starts {
-            routes::print(context, waits).await;
+            routes::conclude(context, waits).await?;
         }
         Ok(OK)
     })

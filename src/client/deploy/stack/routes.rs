@@ -66,9 +66,10 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
             .iter()
             .all(|name| report.routes.iter().any(|route| belongs_to(route, name)));
         let error = |route: &RouteStatus| {
-            // As on a host, a failed certificate order is not fatal: `up` reports it at the end, and the
-            // daemon retries it.
-            let is_order_error = |error: &String| {
+            // As on a host, a bad certificate or a failed order does not fail the release: `up` reports it at
+            // the end.
+            let is_certificate_error = |error: &String| {
+                route.certificate_errors.contains(error) ||
                 route.certificates.values().any(
                     |state| matches!(state, CertificateState::Failed(message) if message == error),
                 )
@@ -76,7 +77,7 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
             let error = route
                 .errors
                 .iter()
-                .find(|error| !(is_compose && is_order_error(error)))?;
+                .find(|error| !(is_compose && is_certificate_error(error)))?;
             Some(Error::conflict(error).within(format!("route {}", route.name)))
         };
         let result = Error::all(report.routes.iter().filter_map(error));

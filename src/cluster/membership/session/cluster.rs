@@ -166,6 +166,7 @@ restricted! {
         let namespace = Some(self.session.namespace());
         report.routes.retain(|route| route.cluster && route.name.split('/').nth(1) == namespace);
         report.warnings.clear();
+        report.problems.clear();
         Ok(report)
     }
 }

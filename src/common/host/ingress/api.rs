@@ -101,6 +101,32 @@ pub struct RouteReport {
     pub ca_certificates: Vec<String>,
     /// Problems with ports or nodes.
     pub warnings: Vec<String>,
+    /// The warnings that need attention.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<RoutingProblem>,
+}
+
+impl RouteReport {
+    /// Adds a warning that needs attention.
+    pub fn add_problem(&mut self, subject: &str, reason: String) {
+        self.warnings.push(reason.clone());
+        self.problems.push(RoutingProblem {
+            subject: subject.to_owned(),
+            reason,
+            cluster: false,
+        });
+    }
+}
+
+/// A failure that belongs to no single route.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoutingProblem {
+    /// Such as `member us`. It stays the same while the reason changes.
+    pub subject: String,
+    pub reason: String,
+    /// Whether the cluster's leader reported it. The node that receives the report sets this.
+    pub cluster: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -113,7 +139,7 @@ pub struct RouteStatus {
     pub urls: Vec<String>,
     /// The number of ready endpoints.
     pub ready: usize,
-    /// `idle`, or the state of a canary.
+    /// Such as `idle`, or the state of a canary.
     pub notes: Vec<String>,
     pub errors: Vec<String>,
     /// Traffic over roughly the last minute.
@@ -127,6 +153,12 @@ pub struct RouteStatus {
     /// Keyed by host name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, CertificateState>,
+    /// The `errors` about a served certificate that clients reject.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificate_errors: Vec<String>,
+    /// The `notes` about a certificate that expires soon.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub certificate_warnings: Vec<String>,
 }
 
 /// Explains one of [`RouteStatus::refused_ports`].

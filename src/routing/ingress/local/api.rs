@@ -88,13 +88,19 @@ impl Ingress for HostIngress {
         report.ca_certificates.sort();
         report.ca_certificates.dedup();
         report.warnings.extend(cluster.warnings);
-        report
-            .warnings
-            .extend(failure.map(|error| error.to_string()));
+        for mut problem in cluster.problems {
+            problem.cluster = true;
+            report.problems.push(problem);
+        }
         let traffic = &state.proxy.traffic;
-        report
-            .warnings
-            .extend(traffic.port_errors.iter().chain(&traffic.errors).cloned());
+        for error in failure
+            .iter()
+            .map(Error::to_string)
+            .chain(traffic.port_errors.clone())
+        {
+            report.add_problem("proxy", error);
+        }
+        report.warnings.extend_from_slice(&traffic.errors);
         for route in &mut report.routes {
             route.traffic = traffic.routes.get(&route.name).cloned().unwrap_or_default();
             let rejections = state

@@ -25,7 +25,7 @@ use tokio::sync::{Mutex, Notify};
 use crate::activity::Activity;
 use crate::builder::{Builder, sort};
 use crate::canary::CanaryAnalysis;
-use crate::certificates::Issuer;
+use crate::certificates::{Issuer, report_certificates};
 use crate::config::Config;
 use crate::local::containers::Containers;
 use crate::local::hosts::{HostOwners, Rejections};
@@ -311,9 +311,10 @@ impl HostIngress {
             .refresh_identity(builder.needs_identity(), now)
             .await;
         let (mut table, mut report) = builder.finish(Some(&state.issuer));
-        report
-            .warnings
-            .extend(state.records.as_ref().err().cloned());
+        report_certificates(&table, &mut report, now, |_| false);
+        if let Err(error) = &state.records {
+            report.add_problem("stored routes", error.clone());
+        }
         state.report = report;
         let redirects = state.containers.redirects(&table, &state.cluster.table);
         let challenges = table.challenges.clone();

@@ -1,0 +1,131 @@
+//! Judges the served certificates as a client would, except for their issuer. No I/O.
+//!
+//! A bad certificate stays in use, because a CDN in front may accept it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use orc_base::{Error, Result, Time};
+use orc_host::ingress::table::{KeyPair, RouteTable};
+use orc_host::ingress::{CertificateState, RouteReport};
+
+use crate::certificates::renewal::{Period, dns_names, wildcard_of};
+
+const EXPIRY_NOTICE: Duration = Duration::from_secs(21 * 86_400);
+
+type Certificates = BTreeMap<String, KeyPair>;
+
+/// The certificate that the proxy presents for `host`.
+pub(crate) fn served<'a>(certificates: &'a Certificates, host: &str) -> Option<&'a KeyPair> {
+    certificates
+        .get(host)
+        .or(certificates.get(&wildcard_of(host)))
+        .or(certificates.get(""))
+}
+
+pub(crate) fn has_valid_certificate(certificates: &Certificates, host: &str, now: Time) -> bool {
+    served(certificates, host).is_some_and(|pair| verify(certificates, pair, host, now).is_ok())
+}
+
+fn verify(certificates: &Certificates, pair: &KeyPair, host: &str, now: Time) -> Result<Period> {
+    let (period, names) = (Period::from_certificate(pair)?, dns_names(pair));
+    // A Gateway's wildcard listener may have one certificate for each name below it.
+    let is_below = |name: &str| {
+        certificates.contains_key(name)
+            && host
+                .strip_prefix('*')
+                .is_some_and(|domain| name.ends_with(domain))
+    };
+    let has_name = host == "*"
+        || host.parse::<IpAddr>().is_ok()
+        || names
+            .iter()
+            .any(|name| name == host || *name == wildcard_of(host) || is_below(name));
+    let problem = if period.end < now {
+        format!("expired at {}", period.end)
+    } else if period.start.is_far_ahead_of(now) {
+        format!("is not valid before {}", period.start)
+    } else if has_name {
+        return Ok(period);
+    } else if names.is_empty() {
+        "has no DNS name in subjectAltName".to_owned()
+    } else {
+        format!("is valid only for {}", names.join(", "))
+    };
+    Err(Error::invalid(format!(
+        "the certificate of {host} {problem}"
+    )))
+}
+
+/// Adds invalid and expiring certificates to the status of their routes. `is_renewed` says whether another
+/// program renews a secret's certificate, which is then reported only when its renewal is overdue.
+pub fn report_certificates(
+    table: &RouteTable,
+    report: &mut RouteReport,
+    now: Time,
+    is_renewed: impl Fn(&KeyPair) -> bool,
+) {
+    for route in &mut report.routes {
+        for (host, state) in &route.certificates {
+            let hint = match state {
+                CertificateState::Secret => "replace it in the route's secret",
+                CertificateState::Failed(_) => "its renewal failed",
+                CertificateState::Local | CertificateState::Acme | CertificateState::Ordering => {
+                    continue;
+                }
+            };
+            let Some(pair) = served(&table.certificates, host) else {
+                continue;
+            };
+            match verify(&table.certificates, pair, host, now) {
+                Ok(Period { start, end }) => {
+                    let left = end.since(now);
+                    if left < EXPIRY_NOTICE && (left < end.since(start) / 4 || !is_renewed(pair)) {
+                        let warning = format!("the certificate of {host} expires at {end}: {hint}");
+                        route.certificate_warnings.push(warning);
+                    }
+                }
+                Err(error) => route.certificate_errors.push(format!("{error}: {hint}")),
+            }
+        }
+        route.errors.extend_from_slice(&route.certificate_errors);
+        route.notes.extend_from_slice(&route.certificate_warnings);
+    }
+}
+
+#[test]
+fn wrong_and_expiring_certificates_are_reported() {
+    for (name, host, day, is_renewed, error, warns) in [
+        ("a.test", "a.test", 10, false, "", false),
+        ("*.a.test", "b.a.test", 10, false, "", false),
+        ("*.a.test", "*.a.test", 10, false, "", false),
+        ("a.test", "*", 10, false, "", false),
+        ("*.a.test", "a.test", 10, false, "only for *.a.test", false),
+        ("*.a.test", "c.b.a.test", 10, false, "only for", false),
+        ("b.a.test", "*.a.test", 10, false, "only for", false),
+        ("192.0.2.1", "a.test", 10, false, "no DNS name", false),
+        ("a.test", "a.test", 0, false, "not valid before", false),
+        ("a.test", "a.test", 26, false, "", true),
+        ("a.test", "a.test", 31, true, "", false),
+        ("a.test", "a.test", 40, true, "", true),
+        ("a.test", "a.test", 47, false, "expired at", false),
+    ] {
+        let table = RouteTable {
+            certificates: [(host.to_owned(), crate::fixture::certificate(name, 46))].into(),
+            ..RouteTable::default()
+        };
+        let mut report = RouteReport::default();
+        report.routes.push(orc_host::ingress::RouteStatus {
+            certificates: [(host.to_owned(), CertificateState::Secret)].into(),
+            ..Default::default()
+        });
+        report_certificates(&table, &mut report, crate::fixture::day(day), |_| {
+            is_renewed
+        });
+        let route = &report.routes[0];
+        assert_eq!(route.errors.is_empty(), error.is_empty(), "{route:?}");
+        assert!(route.errors.concat().contains(error), "{route:?}");
+        assert_eq!(route.notes.len(), usize::from(warns), "{route:?}");
+    }
+}
