@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orc_base::{Error, Result};
+use orc_host::ingress::federation::HostOwners;
 use orc_host::ingress::table::{ListenerKind, RouteTable};
 use orc_kube::Object;
 use orc_kube::json::from_yaml;
@@ -36,6 +37,9 @@ pub(super) struct OwnershipRecord {
     claims: Vec<Claim>,
     /// The hosts that several namespaces already served when host ownership was introduced.
     inherited: BTreeMap<String, Inherited>,
+    /// The hosts that namespaces own in other members of the federation.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) federated: HostOwners,
 }
 
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -169,6 +173,16 @@ impl Hosts {
         }
         hosts.record.inherited =
             previous.map_or_else(|| inherit(&claims), |record| record.inherited.clone());
+        // Another member's claim precedes those that are new here, but displaces none that was admitted.
+        if let Some(OwnershipRecord { federated, .. }) = previous {
+            hosts.record.federated.clone_from(federated);
+            // Names come before wildcards, which would otherwise take them.
+            let remote = federated
+                .iter()
+                .rev()
+                .map(|(host, namespace)| Claim::new(host, namespace));
+            claims = remote.chain(claims).collect();
+        }
         let known = previous.into_iter().flat_map(|record| &record.claims);
         let ranks: BTreeMap<_, usize> = known.map(Claim::key).zip(0..).collect();
         claims.sort_by_cached_key(|claim| ranks.get(&claim.key()).copied().unwrap_or(usize::MAX));
@@ -214,6 +228,10 @@ impl Hosts {
             .find(|claim| claim.covers(host))
     }
 
+    pub(super) fn namespace_of(&self, host: &str) -> Option<String> {
+        self.owner(host).map(|owner| owner.namespace.clone())
+    }
+
     pub(super) fn is_owner(&self, host: &str, namespace: &str) -> bool {
         self.owner(host)
             .is_some_and(|owner| owner.namespace == namespace)
@@ -250,6 +268,8 @@ impl Hosts {
         }
         let subject = if host.is_empty() {
             "rules without a host belong".to_owned()
+        } else if self.record.federated.get(&owner.host) == Some(&owner.namespace) {
+            format!("across the federation, the host {} belongs", owner.host)
         } else {
             format!("the host {} belongs", owner.host)
         };

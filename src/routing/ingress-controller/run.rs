@@ -159,6 +159,7 @@ impl Controller<'_> {
         loop {
             let view = &self.view;
             let is_used = !sources(view).is_empty()
+                || class::config(view).is_ok_and(|config| config.has_federation())
                 || gateways(view)
                     .chain(view.all(DEPLOYMENT.kind))
                     .next()
@@ -211,8 +212,11 @@ impl Controller<'_> {
             .await?;
         let view = &self.view;
         let mut builder = Builder::new(view, &[]);
-        let (statuses, hosts) = compile(&mut builder, view, self.ownership.record.as_ref(), now);
-        let config = class::config(view);
+        let (config, mut record) = (class::config(view), self.ownership.record.clone());
+        if let (Ok(config), Some(record)) = (&config, &mut record) {
+            self.federation.update_owners(config, &mut record.federated);
+        }
+        let (statuses, hosts) = compile(&mut builder, view, record.as_ref(), now);
         if let Ok(config) = &config {
             self.issuer
                 .refresh(builder.automatic_hosts(), config, now)
@@ -225,7 +229,7 @@ impl Controller<'_> {
         orc_ingress::report_certificates(&table, &mut report, now, |pair| view.is_renewed(pair));
         hosts.isolate(&mut table);
         internal::protect_aliases(view, &mut table);
-        if let Err(error) = self.ownership.save(hosts.record).await {
+        if let Err(error) = self.ownership.save(hosts.record.clone()).await {
             report
                 .warnings
                 .push(format!("store the owners of host names: {error}"));
@@ -233,8 +237,9 @@ impl Controller<'_> {
         match config {
             Ok(config) => {
                 config.configure(&mut table);
+                let owner = |host: &str| hosts.namespace_of(host);
                 self.federation
-                    .apply(&config, &mut table, &mut report)
+                    .apply(&config, &mut table, &mut report, owner, now)
                     .await;
             }
             Err(error) => report.add_problem("settings", error.to_string()),
@@ -271,7 +276,11 @@ impl Controller<'_> {
     }
 
     fn publish(&mut self, mut routes: ClusterRoutes) -> Result<()> {
-        if routes.report.routes.is_empty() {
+        // A member without routes still answers probes, so that the others can tell it from one that is down.
+        if routes.report.routes.is_empty()
+            && routes.report.problems.is_empty()
+            && routes.table.federation.is_none()
+        {
             routes = ClusterRoutes::default();
         } else {
             routes.version = orc_ingress::digest(&serde_json::to_string(&routes)?);

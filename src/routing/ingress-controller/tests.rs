@@ -433,3 +433,23 @@ fn forward_auth_in_another_project_needs_its_consent() {
         assert_eq!(access.blocked, !is_shared, "{users}");
     }
 }
+
+#[test]
+fn a_host_keeps_its_owner_across_a_federation() {
+    let stored = include_str!("../../../tests/fixtures/optional-members/federated-hosts.json");
+    let stored: Value = serde_json::from_str(stored).unwrap();
+    let record: OwnershipRecord = serde_json::from_value(stored["record"].clone()).unwrap();
+    let deploy = |namespace, host| {
+        compile_with_record(
+            &routed_ingress(namespace, host, "{failover: true}").to_string(),
+            Some(&record),
+        )
+    };
+    for host in ["www.shop.test", "x.apps.test"] {
+        assert_eq!(deploy("a", host).errors, [""; 0]);
+        let refused = deploy("b", host);
+        assert!(refused.table.routes.is_empty());
+        assert!(refused.errors[0].contains("across the federation"));
+    }
+    assert!(deploy("b", "*.shop.test").table.routes[0].excludes_host("www.shop.test"));
+}

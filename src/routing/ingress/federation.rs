@@ -5,6 +5,7 @@
 
 mod controller;
 mod credentials;
+mod hosts;
 mod probe;
 mod records;
 

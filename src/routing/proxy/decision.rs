@@ -11,7 +11,7 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use orc_base::Clock;
 use orc_base::clock::SystemClock;
-use orc_host::ingress::federation::{SERVER_NAME, TOKEN_HEADER};
+use orc_host::ingress::federation::{NAMESPACE_HEADER, SERVER_NAME, TOKEN_HEADER};
 use orc_host::ingress::table::{ListenerKind, PathMatch, Redirect};
 use subtle::ConstantTimeEq as _;
 
@@ -89,6 +89,10 @@ pub(crate) fn decide(
     {
         return Ok(Decision::Respond(response));
     }
+    let namespace = client
+        .is_member()
+        .then(|| head.headers.remove(NAMESPACE_HEADER))
+        .flatten();
     let is_internal = matches!(client.listener, ListenerKind::Internal(_));
     if let Some(token) = path.normalized.strip_prefix(CHALLENGE_PREFIX)
         && let Some(authorization) = table.challenges.get(token).filter(|_| !is_internal)
@@ -134,7 +138,12 @@ pub(crate) fn decide(
     let route = find_route(table, listener, origin, &name, &attributes);
     let may_fail_over = table.federation.is_some()
         && !is_internal
-        && route.is_some_and(|route| route.spec.policy.failover);
+        && route.is_some_and(|route| {
+            route.spec.policy.failover
+                && namespace
+                    .as_ref()
+                    .is_none_or(|sent| sent == route.spec.scope())
+        });
     if client.is_member() && !may_fail_over {
         return Ok(Decision::Respond(failover::unavailable()));
     }

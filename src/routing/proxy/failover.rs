@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hyper::header::HeaderValue;
 use hyper::http::uri::PathAndQuery;
 use hyper::{HeaderMap, Response, StatusCode};
-use orc_host::ingress::federation::TOKEN_HEADER;
-use orc_host::ingress::table::Policy;
+use orc_host::ingress::federation::{NAMESPACE_HEADER, TOKEN_HEADER};
+use orc_host::ingress::table::{Policy, Route};
 
 use crate::attempt::OutboundRequest;
 use crate::forward::Forwarder;
@@ -42,7 +42,7 @@ pub(crate) fn is_allowed(request: &OutboundRequest, status: StatusCode) -> bool 
 /// `None` if the route does not fail over, or if no member could serve the request.
 pub(crate) async fn forward(
     state: &State,
-    policy: &Policy,
+    route: &Route,
     request: &mut OutboundRequest,
     mut status: StatusCode,
 ) -> Option<Response<ResponseBody>> {
@@ -51,8 +51,11 @@ pub(crate) async fn forward(
     let mut token = HeaderValue::try_from(federation.token).ok()?;
     token.set_sensitive(true);
     original.1.insert(TOKEN_HEADER, token);
+    original
+        .1
+        .insert(NAMESPACE_HEADER, HeaderValue::from_str(route.scope()).ok()?);
     let policy = Policy {
-        timeout: policy.timeout,
+        timeout: route.policy.timeout,
         ..Policy::default()
     };
     swap(request, &mut original);

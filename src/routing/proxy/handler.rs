@@ -49,13 +49,7 @@ pub(crate) async fn handle(
                 Some(forwarder) => match forwarder.run().await {
                     Ok(forwarded) => relay(forwarded),
                     Err(status) => {
-                        Box::pin(recover(
-                            &mut exchange,
-                            &route.spec.policy,
-                            &mut request,
-                            status,
-                        ))
-                        .await
+                        Box::pin(recover(&mut exchange, &route, &mut request, status)).await
                     }
                 },
                 None => response::proxy_error(StatusCode::INTERNAL_SERVER_ERROR),
@@ -112,7 +106,7 @@ async fn authenticate(
 /// Responds to a request that the route's backends could not serve.
 async fn recover(
     exchange: &mut Exchange,
-    policy: &Policy,
+    route: &Route,
     request: &mut OutboundRequest,
     status: StatusCode,
 ) -> Response<ResponseBody> {
@@ -120,11 +114,11 @@ async fn recover(
     if exchange.client.is_member() && failover::is_allowed(request, status) {
         return failover::unavailable();
     }
-    if let Some(response) = failover::forward(state, policy, request, status).await {
+    if let Some(response) = failover::forward(state, &route.spec, request, status).await {
         exchange.has_failed_over = true;
         return response;
     }
-    fallback_response(state, policy, request, status).await
+    fallback_response(state, &route.spec.policy, request, status).await
 }
 
 /// The policy's fallback response, in place of the proxy's own `status`.

@@ -2,6 +2,7 @@
 
 use hyper::HeaderMap;
 use hyper::header::{self, HeaderName, HeaderValue};
+use orc_host::ingress::federation::NAMESPACE_HEADER;
 
 pub(crate) static X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) static X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -93,7 +94,8 @@ pub(crate) fn is_hop_by_hop(name: &str) -> bool {
 /// certificate, and those from which frameworks read the scheme. CGI-style backends read `_` as `-`.
 fn is_reserved(name: &str) -> bool {
     match name {
-        "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" | "x-scheme" => true,
+        "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" | "x-scheme"
+        | NAMESPACE_HEADER => true,
         _ if name.starts_with("ssl-client-") => true,
         _ if (name.starts_with('x') || name.starts_with("ssl")) && name.contains('_') => {
             is_reserved(&name.replace('_', "-"))

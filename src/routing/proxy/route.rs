@@ -182,14 +182,6 @@ impl Route {
         Self::new(&spec, shared).ok()
     }
 
-    pub(crate) fn excludes_host(&self, host: &str) -> bool {
-        let mut names = self.spec.except_hosts.iter();
-        names.any(|name| {
-            name.strip_prefix('*')
-                .map_or(name == host, |domain| host.ends_with(domain))
-        })
-    }
-
     pub(crate) fn listens_on(&self, local: IpAddr) -> bool {
         let addresses = &self.spec.matcher.addresses;
         addresses.is_empty() || addresses.contains(&local)

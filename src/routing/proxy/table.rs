@@ -226,7 +226,7 @@ impl Table {
             let mut routes = hosts.get(key)?.iter();
             routes.find(|&route| {
                 (!deep || route.spec.matcher.deep_wildcard)
-                    && !route.excludes_host(host)
+                    && !route.spec.excludes_host(host)
                     && accepts(route)
             })
         };
@@ -288,9 +288,17 @@ impl Table {
             *hosts.entry(&route.matcher.host).or_insert(true) &=
                 is_available && !route.access.blocked;
         }
+        let federation = self.federation.as_ref()?;
+        for (name, host) in &federation.dns_hosts {
+            let is_healthy = host
+                .as_ref()
+                .is_some_and(|host| hosts.get(&host) == Some(&true));
+            hosts.insert(name, is_healthy);
+        }
         hosts.retain(|_, is_healthy| *is_healthy);
         Some(Health {
-            id: self.federation.as_ref()?.id.clone(),
+            id: federation.id.clone(),
+            owners: federation.owners.clone(),
             hosts: hosts.into_keys().cloned().collect(),
         })
     }

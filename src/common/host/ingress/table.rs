@@ -76,6 +76,21 @@ pub struct Route {
     pub access: Access,
 }
 
+impl Route {
+    /// Whether `except_hosts` matches `host`.
+    pub fn excludes_host(&self, host: &str) -> bool {
+        self.except_hosts.iter().any(|name| {
+            name.strip_prefix('*')
+                .map_or(name == host, |domain| host.ends_with(domain))
+        })
+    }
+
+    /// The namespace of a cluster's route, or the project of a host's.
+    pub fn scope(&self) -> &str {
+        self.name.rsplit('/').nth(1).unwrap_or_default()
+    }
+}
+
 /// Conditions that must all hold.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use orc_base::Time;
 use orc_base::task::Tasks;
 use orc_host::ingress::RouteReport;
 use orc_host::ingress::access::BackendTls;
-use orc_host::ingress::federation::{Federation, SERVER_NAME};
+use orc_host::ingress::federation::{Federation, HostOwners, SERVER_NAME};
 use orc_host::ingress::table::{ListenerKind, Matcher, Route, RouteTable, Upstream};
 use tokio::sync::watch;
 
@@ -14,8 +15,9 @@ use crate::certificates::vault::{Vault, mac_key};
 use crate::config::Config;
 use crate::config::federation::FederationSettings;
 use crate::federation::credentials::Credentials;
+use crate::federation::hosts::announce;
 use crate::federation::probe::{self, Results};
-use crate::federation::records::Records;
+use crate::federation::records::{self, Records};
 
 const DEFAULT_TTL_SECONDS: u16 = 30;
 
@@ -31,7 +33,7 @@ struct Running {
     config: Config,
     credentials: Credentials,
     results: watch::Receiver<Results>,
-    dns_errors: Vec<watch::Receiver<Option<String>>>,
+    dns_errors: Vec<(String, watch::Receiver<Option<String>>)>,
     _tasks: Tasks,
 }
 
@@ -46,12 +48,44 @@ impl FederationController {
         }
     }
 
-    /// Call it for every new table, and about once a second.
+    /// Updates the host names that the other members own. None is released while a member is unreachable.
+    pub fn update_owners(&self, config: &Config, owners: &mut HostOwners) {
+        let Some(settings) = &config.federation else {
+            owners.clear();
+            return;
+        };
+        let Some(running) = &self.running else { return };
+        let results = running.results.borrow();
+        let is_complete = settings.members.values().all(|addresses| {
+            addresses
+                .iter()
+                .any(|address| matches!(results.get(&address.0), Some(Some(Ok(_)))))
+        });
+        let mut current = HostOwners::new();
+        for health in results.values().flatten().flatten() {
+            if health.id != self.id {
+                current.extend(health.owners.clone());
+            }
+        }
+        if is_complete {
+            owners.retain(|host, namespace| {
+                current.contains_key(host)
+                    && records::owners(&results, host).contains(namespace.as_str())
+            });
+        }
+        for (host, namespace) in current {
+            owners.entry(host).or_insert(namespace);
+        }
+    }
+
+    /// Call it for every new table, and about once a second. `owner` returns the namespace of a host.
     pub async fn apply(
         &mut self,
         config: &Config,
         table: &mut RouteTable,
         report: &mut RouteReport,
+        owner: impl Fn(&str) -> Option<String>,
+        now: Time,
     ) {
         let Some(settings) = &config.federation else {
             self.running = None;
@@ -68,7 +102,9 @@ impl FederationController {
             }
             return;
         };
-        let mut warn = |text: String| report.warnings.push(format!("federation: {text}"));
+        let mut warn = |subject: &str, text: String| {
+            report.add_problem(subject, format!("federation: {text}"));
+        };
         match mac_key(&*self.vault, &settings.key_from)
             .await
             .and_then(|key| Credentials::derive(&key))
@@ -79,20 +115,18 @@ impl FederationController {
                 }) => {}
             Ok(credentials) => self.running = Some(self.start(config, settings, credentials)),
             // The previous key stays in use.
-            Err(error) => warn(error.to_string()),
+            Err(error) => warn("federation", error.to_string()),
         }
         let Some(running) = &self.running else { return };
-        running
-            .dns_errors
-            .iter()
-            .filter_map(|error| error.borrow().clone())
-            .for_each(&mut warn);
-        let peers = running.add_peers(settings, &self.id, table, warn);
-        table.federation = Some(Federation {
+        let peers = running.add_peers(settings, &self.id, table, &mut warn);
+        let federation = Federation {
             id: self.id.clone(),
             token: running.credentials.token.clone(),
             peers,
-        });
+            ..announce(table, &settings.dns_hosts, owner, now)
+        };
+        running.check_hosts(&federation.owners, warn);
+        table.federation = Some(federation);
         table
             .certificates
             .insert(SERVER_NAME.into(), running.credentials.certificate.clone());
@@ -142,7 +176,7 @@ impl FederationController {
                 hooks: self.hooks.clone(),
             };
             let error = watch::Sender::default();
-            dns_errors.push(error.subscribe());
+            dns_errors.push((host.0.clone(), error.subscribe()));
             tasks.spawn("federation records", records.run(results.clone(), error));
         }
         Running {
@@ -156,13 +190,36 @@ impl FederationController {
 }
 
 impl Running {
+    /// Reports contested host names, and DNS records that do not follow the members' health.
+    fn check_hosts(&self, owners: &HostOwners, mut warn: impl FnMut(&str, String)) {
+        let results = self.results.borrow();
+        for host in owners.keys() {
+            let namespaces = Vec::from_iter(records::owners(&results, host));
+            if namespaces.len() > 1 {
+                let text = format!(
+                    "the namespaces {} own {host} in different members, so its DNS records and failover are suspended: keep the routes of only one",
+                    namespaces.join(" and ")
+                );
+                warn(&format!("host {host}"), text);
+            }
+        }
+        for (host, error) in &self.dns_errors {
+            let unserved = records::is_unserved(&results, host).then(|| {
+                format!("no member is healthy for {host}, so its DNS records stay as they are: it needs a route with a backend and, for HTTPS, a valid certificate")
+            });
+            if let Some(text) = unserved.or(error.borrow().clone()) {
+                warn(&format!("DNS {host}"), text);
+            }
+        }
+    }
+
     /// Adds an upstream for each other member, and returns their names, the reachable ones first.
     fn add_peers(
         &self,
         settings: &FederationSettings,
         own_id: &str,
         table: &mut RouteTable,
-        mut warn: impl FnMut(String),
+        mut warn: impl FnMut(&str, String),
     ) -> Vec<String> {
         let results = self.results.borrow();
         let mut peers = Vec::new();
@@ -172,10 +229,10 @@ impl Running {
                 match results.get(&address).and_then(Option::as_ref) {
                     Some(Ok(health)) if health.id == own_id => is_own = true,
                     Some(Err(error)) => {
-                        warn(format!(
-                            "member {} is unreachable at {address}: {error}",
-                            member.0
-                        ));
+                        warn(
+                            &format!("member {}", member.0),
+                            format!("member {} is unreachable at {address}: {error}", member.0),
+                        );
                         down.push(address);
                     }
                     _ => up.push(address),

@@ -66,8 +66,8 @@ impl Records {
     }
 }
 
-/// `None` leaves the records as they are: either a probe has no result yet, or no address is healthy, which may
-/// be this cluster's own fault.
+/// `None` leaves the records as they are: a probe has no result yet, the members disagree about the name's
+/// owner, or no address is healthy, which may be this cluster's own fault.
 fn healthy_addresses(results: &Results, host: &str) -> Option<BTreeSet<IpAddr>> {
     let mut healthy = BTreeSet::new();
     for (address, result) in results {
@@ -79,5 +79,43 @@ fn healthy_addresses(results: &Results, host: &str) -> Option<BTreeSet<IpAddr>> 
             healthy.insert(address.ip());
         }
     }
-    (!healthy.is_empty()).then_some(healthy)
+    (!healthy.is_empty() && owners(results, host).len() < 2).then_some(healthy)
+}
+
+/// The namespaces that own `host` in the reachable members.
+pub(super) fn owners<'a>(results: &'a Results, host: &str) -> BTreeSet<&'a str> {
+    let reachable = results.values().flatten().flatten();
+    reachable
+        .filter_map(|health| health.owners.get(host))
+        .map(String::as_str)
+        .collect()
+}
+
+/// Whether all probes have a result, and none is healthy for `host`.
+pub(super) fn is_unserved(results: &Results, host: &str) -> bool {
+    let mut reachable = results.values().flatten().flatten();
+    results.values().all(Option::is_some) && !reachable.any(|health| health.hosts.contains(host))
+}
+
+#[test]
+fn a_contested_name_keeps_its_records() {
+    let member = |last: u8, namespace: &str| {
+        let health = orc_host::ingress::federation::Health {
+            id: last.to_string(),
+            hosts: ["a.test".to_owned()].into(),
+            owners: [("a.test".to_owned(), namespace.to_owned())].into(),
+        };
+        (
+            std::net::SocketAddr::from(([192, 0, 2, last], 443)),
+            Some(Ok(health)),
+        )
+    };
+    for (namespace, count) in [("shop", Some(2)), ("blog", None)] {
+        let results = Results::from([member(1, "shop"), member(2, namespace)]);
+        assert_eq!(
+            healthy_addresses(&results, "a.test").map(|all| all.len()),
+            count
+        );
+        assert!(!is_unserved(&results, "a.test") && is_unserved(&results, "b.test"));
+    }
 }

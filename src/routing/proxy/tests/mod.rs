@@ -1,6 +1,7 @@
 //! Tests of the whole proxy, over loopback sockets and through its control socket.
 
 mod access;
+mod federation;
 mod lifecycle;
 mod matching;
 mod observability;
