@@ -19,7 +19,7 @@ use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
 use orc_host::swarm::{LocalState, Membership as _};
 use orc_host::system::proxy::Proxies;
-use orc_ingress::{HostIngress, HostSystem, Redirect};
+use orc_ingress::{CertificateStore, HostIngress, HostSystem, Redirect};
 use orc_membership::Member;
 use orc_net::intercept::Interceptor;
 use orc_registry::client::proxy;
@@ -287,6 +287,10 @@ impl HostSystem for Daemon {
     async fn delegate(&self, mut delegation: Delegation) -> Result<()> {
         delegation.address = self.listen.address;
         self.engine.set_delegation(delegation).await
+    }
+
+    async fn cluster_certificates(&self) -> Result<CertificateStore> {
+        orc_membership::certificate_store(self.member.clone().cluster_objects().await?).await
     }
 
     async fn is_in_cluster(&self) -> bool {

@@ -8,6 +8,7 @@
 //! killed or the host reboots, there is at most one copy, and the next `up` completes it. After an error
 //! or Ctrl-C, the same steps run in the opposite direction.
 
+mod certificates;
 pub(crate) mod replicas;
 mod volumes;
 
@@ -77,6 +78,7 @@ pub(crate) async fn hand_over(
     )
     .await?;
     connect::ensure_cluster(&*to.connection.membership().await?).await?;
+    certificates::copy(to).await?;
     state.try_save(from).await?;
     journal::begin(from, Entry::Handover).await?;
     let previous = last_revision(from, &state).await;

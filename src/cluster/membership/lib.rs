@@ -73,6 +73,7 @@ mod vip;
 
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
+pub use orc_ingress_controller::certificate_store;
 pub use orc_kubelet::NodeLimits;
 pub use orc_mesos::scheduler::Settings as MesosSettings;
 pub use paths::probe::probe_peers;

@@ -11,7 +11,7 @@ pub mod table;
 pub mod traffic;
 
 pub use crate::ingress::api::{
-    CanaryState, CertificateState, ClusterRoutes, Ingress, LocalIngress, RouteChanges, RouteReport,
-    RouteStatus, RoutedService, RoutingProblem, ServiceRoutes, SyncReply, SyncRequest,
-    refused_port_message,
+    CanaryState, CertificateHandover, CertificateState, ClusterRoutes, Ingress, LocalIngress,
+    RouteChanges, RouteReport, RouteStatus, RoutedService, RoutingProblem, ServiceRoutes,
+    SyncReply, SyncRequest, refused_port_message,
 };

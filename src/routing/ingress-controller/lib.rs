@@ -36,3 +36,4 @@ mod tests;
 pub use nodes::Connect;
 pub use review::review;
 pub use run::run;
+pub use secret_store::certificate_store;

@@ -58,7 +58,7 @@ pub async fn run(
 ) -> Result<()> {
     let (vault, hooks) = (
         Arc::new(SecretStore(objects.clone())),
-        dirs.data().join("acme-hooks"),
+        orc_ingress::hook_directory(dirs),
     );
     let mut federation = FederationController::new(vault.clone(), hooks.clone());
     let (mut issuer, mut nodes) = (

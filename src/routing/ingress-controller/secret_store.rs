@@ -6,20 +6,33 @@ use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::Result;
 use orc_identity::CertificateAuthority;
-use orc_ingress::Vault;
-use orc_kube::kinds::SECRET;
+use orc_ingress::{CertificateStore, Config, Vault};
+use orc_kube::kinds::{INGRESS_CLASS, SECRET};
 use orc_kube::{
     DeleteOptions, LabelSelector, ListOptions, Object, Objects, Patch, Reason, Scope, Target,
     WriteOptions,
 };
 use orc_swarm::keys::PART_OF;
 
-use crate::class::MANAGER;
+use crate::class::{MANAGER, parse_config};
 use crate::secret_data::decode;
 
 const KEY: &str = "value";
 
 pub(super) struct SecretStore(pub(super) Arc<dyn Objects>);
+
+/// The cluster's vault, with the settings of its IngressClass.
+pub async fn certificate_store(objects: Arc<dyn Objects>) -> Result<CertificateStore> {
+    let class = Target::new(&INGRESS_CLASS, "", orc_swarm::keys::INGRESS_CLASS);
+    let config = match objects.get(&class, "").await {
+        Err(status) if status.reason() == Reason::NotFound => Config::default(),
+        class => parse_config(&class?)?,
+    };
+    Ok(CertificateStore {
+        vault: Arc::new(SecretStore(objects)),
+        config,
+    })
+}
 
 fn target(name: &str) -> Target {
     Target::new(&SECRET, "kube-system", &format!("orc-ingress-{name}"))

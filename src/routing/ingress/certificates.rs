@@ -2,7 +2,9 @@
 
 mod account;
 mod acme;
+mod adopted;
 pub(crate) mod dns;
+pub(crate) mod handover;
 mod identity;
 mod issuer;
 mod local_ca;
@@ -12,6 +14,7 @@ pub(crate) mod transport;
 pub(crate) mod validity;
 pub(crate) mod vault;
 
+pub use crate::certificates::handover::CertificateStore;
 pub use crate::certificates::issuer::Issuer;
 pub use crate::certificates::renewal::dns_names;
 pub use crate::certificates::transport::use_proxy;

@@ -10,7 +10,7 @@ use orc_host::ingress::access::AddressRange;
 use orc_host::ingress::table::RouteTable;
 use reqwest::Url;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use self::acme::{DnsZone, Domain, ExternalAccount, ProxyChallenge, is_in_domain};
 
@@ -52,6 +52,9 @@ pub struct Config {
     pub access_log: Option<bool>,
     /// For each host name of this node's own projects, the cluster namespaces that may also use it.
     pub share_hosts: BTreeMap<String, Vec<String>>,
+    /// The keys about certificates that were given, as opposed to their defaults.
+    #[serde(skip)]
+    pub(crate) certificate_keys: Map<String, Value>,
 }
 
 impl Default for Config {
@@ -70,6 +73,7 @@ impl Default for Config {
             proxy_protocol: None,
             access_log: None,
             share_hosts: BTreeMap::new(),
+            certificate_keys: Map::new(),
         }
     }
 }
@@ -119,8 +123,12 @@ impl Config {
 
     /// Parses and validates the settings.
     pub fn parse(value: &Value) -> Result<Self> {
-        let config = serde_path_to_error::deserialize::<_, Self>(value)
+        let mut config = serde_path_to_error::deserialize::<_, Self>(value)
             .map_err(|error| Error::invalid(error.to_string()))?;
+        config.certificate_keys = value.as_object().cloned().unwrap_or_default();
+        config
+            .certificate_keys
+            .retain(|key, _| key.starts_with("acme-") || key == "local-domains");
         config.acme_dns.iter().try_for_each(DnsZone::check)?;
         let mut dns_hosts = config
             .federation

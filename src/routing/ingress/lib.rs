@@ -21,7 +21,9 @@ pub use orc_proxy::{check_ca, check_certificate, check_route};
 pub use crate::activity::Activity;
 pub use crate::builder::{Builder, CanaryGroup, Owner, Replicas, Services};
 pub use crate::canary::CanaryAnalysis;
-pub use crate::certificates::{Issuer, Vault, digest, dns_names, report_certificates, use_proxy};
+pub use crate::certificates::{
+    CertificateStore, Issuer, Vault, digest, dns_names, report_certificates, use_proxy,
+};
 pub use crate::config::Config;
 pub use crate::federation::FederationController;
-pub use crate::local::{HostIngress, HostSystem, Redirect, host_vault};
+pub use crate::local::{HostIngress, HostSystem, Redirect, hook_directory, host_vault};

@@ -3,6 +3,7 @@
 mod api;
 mod containers;
 mod controller;
+mod handover;
 mod hosts;
 mod ports;
 mod proxy;
@@ -12,5 +13,5 @@ mod system;
 mod view;
 
 pub use crate::local::controller::HostIngress;
-pub use crate::local::store::host_vault;
+pub use crate::local::store::{hook_directory, host_vault};
 pub use crate::local::system::{HostSystem, Redirect};

@@ -25,7 +25,7 @@ pub trait Ingress: Send + Sync {
     async fn routes(&self, local: bool) -> Result<RouteReport>;
 
     /// Receives the cluster's routes from the leader. If there are no new routes, long-polls for about a
-    /// second for a request to an idle service.
+    /// second for a request to an idle service. A [`CertificateHandover`] does not wait.
     async fn sync(&self, request: &SyncRequest) -> Result<SyncReply>;
 }
 
@@ -195,12 +195,22 @@ pub struct ClusterRoutes {
     pub report: RouteReport,
 }
 
-/// Sent by the leader to each node.
+/// Asks a manager to copy automatic certificates, and the settings that renew them, between its host and its
+/// cluster.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CertificateHandover {
+    pub hosts: BTreeSet<String>,
+    pub to_cluster: bool,
+}
+
+/// Sent by the leader to each node, and by a client that moves a project.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SyncRequest {
     /// `None` if the node already has the current routes.
     pub routes: Option<ClusterRoutes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handover: Option<CertificateHandover>,
 }
 
 /// A node's response to a [`SyncRequest`].

@@ -12,7 +12,7 @@ use crate::config::Config;
 /// store it.
 const EMAIL_FIELD: &str = "email";
 
-fn vault_name(config: &Config) -> String {
+pub(super) fn vault_name(config: &Config) -> String {
     let external = config
         .acme_eab
         .as_ref()

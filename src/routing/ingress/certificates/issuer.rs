@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::certificates::account;
 use crate::certificates::acme;
+use crate::certificates::adopted;
 use crate::certificates::dns;
 use crate::certificates::identity::ProxyIdentity;
 use crate::certificates::local_ca;
@@ -41,7 +42,10 @@ pub struct Issuer {
     vault: Arc<dyn Vault>,
     /// For a cluster: the vault of the leader's host.
     host_vault: Option<Arc<dyn Vault>>,
+    /// The settings in effect, including adopted ones.
     config: Config,
+    /// The settings that `config` was derived from, or why the adopted ones cannot be read.
+    own_config: Result<Config>,
     identity: ProxyIdentity,
     /// For a cluster: the directory with the DNS hooks that it may run.
     hooks: Option<PathBuf>,
@@ -97,6 +101,7 @@ impl Issuer {
             vault,
             host_vault: None,
             config: Config::default(),
+            own_config: Ok(Config::default()),
             identity: ProxyIdentity::default(),
             hooks: None,
             local_cas: BTreeMap::new(),
@@ -134,11 +139,10 @@ impl Issuer {
 
     /// Advances issuance and renewal for `hosts`. Call it about once a second.
     pub async fn refresh(&mut self, hosts: BTreeSet<String>, config: &Config, now: Time) {
-        if self.config != *config {
-            (self.config, self.job) = (config.clone(), None);
-            self.hosts.values_mut().for_each(|certificate| {
-                (certificate.is_loaded, certificate.failed_at) = (false, None);
-            });
+        // A new host may have brought settings.
+        let has_new_host = hosts.iter().any(|host| !self.hosts.contains_key(host));
+        if has_new_host || self.own_config.as_ref().ok() != Some(config) {
+            self.configure(config).await;
         }
         self.job.take_if(|(host, _)| !hosts.contains(host));
         let removed = Vec::from_iter(
@@ -188,6 +192,19 @@ impl Issuer {
         }
     }
 
+    async fn configure(&mut self, own: &Config) {
+        match adopted::effective(&*self.vault, own).await {
+            Ok(config) if config == self.config && self.own_config.as_ref().ok() == Some(own) => {}
+            Ok(config) => {
+                (self.config, self.own_config, self.job) = (config, Ok(own.clone()), None);
+                for certificate in self.hosts.values_mut() {
+                    (certificate.is_loaded, certificate.failed_at) = (false, None);
+                }
+            }
+            Err(error) => self.own_config = Err(error),
+        }
+    }
+
     async fn step(&mut self, host: &str, certificate: &mut Certificate, now: Time) -> Result<()> {
         if let Some(domain) = self.config.local_domain(host).map(str::to_owned) {
             if !certificate.is_loaded || certificate.is_due(now) || now < certificate.validity.start
@@ -204,6 +221,8 @@ impl Issuer {
         if !certificate.is_loaded {
             self.load(host, certificate, now).await?;
         }
+        // Without the adopted settings, an order could go to the wrong CA.
+        self.own_config.as_ref().map_err(Error::clone)?;
         if host.is_empty() || host.starts_with('*') && self.config.dns_zone(host).is_none() {
             return Err(Error::unsupported(
                 "ACME issues wildcards only by DNS-01: add the zone to `acme-dns`, or use `tls: {secret: NAME}`",
@@ -524,11 +543,11 @@ fn bundle(pair: &KeyPair) -> String {
     format!("{}\n{}", pair.chain.trim_end(), pair.key)
 }
 
-fn certificate_name(host: &str, directory: &str) -> String {
+pub(super) fn certificate_name(host: &str, directory: &str) -> String {
     format!("certificate-{}", digest(&format!("{host} {directory}")))
 }
 
-fn orders_name(host: &str) -> String {
+pub(super) fn orders_name(host: &str) -> String {
     format!("orders-{}", digest(host))
 }
 

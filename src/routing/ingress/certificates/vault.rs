@@ -28,9 +28,22 @@ pub trait Vault: Send + Sync {
     async fn identity_ca(&self) -> Result<CertificateAuthority>;
 }
 
+/// Starts a `key-from` that names an entry of the vault itself: a key that came with a project.
+pub(super) const ADOPTED_KEY: &str = "adopted-key-";
+
+/// The content that a `key-from` refers to.
+pub(super) async fn key_text(vault: &dyn Vault, source: &str) -> Result<String> {
+    if source.starts_with(ADOPTED_KEY)
+        && let Some(text) = vault.load(source).await?
+    {
+        return Ok(text);
+    }
+    vault.credential(source).await.context(|| "key-from")
+}
+
 /// Reads an HMAC key. DNS servers use standard Base64 and CAs the URL-safe variant, so both are accepted.
 pub(crate) async fn mac_key(vault: &dyn Vault, source: &str) -> Result<Vec<u8>> {
-    let text = vault.credential(source).await.context(|| "key-from")?;
+    let text = key_text(vault, source).await?;
     let text = String::from_iter(text.trim_start_matches('\u{feff}').split_whitespace())
         .replace('-', "+")
         .replace('_', "/");

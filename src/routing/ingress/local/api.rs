@@ -127,7 +127,9 @@ impl Ingress for HostIngress {
     }
 
     async fn sync(&self, request: &SyncRequest) -> Result<SyncReply> {
-        if request.routes.is_none() {
+        if let Some(handover) = &request.handover {
+            self.hand_over(handover).await?;
+        } else if request.routes.is_none() {
             let _ = tokio::time::timeout(TICK, self.request_waiting.notified()).await;
         }
         let mut state = self.state.lock().await;

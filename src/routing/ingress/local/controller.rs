@@ -66,7 +66,7 @@ pub struct HostIngress {
     pub(super) changed: Notify,
     /// Notified when a request starts waiting for a replica.
     pub(super) request_waiting: Notify,
-    config: Config,
+    pub(super) config: Config,
     started: Time,
     /// A proxy ran before this daemon, so the run root has the cluster's table if there is one.
     had_proxy: bool,

@@ -47,7 +47,7 @@ pub(super) struct Record {
 
 #[derive(Clone)]
 pub(super) struct Store {
-    dirs: Dirs,
+    pub(super) dirs: Dirs,
     data: PathBuf,
     run: PathBuf,
 }
@@ -110,6 +110,11 @@ impl Store {
 /// The host's key and certificate store.
 pub fn host_vault(dirs: &Dirs) -> Arc<dyn Vault> {
     Arc::new(Store::new(dirs))
+}
+
+/// The directory with the DNS hooks that a cluster may run.
+pub fn hook_directory(dirs: &Dirs) -> PathBuf {
+    dirs.data().join("acme-hooks")
 }
 
 /// Creates `directory` with mode 0700 and returns the path of `name` in it.

@@ -11,6 +11,8 @@ use orc_host::ingress::policies::Delegation;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::stream::Stream;
 
+use crate::certificates::CertificateStore;
+
 /// Access to the host's processes, sockets and packet filter.
 #[async_trait]
 pub trait HostSystem: Send + Sync {
@@ -42,6 +44,9 @@ pub trait HostSystem: Send + Sync {
     /// Tells the packet filter for which traffic the proxy enforces network policies. The implementation
     /// fills in the proxy's address.
     async fn delegate(&self, delegation: Delegation) -> Result<()>;
+
+    /// The certificates of the cluster that this host manages.
+    async fn cluster_certificates(&self) -> Result<CertificateStore>;
 
     /// Whether the host is still a member of a cluster.
     async fn is_in_cluster(&self) -> bool;
