@@ -11,11 +11,12 @@ use orc_host::ingress::CertificateHandover;
 use orc_host::ingress::table::KeyPair;
 use serde_json::Value;
 
+use crate::certificates::account;
 use crate::certificates::adopted::{self, DIRECTORY, Keys, ZONES};
 use crate::certificates::issuer::{certificate_name, orders_name};
+use crate::certificates::local_ca;
 use crate::certificates::renewal::{OrderState, Period, wildcard_of};
 use crate::certificates::vault::{ADOPTED_KEY, Vault, digest, key_text};
-use crate::certificates::{account, local_ca};
 use crate::config::Config;
 use crate::config::acme::ProxyChallenge;
 

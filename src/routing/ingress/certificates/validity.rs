@@ -94,38 +94,43 @@ pub fn report_certificates(
     }
 }
 
-#[test]
-fn wrong_and_expiring_certificates_are_reported() {
-    for (name, host, day, is_renewed, error, warns) in [
-        ("a.test", "a.test", 10, false, "", false),
-        ("*.a.test", "b.a.test", 10, false, "", false),
-        ("*.a.test", "*.a.test", 10, false, "", false),
-        ("a.test", "*", 10, false, "", false),
-        ("*.a.test", "a.test", 10, false, "only for *.a.test", false),
-        ("*.a.test", "c.b.a.test", 10, false, "only for", false),
-        ("b.a.test", "*.a.test", 10, false, "only for", false),
-        ("192.0.2.1", "a.test", 10, false, "no DNS name", false),
-        ("a.test", "a.test", 0, false, "not valid before", false),
-        ("a.test", "a.test", 26, false, "", true),
-        ("a.test", "a.test", 31, true, "", false),
-        ("a.test", "a.test", 40, true, "", true),
-        ("a.test", "a.test", 47, false, "expired at", false),
-    ] {
-        let table = RouteTable {
-            certificates: [(host.to_owned(), crate::fixture::certificate(name, 46))].into(),
-            ..RouteTable::default()
-        };
-        let mut report = RouteReport::default();
-        report.routes.push(orc_host::ingress::RouteStatus {
-            certificates: [(host.to_owned(), CertificateState::Secret)].into(),
-            ..Default::default()
-        });
-        report_certificates(&table, &mut report, crate::fixture::day(day), |_| {
-            is_renewed
-        });
-        let route = &report.routes[0];
-        assert_eq!(route.errors.is_empty(), error.is_empty(), "{route:?}");
-        assert!(route.errors.concat().contains(error), "{route:?}");
-        assert_eq!(route.notes.len(), usize::from(warns), "{route:?}");
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_and_expiring_certificates_are_reported() {
+        for (name, host, day, is_renewed, error, warns) in [
+            ("a.test", "a.test", 10, false, "", false),
+            ("*.a.test", "b.a.test", 10, false, "", false),
+            ("*.a.test", "*.a.test", 10, false, "", false),
+            ("a.test", "*", 10, false, "", false),
+            ("*.a.test", "a.test", 10, false, "only for *.a.test", false),
+            ("*.a.test", "c.b.a.test", 10, false, "only for", false),
+            ("b.a.test", "*.a.test", 10, false, "only for", false),
+            ("192.0.2.1", "a.test", 10, false, "no DNS name", false),
+            ("a.test", "a.test", 0, false, "not valid before", false),
+            ("a.test", "a.test", 26, false, "", true),
+            ("a.test", "a.test", 31, true, "", false),
+            ("a.test", "a.test", 40, true, "", true),
+            ("a.test", "a.test", 47, false, "expired at", false),
+        ] {
+            let table = RouteTable {
+                certificates: [(host.to_owned(), crate::fixture::certificate(name, 46))].into(),
+                ..RouteTable::default()
+            };
+            let mut report = RouteReport::default();
+            report.routes.push(orc_host::ingress::RouteStatus {
+                certificates: [(host.to_owned(), CertificateState::Secret)].into(),
+                ..Default::default()
+            });
+            report_certificates(&table, &mut report, crate::fixture::day(day), |_| {
+                is_renewed
+            });
+            let route = &report.routes[0];
+            assert_eq!(route.errors.is_empty(), error.is_empty(), "{route:?}");
+            assert!(route.errors.concat().contains(error), "{route:?}");
+            assert_eq!(route.notes.len(), usize::from(warns), "{route:?}");
+        }
     }
 }

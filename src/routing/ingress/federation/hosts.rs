@@ -52,29 +52,35 @@ fn serves(route: &Route, name: &str) -> bool {
     matcher.host == name || is_covered && !route.excludes_host(name)
 }
 
-#[test]
-fn a_dns_name_needs_a_route_and_its_certificate() {
-    use serde_json::json;
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    use crate::fixture::{certificate, compile, day};
+    #[test]
+    fn a_dns_name_needs_a_route_and_its_certificate() {
+        use serde_json::json;
 
-    let mut table = compile(&[
-        ("shop/any", json!({ "host": "*.a.test" })),
-        ("shop/new", json!({ "host": "new.a.test", "tls": "auto" })),
-        ("shop/old", json!({ "host": "old.a.test", "tls": "auto" })),
-        ("shop/web", json!({ "host": "web.a.test", "tls": "auto" })),
-    ])
-    .table;
-    for (host, last_day) in [("old.a.test", 5), ("web.a.test", 50)] {
-        table
-            .certificates
-            .insert(host.into(), certificate(host, last_day));
+        use crate::fixture::{certificate, compile, day};
+
+        let mut table = compile(&[
+            ("shop/any", json!({ "host": "*.a.test" })),
+            ("shop/new", json!({ "host": "new.a.test", "tls": "auto" })),
+            ("shop/old", json!({ "host": "old.a.test", "tls": "auto" })),
+            ("shop/web", json!({ "host": "web.a.test", "tls": "auto" })),
+        ])
+        .table;
+        for (host, last_day) in [("old.a.test", 5), ("web.a.test", 50)] {
+            table
+                .certificates
+                .insert(host.into(), certificate(host, last_day));
+        }
+        let names =
+            ["new", "old", "web", "x", "y.x"].map(|label| Domain(format!("{label}.a.test")));
+        let found = announce(&table, &names, |_| Some("shop".into()), day(10));
+        assert_eq!(
+            json!(found.dns_hosts),
+            json!({ "new.a.test": null, "old.a.test": null, "web.a.test": "web.a.test", "x.a.test": "*.a.test" })
+        );
+        assert!(found.owners.keys().eq(found.dns_hosts.keys()));
     }
-    let names = ["new", "old", "web", "x", "y.x"].map(|label| Domain(format!("{label}.a.test")));
-    let found = announce(&table, &names, |_| Some("shop".into()), day(10));
-    assert_eq!(
-        json!(found.dns_hosts),
-        json!({ "new.a.test": null, "old.a.test": null, "web.a.test": "web.a.test", "x.a.test": "*.a.test" })
-    );
-    assert!(found.owners.keys().eq(found.dns_hosts.keys()));
 }
