@@ -99,6 +99,8 @@ pub struct Builder<'a> {
     /// The upstreams that must present their SPIFFE ID.
     mtls_upstreams: BTreeSet<String>,
     https_only: Vec<usize>,
+    /// By route name. A rule without a host has `*`.
+    https_hosts: BTreeMap<String, Vec<String>>,
     /// See [`Self::reserve`].
     reserved: Vec<Route>,
 }
@@ -131,6 +133,7 @@ impl<'a> Builder<'a> {
             spiffe_ids: BTreeMap::new(),
             mtls_upstreams: BTreeSet::new(),
             https_only: Vec::new(),
+            https_hosts: BTreeMap::new(),
             reserved: Vec::new(),
         }
     }
@@ -317,6 +320,10 @@ impl<'a> Builder<'a> {
         route.name = owner.name.to_owned();
         let url = url(&route.matcher);
         self.update_status(owner.name, &url, &route.backends);
+        if route.matcher.listener == ListenerKind::Https {
+            let hosts = self.https_hosts.entry(route.name.clone()).or_default();
+            push_unique(hosts, shown_host(&route.matcher).to_owned());
+        }
         if let Err(error) = orc_proxy::check_route(&route) {
             self.error(owner.name, error);
         }
@@ -438,11 +445,7 @@ impl<'a> Builder<'a> {
             .into_iter()
             .for_each(|issuer| self.add_issued(issuer));
         for status in self.statuses.values_mut() {
-            let hosts = status
-                .urls
-                .iter()
-                .filter_map(|url| url.strip_prefix("https://")?.split(['/', '(', '^']).next());
-            for host in hosts {
+            for host in self.https_hosts.get(&status.name).into_iter().flatten() {
                 let from_secret = || {
                     has_certificate(&self.table.certificates, host)
                         .then_some(CertificateState::Secret)
@@ -615,12 +618,16 @@ fn has_certificate(certificates: &BTreeMap<String, KeyPair>, host: &str) -> bool
     validity::served(certificates, host).is_some()
 }
 
-fn url(matcher: &Matcher) -> String {
-    let host = if matcher.host.is_empty() {
+fn shown_host(matcher: &Matcher) -> &str {
+    if matcher.host.is_empty() {
         "*"
     } else {
         &matcher.host
-    };
+    }
+}
+
+fn url(matcher: &Matcher) -> String {
+    let host = shown_host(matcher);
     let origin = match &matcher.listener {
         ListenerKind::Http => format!("http://{host}"),
         ListenerKind::Https => format!("https://{host}"),
