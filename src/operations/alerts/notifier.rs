@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use orc_base::format::Format;
 use orc_base::fs::Durability;
-use orc_base::{Clock, Error, Kind, Result};
+use orc_base::{Clock, Kind, Result};
 use orc_docker_api::health::Problem;
 use orc_host::swarm::LocalNode;
 use orc_kube::kinds::CONFIG_MAP;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::journal::{Journal, Observations};
 use crate::problem;
 use crate::sources::{Sources, within_timeout};
-use crate::webhook::Webhook;
+use crate::webhook::{Undelivered, Webhook};
 
 const FORMAT: Format = Format {
     name: "alert journal",
@@ -120,7 +120,10 @@ impl Notifier {
         );
         self.save_file();
         if let Some(event) = self.journal.outbox.front().filter(|_| self.is_due()) {
-            let result = self.webhook.send(event, &local.name).await;
+            let result = self
+                .webhook
+                .send(event, &local.name, self.clock.now())
+                .await;
             if self.record_attempt(result.err()) {
                 self.journal.outbox.pop_front();
                 self.save_file();
@@ -183,7 +186,10 @@ impl Notifier {
             config_map = self.store(config_map, &journal).await?;
         }
         if let Some(event) = next {
-            let result = self.webhook.send(&event, &manager.name).await;
+            let result = self
+                .webhook
+                .send(&event, &manager.name, self.clock.now())
+                .await;
             if self.record_attempt(result.err()) {
                 self.last_delivered_id = event.id;
                 journal.outbox.pop_front();
@@ -227,13 +233,13 @@ impl Notifier {
     }
 
     /// Updates the backoff and the failure state. Returns whether the delivery succeeded.
-    fn record_attempt(&mut self, error: Option<Error>) -> bool {
-        let Some(error) = error else {
+    fn record_attempt(&mut self, failure: Option<Undelivered>) -> bool {
+        let Some(Undelivered { error, retry_after }) = failure else {
             self.backoff = MIN_INTERVAL;
             self.failure.send_replace(None);
             return true;
         };
-        self.next_attempt = Instant::now() + self.backoff;
+        self.next_attempt = Instant::now() + self.backoff.max(retry_after);
         self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
         let reason = format!("{error}: check `alerts` in daemon.json");
         let failure = problem::new("webhook", "", "alerts", "Undelivered", &reason);

@@ -2,14 +2,45 @@
 
 use std::time::Duration;
 
-use orc_base::{Context as _, Error, Result, units};
-use reqwest::{Client, Proxy, Url};
+use orc_base::{Context as _, Error, Result, Time, http_time, units};
+use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::{Client, Proxy, StatusCode, Url};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::journal::{Event, State};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// A mistaken header must not silence the alerts for days.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+
+/// A failed delivery.
+pub(crate) struct Undelivered {
+    pub(crate) error: Error,
+    /// How long the server asks to be left alone.
+    pub(crate) retry_after: Duration,
+}
+
+impl Undelivered {
+    fn from_response(status: StatusCode, headers: &HeaderMap, now: Time) -> Self {
+        let delay = headers
+            .get(RETRY_AFTER)
+            .and_then(|value| http_time::retry_after(value.to_str().ok()?, now));
+        Self {
+            error: Error::unavailable(format!("the server responded with {status}")),
+            retry_after: delay.unwrap_or_default().min(MAX_RETRY_AFTER),
+        }
+    }
+}
+
+impl From<Error> for Undelivered {
+    fn from(error: Error) -> Self {
+        Self {
+            error,
+            retry_after: Duration::ZERO,
+        }
+    }
+}
 
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -64,7 +95,12 @@ impl Webhook {
         })
     }
 
-    pub(crate) async fn send(&self, event: &Event, sender: &str) -> Result<()> {
+    pub(crate) async fn send(
+        &self,
+        event: &Event,
+        sender: &str,
+        now: Time,
+    ) -> std::result::Result<(), Undelivered> {
         let mut request = self.client()?.post(self.url.clone());
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
@@ -96,11 +132,10 @@ impl Webhook {
                     .body(text)
             }
         };
-        let status = request.send().await.map_err(root_cause)?.status();
+        let response = request.send().await.map_err(root_cause)?;
+        let status = response.status();
         if !status.is_success() {
-            return Err(Error::unavailable(format!(
-                "the server responded with {status}"
-            )));
+            return Err(Undelivered::from_response(status, response.headers(), now));
         }
         Ok(())
     }
@@ -146,5 +181,25 @@ fn summary(event: &Event, sender: &str) -> String {
         State::Firing if problem.reason.is_empty() => format!("Needs attention {subject}"),
         State::Firing => format!("Needs attention {subject}: {}", problem.reason),
         State::Resolved => format!("Resolved {subject}"),
+    }
+}
+
+#[test]
+fn retry_after_is_honoured_for_up_to_an_hour() {
+    for (header, seconds) in [
+        ("300", 300),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 120),
+        ("99999999999999999999999", 3600),
+        ("soon", 0),
+    ] {
+        let mut headers = HeaderMap::new();
+        headers.insert(RETRY_AFTER, header.parse().unwrap());
+        for status in [
+            StatusCode::TOO_MANY_REQUESTS,
+            StatusCode::SERVICE_UNAVAILABLE,
+        ] {
+            let failure = Undelivered::from_response(status, &headers, Time::EPOCH);
+            assert_eq!(failure.retry_after.as_secs(), seconds, "{header}");
+        }
     }
 }
