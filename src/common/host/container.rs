@@ -5,6 +5,7 @@ pub mod block_io;
 pub mod device_request;
 pub mod isolation;
 pub mod origin;
+pub mod restarts;
 pub mod sandbox;
 pub mod stats;
 pub mod stop;
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::container::block_io::BlockIo;
 use crate::container::device_request::DeviceRequest;
 use crate::container::isolation::{SecurityModules, UserNamespace};
+use crate::container::restarts::Restarts;
 use crate::container::system_mounts::SystemMounts;
 use crate::image::Healthcheck;
 use crate::label::has_labels;
@@ -567,6 +569,9 @@ pub struct Details {
     /// When its schedule starts it next, unless that is suspended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_run: Option<Time>,
+    /// Set once it has been restarted automatically.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts: Option<Restarts>,
 }
 
 impl Container {
@@ -689,6 +694,20 @@ pub struct Exit {
     pub started_at: Option<Time>,
     /// When it ended.
     pub finished_at: Time,
+}
+
+impl Exit {
+    /// Describes restart number `count`, which this exit caused.
+    pub fn to_restarts(&self, count: u32) -> Restarts {
+        Restarts {
+            count,
+            exit_code: self.code,
+            oom_killed: self.oom_killed,
+            run_time: self
+                .finished_at
+                .since(self.started_at.unwrap_or(self.finished_at)),
+        }
+    }
 }
 
 /// What the health checks found.

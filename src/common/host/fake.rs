@@ -326,6 +326,10 @@ impl FakeHost {
                     code != 0 && max_retries.is_none_or(|most| entry.container.restart_count < most)
                 }
             };
+        if again {
+            let count = entry.container.restart_count + 1;
+            entry.container.details.restarts = Some(exit.to_restarts(count));
+        }
         entry.container.state = match again {
             true => State::Restarting { exit },
             false => State::Exited { exit },

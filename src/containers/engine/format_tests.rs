@@ -16,6 +16,7 @@ fn released_records_decode() {
     assert_round_trip::<ContainerRecord>("records/container-compose.json");
     assert_round_trip::<StateRecord>("records/state-running.json");
     assert_round_trip::<StateRecord>("records/state-exited.json");
+    assert_round_trip::<StateRecord>("../optional-members/state-restarted.json");
     assert_round_trip::<SandboxRecord>("records/sandbox.json");
     assert_round_trip::<NetworkRecord>("records/network.json");
     assert_round_trip::<VolumeRecord>("records/volume.json");

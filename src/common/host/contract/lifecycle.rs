@@ -465,6 +465,12 @@ pub(crate) async fn on_failure_policy_restarts(fixture: Fixture) {
         container.restart_count == 2 && matches!(container.state, State::Exited { .. })
     })
     .await;
+    let container = fixture.host.inspect_container(&name).await;
+    let restarts = container.expect("inspect").details.restarts;
+    assert_eq!(
+        restarts.map(|last| (last.count, last.exit_code)),
+        Some((2, 1))
+    );
     fixture.remove(&name).await;
 }
 

@@ -31,6 +31,7 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
             .phase
             .exit()
             .is_some_and(|exit| exit.started_at.is_some());
+    let restarted_after = state.lifecycle.restarted_after.as_ref();
     Container {
         id: record.id.to_string(),
         name: record.name.to_string(),
@@ -46,6 +47,7 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
         hostname: info::hostname(&record),
         details: Details {
             next_run: handle.next_run(),
+            restarts: restarted_after.map(|exit| exit.to_restarts(state.lifecycle.restarts)),
             ..details(core, &record, is_running, has_run)
         },
         state: state.lifecycle.phase.state(),
@@ -88,6 +90,7 @@ fn details(core: &Core, record: &ContainerRecord, is_running: bool, has_run: boo
         exec_ids: Vec::new(),
         is_scheduled: schedule::is_scheduled(record),
         next_run: None,
+        restarts: None,
     }
 }
 

@@ -25,6 +25,9 @@ pub(crate) struct Lifecycle {
     pub phase: Phase,
     /// The number of automatic restarts since the last manual start.
     pub restarts: u32,
+    /// The exit that caused the last of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarted_after: Option<Exit>,
     /// The restarts that count towards the policy's limit.
     #[serde(default)]
     pub attempts: u32,
@@ -41,6 +44,7 @@ impl Lifecycle {
         Self {
             phase: Phase::Created { exit: None },
             restarts: 0,
+            restarted_after: None,
             attempts: 0,
             last_delay: Duration::ZERO,
             manually_stopped: false,
@@ -431,6 +435,7 @@ fn on_start_failed(
 }
 
 fn schedule_retry(next: &mut Lifecycle, exit: Exit, retry: Retry) -> Action {
+    next.restarted_after = Some(exit.clone());
     next.phase = Phase::Restarting { exit };
     next.restarts += 1;
     next.attempts = retry.attempts;
