@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
-use orc_alerts::{Notifier, Sources, Webhook};
+use orc_alerts::{Listeners, Notifier, Sources, Webhook};
 use orc_base::Result;
 use orc_base::clock::SystemClock;
 use orc_base::task::Tasks;
@@ -31,6 +31,8 @@ pub(super) fn start(
 ) -> Result<Arc<dyn Health>> {
     let sources = Sources {
         host: engine.clone(),
+        listeners: Arc::new(Listeners::new(orc_net::doctor::trace::sockets)),
+        clock: Arc::new(SystemClock),
         membership: member.clone(),
         ingress,
         backups,

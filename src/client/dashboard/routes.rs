@@ -7,6 +7,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::LOCATION;
 use hyper::{Method, Request, StatusCode};
+use orc_base::clock::{Clock as _, SystemClock};
 use orc_base::{Error, Result, url};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_host::Containers as _;
@@ -90,16 +91,18 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
         ("GET", "/api/why") => {
             let (name, namespace) = (parameter("name"), parameter("namespace"));
             let explanation = backend.kube(|objects| async move {
-                orc_scheduler::why::explain_placement(&*objects, &name, &namespace, true).await
+                let now = SystemClock.now();
+                orc_scheduler::why::explain_placement(&*objects, &name, &namespace, true, now).await
             });
-            Ok(reply::json(&explanation.await?.into()))
+            Ok(reply::json(&explanation.await?.texts.into()))
         }
         ("GET", "/api/diagnosis") => {
             let container = backend
                 .daemon
                 .inspect_container(&parameter("container"))
                 .await?;
-            let diagnosis = Diagnosis::collect(&*backend.daemon, &container).await;
+            let diagnosis =
+                Diagnosis::examine(&*backend.daemon, &container, SystemClock.now()).await;
             Ok(reply::json(&json!({
                 "failed": diagnosis.failed,
                 "summary": diagnosis.summary(),

@@ -6,6 +6,8 @@ pub mod named;
 pub mod names;
 pub mod one_off;
 pub mod pause;
+mod published;
+pub mod related;
 pub mod wait;
 
 use orc_base::{Error, Kind, Result, spelling};

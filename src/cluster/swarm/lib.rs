@@ -22,4 +22,5 @@ pub mod node;
 pub mod node_labels;
 pub mod ownership;
 pub mod references;
+pub mod restarts;
 pub mod source;

@@ -22,10 +22,27 @@ pub struct Problem {
     pub reason: String,
     /// The first of the failing containers or pods.
     pub instance: String,
+    /// The remaining ones. Alerts leave them out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub other_instances: Vec<String>,
     /// The number of failing containers or pods.
     pub count: usize,
     /// Whether the problem is reported by the cluster rather than by this host.
     pub cluster: bool,
+}
+
+impl Problem {
+    /// For example, `service shop/web`.
+    pub fn subject(&self) -> String {
+        let slash = if self.project.is_empty() { "" } else { "/" };
+        format!("{} {}{slash}{}", self.kind, self.project, self.name)
+    }
+
+    /// The status, with the reason if there is one.
+    pub fn detail(&self) -> String {
+        let colon = if self.reason.is_empty() { "" } else { ": " };
+        format!("{}{colon}{}", self.status, self.reason)
+    }
 }
 
 /// Another node to probe.

@@ -5,15 +5,21 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use orc_base::Time;
 use orc_docker_api::health::Problem;
 use orc_host::container::SCHEDULE_LABEL;
 use orc_kube::Object;
 use orc_kube::json::text;
 use orc_swarm::keys::UNHEALTHY;
+use orc_swarm::restarts::crash_loop;
 use serde_json::Value;
 
 use crate::problem;
+
+/// How long a running container may be unready. It equals the default progress deadline of a rollout.
+const MAX_UNREADY: Duration = Duration::from_secs(600);
 
 fn conditions(object: &Object) -> &[Value] {
     object.list(&["status", "conditions"])
@@ -30,7 +36,7 @@ fn not_ready_condition(node: &Object) -> Option<&Value> {
 }
 
 /// `objects` are nodes, pods, Deployments, StatefulSets, DaemonSets and Jobs.
-pub(crate) fn problems(objects: &[Object]) -> Vec<Problem> {
+pub(crate) fn problems(objects: &[Object], now: Time) -> Vec<Problem> {
     let (mut problems, mut down_nodes, mut workloads) = (Vec::new(), BTreeSet::new(), Vec::new());
     let mut pods = BTreeMap::<_, Vec<&Object>>::new();
     for object in objects {
@@ -75,7 +81,7 @@ pub(crate) fn problems(objects: &[Object]) -> Vec<Problem> {
         problems.extend(
             current
                 .iter()
-                .filter_map(|pod| pod_problem(pod, "service", name, &down_nodes)),
+                .filter_map(|pod| pod_problem(pod, "service", name, &down_nodes, now)),
         );
         let failures = [
             ("ReplicaFailure", "True"),
@@ -97,7 +103,8 @@ pub(crate) fn problems(objects: &[Object]) -> Vec<Problem> {
         }));
     }
     let unowned = pods.into_values().flatten();
-    problems.extend(unowned.filter_map(|pod| pod_problem(pod, "pod", pod.name(), &down_nodes)));
+    problems
+        .extend(unowned.filter_map(|pod| pod_problem(pod, "pod", pod.name(), &down_nodes, now)));
     for problem in &mut problems {
         problem.cluster = true;
     }
@@ -144,15 +151,20 @@ fn pod_problem(
     kind: &str,
     name: &str,
     down_nodes: &BTreeSet<&str>,
+    now: Time,
 ) -> Option<Problem> {
-    let (status, reason) = pod_failure(pod, down_nodes)?;
+    let (status, reason) = pod_failure(pod, down_nodes, now)?;
     Some(Problem {
         instance: pod.name().to_owned(),
         ..problem::new(kind, pod.namespace(), name, status, &reason)
     })
 }
 
-fn pod_failure<'a>(pod: &'a Object, down_nodes: &BTreeSet<&str>) -> Option<(&'a str, String)> {
+fn pod_failure<'a>(
+    pod: &'a Object,
+    down_nodes: &BTreeSet<&str>,
+    now: Time,
+) -> Option<(&'a str, String)> {
     let (phase, node) = (
         pod.text(&["status", "phase"]),
         pod.text(&["spec", "nodeName"]),
@@ -168,7 +180,7 @@ fn pod_failure<'a>(pod: &'a Object, down_nodes: &BTreeSet<&str>) -> Option<(&'a 
     }
     let init = pod.list(&["status", "initContainerStatuses"]).iter();
     let mut containers = init.chain(pod.list(&["status", "containerStatuses"]));
-    if let Some(failure) = containers.find_map(container_failure) {
+    if let Some(failure) = containers.find_map(|status| container_failure(status, now)) {
         return Some(failure);
     }
     if phase == "Failed" {
@@ -181,9 +193,26 @@ fn pod_failure<'a>(pod: &'a Object, down_nodes: &BTreeSet<&str>) -> Option<(&'a 
             UNHEALTHY => Some((UNHEALTHY, "its health check fails".to_owned())),
             _ => None,
         })
+        .or_else(|| Some(("NotReady", unready_reason(pod, now)?)))
 }
 
-fn container_failure(status: &Value) -> Option<(&str, String)> {
+fn unready_reason(pod: &Object, now: Time) -> Option<String> {
+    let is_old = |time: &str| {
+        time.parse::<Time>()
+            .is_ok_and(|time| now.since(time) >= MAX_UNREADY)
+    };
+    let since = text(condition(pod, "Ready", "False")?, "lastTransitionTime");
+    let mut containers = pod.list(&["status", "containerStatuses"]).iter();
+    let unready = containers.find(|status| {
+        status["ready"] == false && is_old(text(&status["state"]["running"], "startedAt"))
+    })?;
+    is_old(since).then(|| format!("{} has not been ready since {since}", text(unready, "name")))
+}
+
+fn container_failure(status: &Value, now: Time) -> Option<(&str, String)> {
+    if let Some(restarts) = crash_loop(status, now) {
+        return Some((problem::CRASH_LOOP, restarts.to_string()));
+    }
     let exit = |terminated: &Value| {
         let cause = if terminated["reason"] == "OOMKilled" {
             " (out of memory)"
@@ -227,6 +256,30 @@ mod tests {
         );
         object.set(&["status"], status);
         object
+    }
+
+    fn problems(objects: &[Object]) -> Vec<Problem> {
+        super::problems(objects, Time::EPOCH)
+    }
+
+    #[test]
+    fn a_running_pod_can_be_in_a_crash_loop_or_stay_unready() {
+        let time = |seconds| Time::from_secs(seconds).to_string();
+        let container = json!({
+            "name": "main", "ready": false, "restartCount": 5,
+            "state": { "running": { "startedAt": time(20) } },
+            "lastState": { "terminated": { "exitCode": 1, "startedAt": time(7), "finishedAt": time(19) } },
+        });
+        let ready = json!({ "type": "Ready", "status": "False", "lastTransitionTime": time(19) });
+        let status = json!({ "containerStatuses": [container], "conditions": [ready] });
+        let pods = [object("Pod", "web", ("", ""), 1, status)];
+        let at = |seconds| super::problems(&pods, Time::from_secs(seconds));
+        assert_eq!(
+            at(30)[0].detail(),
+            "CrashLoop: 5 restarts, last exit code 1 after 12s"
+        );
+        assert!(at(300).is_empty());
+        assert_eq!(at(620)[0].status, "NotReady");
     }
 
     fn with_condition(kind: &str) -> Value {

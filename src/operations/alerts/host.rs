@@ -1,5 +1,8 @@
 //! Derives the problems of containers from their status, without I/O.
 
+use std::net::SocketAddr;
+
+use orc_base::Time;
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::state::labels::ONE_OFF;
 use orc_docker_api::health::Problem;
@@ -9,8 +12,12 @@ use orc_host::ingress::RouteStatus;
 
 use crate::problem;
 
-pub(crate) fn container_problem(container: &Container, routes: &[RouteStatus]) -> Option<Problem> {
-    let diagnosis = Diagnosis::without_log(container);
+pub(crate) fn container_problem(
+    container: &Container,
+    routes: &[RouteStatus],
+    now: Time,
+) -> Option<Problem> {
+    let diagnosis = Diagnosis::without_log(container).with_restarts(container, now);
     if !diagnosis.failed {
         return None;
     }
@@ -24,8 +31,23 @@ pub(crate) fn container_problem(container: &Container, routes: &[RouteStatus]) -
         State::Exited { exit } => format!("Exited ({})", exit.code),
         State::Restarting { .. } => "Restarting".to_owned(),
         State::Created { .. } => "Cannot start".to_owned(),
+        _ if diagnosis.is_crash_loop => problem::CRASH_LOOP.to_owned(),
         _ => "Unhealthy".to_owned(),
     };
+    Some(instance_problem(container, &status, &diagnosis.status))
+}
+
+/// `socket` is on a loopback address, and the only listener on a published port.
+pub(crate) fn port_problem(container: &Container, socket: SocketAddr) -> Problem {
+    let reason = format!(
+        "its port is published, but it listens only on {socket}: make it listen on 0.0.0.0:{}",
+        socket.port()
+    );
+    instance_problem(container, "PortRefused", &reason)
+}
+
+fn instance_problem(container: &Container, status: &str, reason: &str) -> Problem {
+    let origin = Origin::new(&container.id, &container.name, &container.labels);
     let is_one_off = container
         .labels
         .get(ONE_OFF)
@@ -35,9 +57,9 @@ pub(crate) fn container_problem(container: &Container, routes: &[RouteStatus]) -
     } else {
         ("service", &origin.service)
     };
-    Some(Problem {
+    Problem {
         instance: container.name.clone(),
         cluster: !origin.pod.is_empty(),
-        ..problem::new(kind, &origin.project, name, &status, &diagnosis.status)
-    })
+        ..problem::new(kind, &origin.project, name, status, reason)
+    }
 }

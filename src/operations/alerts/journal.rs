@@ -54,7 +54,16 @@ impl Journal {
         now: Instant,
         time: Time,
     ) {
-        let problems = problem::grouped(problems).into_iter();
+        let unchecked = problems
+            .iter()
+            .filter(|problem| problem.status == problem::UNCHECKED);
+        let unchecked = Vec::from_iter(unchecked.map(|problem| problem.kind.clone()));
+        let problems = problem::grouped(problems)
+            .into_iter()
+            .map(|problem| Problem {
+                other_instances: Vec::new(),
+                ..problem
+            });
         let mut current =
             BTreeMap::from_iter(problems.map(|problem| (problem::key(&problem), problem)));
         for key in current.keys().chain(self.reported.keys()) {
@@ -80,6 +89,15 @@ impl Journal {
                 }
                 return true;
             }
+            // The absence of a problem proves nothing while its source cannot be read.
+            if self
+                .reported
+                .get(key)
+                .is_some_and(|problem| unchecked.contains(&problem.kind))
+            {
+                *absent_since = None;
+                return true;
+            }
             let is_resolved = now - *absent_since.get_or_insert(now) >= delay;
             if is_resolved
                 && has_room
@@ -96,13 +114,22 @@ impl Journal {
 mod tests {
     use super::*;
 
-    /// One observation per second, `x` where the service fails, with a delay of 3 s.
+    /// One observation per second, `x` where the service fails and `?` where that is unknown,
+    /// with a delay of 3 s.
     fn events(journal: &mut Journal, timeline: &str) -> Vec<State> {
         let (mut observations, start) = (Observations::default(), Instant::now());
         for (second, mark) in (0..).zip(timeline.chars()) {
-            let problems = Vec::from_iter(
-                (mark == 'x').then(|| problem::new("service", "shop", "web", "Error", "")),
-            );
+            let problems = match mark {
+                'x' => vec![problem::new("service", "shop", "web", "Error", "")],
+                '?' => vec![problem::new(
+                    "service",
+                    "",
+                    "status",
+                    problem::UNCHECKED,
+                    "",
+                )],
+                _ => Vec::new(),
+            };
             journal.update(
                 &mut observations,
                 problems,
@@ -122,6 +149,13 @@ mod tests {
         assert!(events(journal, "..xxxxx").is_empty());
         assert_eq!(events(journal, "........"), [State::Resolved]);
         assert_eq!(events(journal, &"xxxx....".repeat(200)).len(), MAX_OUTBOX);
+    }
+
+    #[test]
+    fn an_unreadable_source_fires_and_resolves_nothing() {
+        let journal = &mut Journal::default();
+        assert_eq!(events(journal, "xxxx????????"), [State::Firing; 2]);
+        assert_eq!(events(journal, "...."), [State::Resolved; 2]);
     }
 
     #[test]

@@ -19,6 +19,7 @@ mod failover;
 mod fixtures;
 mod host;
 mod journal;
+mod listeners;
 mod notifier;
 mod problem;
 pub mod redact;
@@ -26,6 +27,7 @@ mod routes;
 mod sources;
 mod webhook;
 
+pub use listeners::Listeners;
 pub use notifier::Notifier;
 pub use sources::{ClusterObjects, Sources};
 pub use webhook::Webhook;

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use orc_base::Error;
 use orc_docker_api::health::Problem;
 
 use crate::redact::{Secrets, redact_text};
 
 const MAX_REASON_BYTES: usize = 500;
+pub(crate) const CRASH_LOOP: &str = "CrashLoop";
+pub(crate) const UNCHECKED: &str = "Unchecked";
 
 pub(crate) fn new(kind: &str, project: &str, name: &str, status: &str, reason: &str) -> Problem {
     let mut reason = reason.to_owned();
@@ -20,6 +23,14 @@ pub(crate) fn new(kind: &str, project: &str, name: &str, status: &str, reason: &
         reason,
         count: 1,
         ..Problem::default()
+    }
+}
+
+/// Stands for the problems of a kind whose source could not be read.
+pub(crate) fn unchecked(kind: &str, cluster: bool, error: &Error) -> Problem {
+    Problem {
+        cluster,
+        ..new(kind, "", "status", UNCHECKED, &error.to_string())
     }
 }
 
@@ -43,7 +54,12 @@ pub(crate) fn grouped(problems: Vec<Problem>) -> Vec<Problem> {
     for problem in problems {
         let group = groups.entry((problem.kind != "node", key(&problem), problem.cluster));
         group
-            .and_modify(|first| first.count += usize::from(!problem.instance.is_empty()))
+            .and_modify(|first| {
+                if !problem.instance.is_empty() {
+                    first.count += 1;
+                    first.other_instances.push(problem.instance.clone());
+                }
+            })
             .or_insert(problem);
     }
     groups.into_values().collect()

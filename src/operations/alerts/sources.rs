@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use orc_base::{Error, Result};
+use orc_base::{Clock, Error, Result};
 use orc_docker_api::health::Problem;
 use orc_host::Host;
 use orc_host::backup::Backups;
@@ -14,6 +14,7 @@ use orc_host::swarm::{LocalNode, LocalState, Membership};
 use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD, STATEFUL_SET};
 use orc_kube::{ListOptions, Objects, Scope, Target};
 
+use crate::listeners::Listeners;
 use crate::{cluster, data, failover, host, problem};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -26,6 +27,8 @@ pub type ClusterObjects =
 #[derive(Clone)]
 pub struct Sources {
     pub host: Arc<dyn Host>,
+    pub listeners: Arc<Listeners>,
+    pub clock: Arc<dyn Clock>,
     pub membership: Arc<dyn Membership>,
     pub ingress: Arc<dyn LocalIngress>,
     pub objects: ClusterObjects,
@@ -41,13 +44,16 @@ pub(crate) struct LocalStatus {
     pub(crate) manager: Option<LocalNode>,
 }
 
+fn timed_out() -> Error {
+    Error::timeout(format!("the cluster did not respond within {TIMEOUT:?}"))
+}
+
 pub(crate) async fn within_timeout<T>(
     request: impl Future<Output = orc_kube::Result<T>>,
 ) -> Result<T> {
-    let timed_out = |_| Error::timeout(format!("the cluster did not respond within {TIMEOUT:?}"));
     Ok(tokio::time::timeout(TIMEOUT, request)
         .await
-        .map_err(timed_out)??)
+        .map_err(|_| timed_out())??)
 }
 
 impl Sources {
@@ -70,6 +76,7 @@ impl Sources {
         };
         let node_problem =
             |status: &str, reason: &str| problem::new("node", "", &name, status, reason);
+        let now = self.clock.now();
         let (mut problems, mut manager) = (Vec::new(), None);
         match state {
             LocalState::Inactive if info.pressure.disk => {
@@ -85,7 +92,7 @@ impl Sources {
                 // This read needs a quorum.
                 match within_timeout(objects.get(&Target::new(&NODE, "", &name), "")).await {
                     Ok(_) if node.is_manager => {}
-                    Ok(own_node) => problems = cluster::problems(&[own_node]),
+                    Ok(own_node) => problems = cluster::problems(&[own_node], now),
                     Err(error) => problems.push(node_problem("Disconnected", &error.to_string())),
                 }
                 manager = node.is_manager.then_some(node);
@@ -99,19 +106,15 @@ impl Sources {
             ..ContainerFilter::default()
         };
         for container in self.host.list_containers(&all).await? {
+            let mut found = host::container_problem(&container, &routes, now);
+            if found.is_none() {
+                let socket = self.listeners.unreachable(&container).await;
+                found = socket.map(|socket| host::port_problem(&container, socket));
+            }
             // A manager reports the pod instead of its containers.
-            problems.extend(
-                host::container_problem(&container, &routes)
-                    .filter(|problem| !problem.cluster || manager.is_none()),
-            );
+            problems.extend(found.filter(|problem| !problem.cluster || manager.is_none()));
         }
-        let policies = self.backups.policies().await?;
-        problems.extend(
-            policies
-                .iter()
-                .filter(|policy| !policy.cluster)
-                .filter_map(data::backup_problem),
-        );
+        problems.extend(self.backup_problems(false).await);
         Ok(LocalStatus {
             name,
             problems,
@@ -129,30 +132,46 @@ impl Sources {
         for kind in [&NODE, &POD, &DEPLOYMENT, &STATEFUL_SET, &DAEMON_SET, &JOB] {
             all.extend(objects.list(&Scope::all(kind), &options).await?.items);
         }
-        let mut problems = orc_base::task::blocking(move || Ok(cluster::problems(&all))).await?;
-        let policies = self.backups.policies().await?;
-        problems.extend(
-            policies
+        let now = self.clock.now();
+        let mut problems =
+            orc_base::task::blocking(move || Ok(cluster::problems(&all, now))).await?;
+        problems.extend(self.backup_problems(true).await);
+        let volumes = tokio::time::timeout(TIMEOUT, self.volume_problems(&*objects, &options));
+        match volumes.await.unwrap_or_else(|_| Err(timed_out())) {
+            Ok(found) => problems.extend(found),
+            Err(error) => problems
+                .extend(["volume", "failover"].map(|kind| problem::unchecked(kind, true, &error))),
+        }
+        Ok(problems)
+    }
+
+    async fn backup_problems(&self, cluster: bool) -> Vec<Problem> {
+        match self.backups.policies().await {
+            Ok(policies) => policies
                 .iter()
-                .filter(|policy| policy.cluster)
-                .filter_map(data::backup_problem),
-        );
-        // This needs a quorum, whose loss is reported by itself.
-        if let Ok(Ok(standbys)) =
-            tokio::time::timeout(TIMEOUT, self.membership.volumes().await?.standbys()).await
-        {
-            problems.extend(standbys.iter().filter_map(data::standby_problem));
-            problems.extend(standbys.iter().filter_map(failover::failover_problem));
-            // Describing the volumes reads all pods again, and is rarely needed.
-            let records = objects
-                .list(&Scope::all(&PERSISTENT_VOLUME), &options)
-                .await?;
-            if records.items.iter().any(failover::is_set_aside)
-                && let Ok(Ok(volumes)) =
-                    tokio::time::timeout(TIMEOUT, self.membership.volume_copies()).await
-            {
-                problems.extend(volumes.iter().filter_map(failover::aside_problem));
-            }
+                .filter(|policy| policy.cluster == cluster)
+                .filter_map(data::backup_problem)
+                .collect(),
+            Err(error) => vec![problem::unchecked("backup", cluster, &error)],
+        }
+    }
+
+    /// This needs a quorum.
+    async fn volume_problems(
+        &self,
+        objects: &dyn Objects,
+        options: &ListOptions,
+    ) -> Result<Vec<Problem>> {
+        let standbys = self.membership.volumes().await?.standbys().await?;
+        let mut problems = Vec::from_iter(standbys.iter().filter_map(data::standby_problem));
+        problems.extend(standbys.iter().filter_map(failover::failover_problem));
+        // Describing the volumes reads all pods again, and is rarely needed.
+        let records = objects
+            .list(&Scope::all(&PERSISTENT_VOLUME), options)
+            .await?;
+        if records.items.iter().any(failover::is_set_aside) {
+            let volumes = self.membership.volume_copies().await?;
+            problems.extend(volumes.iter().filter_map(failover::aside_problem));
         }
         Ok(problems)
     }

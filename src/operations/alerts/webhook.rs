@@ -167,20 +167,15 @@ fn root_cause(error: reqwest::Error) -> Error {
 
 fn summary(event: &Event, sender: &str) -> String {
     let problem = &event.problem;
-    let slash = if problem.project.is_empty() { "" } else { "/" };
     let scope = if problem.cluster {
         "in the cluster of"
     } else {
         "on"
     };
-    let subject = format!(
-        "{scope} {sender}: {} {}{slash}{}: {}",
-        problem.kind, problem.project, problem.name, problem.status
-    );
+    let subject = format!("{scope} {sender}: {}", problem.subject());
     match event.state {
-        State::Firing if problem.reason.is_empty() => format!("Needs attention {subject}"),
-        State::Firing => format!("Needs attention {subject}: {}", problem.reason),
-        State::Resolved => format!("Resolved {subject}"),
+        State::Firing => format!("Needs attention {subject}: {}", problem.detail()),
+        State::Resolved => format!("Resolved {subject}: {}", problem.status),
     }
 }
 

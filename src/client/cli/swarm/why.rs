@@ -1,10 +1,14 @@
 //! `orc why`: explains the state of a service, and the placement of its pods.
 
 use clap::Args;
-use orc_base::{Error, Result};
+use orc_base::{Error, Kind, Result};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::load::load;
+use orc_deploy::connection::Connection;
 use orc_deploy::containers::diagnosis::{Report, explain};
+use orc_deploy::containers::related::Related;
+use orc_docker_api::health::Health as _;
+use orc_scheduler::why::Placement;
 use orc_terminal::{escape, out};
 
 use crate::kube::flags::ClusterFlags;
@@ -58,15 +62,22 @@ impl Why {
             .await
         {
             Err(_) if !report.findings.is_empty() => {}
-            explanations => explanations?
-                .iter()
-                .for_each(|explanation| out::line(explanation)),
+            placement => {
+                let placement = placement?;
+                placement.texts.iter().for_each(|text| out::line(text));
+                report.related.projects.extend(placement.namespaces);
+                report.related.workloads = placement.workloads;
+                report.related.nodes = placement.nodes;
+            }
+        }
+        if self.cluster.kubeconfig.is_none() && !Connection::is_scoped(session) {
+            print_problems(session, &report.related).await;
         }
         Ok(OK)
     }
 
     /// Returns one explanation per pod, problems first.
-    async fn placement(&self, session: &Session, name: &str) -> Result<Vec<String>> {
+    async fn placement(&self, session: &Session, name: &str) -> Result<Placement> {
         let missing = || {
             Error::not_found(format!(
                 "no container or running service is named {name}, and this host is not part of a cluster"
@@ -79,7 +90,25 @@ impl Why {
             name,
             namespace,
             self.namespace.is_some(),
+            session.now(),
         )
         .await
+    }
+}
+
+async fn print_problems(session: &Session, related: &Related) {
+    let Ok(client) = session.client().await else {
+        return;
+    };
+    match client.attention().await {
+        Ok(problems) => {
+            for problem in problems.iter().filter(|problem| related.includes(problem)) {
+                let text = format!("{}: {}", problem.subject(), problem.detail());
+                out::line(&escape::line(&text));
+            }
+        }
+        // An older daemon has no such list.
+        Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Unsupported) => {}
+        Err(error) => out::warning(&format!("cannot list what needs attention: {error}")),
     }
 }

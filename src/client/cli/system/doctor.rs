@@ -99,27 +99,23 @@ async fn redundancy_checks(session: &Session, state: &LocalState) -> Result<Vec<
     Ok(checks)
 }
 
-/// Reports node and webhook problems. Failing services are left out, because they are not host problems.
+/// Reports all that needs attention. Only a node's condition is a failure, because containers work despite the
+/// rest.
 async fn attention_checks(session: &Session) -> Result<Vec<Check>> {
-    let mut problems = match session.client().await?.attention().await {
+    let problems = match session.client().await?.attention().await {
         Ok(problems) => problems,
         Err(error) => {
-            return Ok(vec![Check::new(
-                "node problems",
-                Status::Warning,
-                Err(error),
-            )]);
+            return Ok(vec![Check::new("problems", Status::Warning, Err(error))]);
         }
     };
-    problems.retain(|problem| matches!(problem.kind.as_str(), "node" | "webhook"));
     let checks = problems.iter().map(|problem| Check {
-        name: format!("{} {}", problem.kind, problem.name),
-        status: if problem.cluster && problem.status != "Down" {
+        name: problem.subject(),
+        status: if problem.kind == "node" && problem.cluster && problem.status != "Down" {
             Status::Failed
         } else {
             Status::Warning
         },
-        detail: format!("{}: {}", problem.status, problem.reason),
+        detail: problem.detail(),
     });
     Ok(checks.collect())
 }

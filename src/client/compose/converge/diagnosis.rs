@@ -1,6 +1,7 @@
 //! Explains the state of a container: its exit code, its last failed probe and its last log lines.
 //!
-//! Only lines from the last run are shown, because earlier ones would describe a different failure.
+//! Only lines from the last run are shown, because earlier ones would describe a different failure. In a
+//! crash loop, the lines before the last crash are shown instead.
 
 use std::fmt;
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub struct Diagnosis {
     pub ok: bool,
     /// Whether it needs attention, unlike one that is starting or was stopped.
     pub failed: bool,
+    /// Whether it is running, but keeps crashing.
+    pub is_crash_loop: bool,
     /// The output of the last health check, if that failed.
     pub probe: Option<String>,
     /// The last log lines of the last run.
@@ -40,11 +43,48 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// The log is left empty if it cannot be read in time.
     pub async fn collect(host: &dyn Host, container: &Container) -> Self {
-        let log = tokio::time::timeout(LOG_TIMEOUT, last_lines(host, container));
+        let since = last_start_time(&container.state).map(with_slack);
+        let log = match since {
+            Some(_) => last_lines(host, container, since, None).await,
+            None => Vec::new(),
+        };
         Self {
-            log: log.await.unwrap_or_default(),
+            log,
             ..Self::without_log(container)
         }
+    }
+
+    /// Like [`Self::collect`], but also judges the container by its earlier runs.
+    pub async fn examine(host: &dyn Host, container: &Container, now: Time) -> Self {
+        let mut diagnosis = Self::collect(host, container)
+            .await
+            .with_restarts(container, now);
+        if diagnosis.is_crash_loop {
+            let crashed =
+                last_lines(host, container, None, last_start_time(&container.state)).await;
+            // Each run of a Swarm task has a container of its own.
+            if !crashed.is_empty() {
+                diagnosis.log = crashed;
+            }
+        }
+        diagnosis
+    }
+
+    /// Adds the container's restarts, and fails it if they are a crash loop.
+    pub fn with_restarts(mut self, container: &Container, now: Time) -> Self {
+        match (&container.state, container.details.restarts) {
+            (State::Running { started_at, .. }, Some(restarts))
+                if restarts.is_crash_loop(now.since(*started_at)) =>
+            {
+                self.status = format!("is in a crash loop ({restarts})");
+                (self.ok, self.failed, self.is_crash_loop) = (false, true, true);
+            }
+            (state, Some(restarts)) if state.is_active() => {
+                self.status += &format!(" ({restarts})")
+            }
+            _ => {}
+        }
+        self
     }
 
     /// A diagnosis from the container's state alone.
@@ -94,6 +134,7 @@ impl Diagnosis {
             status,
             ok,
             failed: has_failed(container),
+            is_crash_loop: false,
             probe: probe.map(|probe| probe_summary(&probe.output, probe.exit_code)),
             log: Vec::new(),
         }
@@ -165,23 +206,31 @@ pub(crate) fn probe_summary(output: &str, exit_code: i32) -> String {
     )
 }
 
-async fn last_lines(host: &dyn Host, container: &Container) -> Vec<String> {
-    let Some(started) = last_start_time(&container.state) else {
-        return Vec::new();
-    };
+async fn last_lines(
+    host: &dyn Host,
+    container: &Container,
+    since: Option<Time>,
+    until: Option<Time>,
+) -> Vec<String> {
     let options = LogOptions {
         tail: Some(LOG_TAIL_LINES),
-        since: Some(with_slack(started)),
+        since,
+        until,
         ..LogOptions::default()
     };
-    let Ok(lines) = host.logs(&container.id, &options).await else {
-        return Vec::new();
+    let read = async {
+        let Ok(lines) = host.logs(&container.id, &options).await else {
+            return Vec::new();
+        };
+        lines
+            .take(LOG_TAIL_LINES)
+            .filter_map(|line| async move { Some(truncate_line(&line.ok()?.bytes)) })
+            .collect::<Vec<String>>()
+            .await
     };
-    lines
-        .take(LOG_TAIL_LINES)
-        .filter_map(|line| async move { Some(truncate_line(&line.ok()?.bytes)) })
-        .collect()
+    tokio::time::timeout(LOG_TIMEOUT, read)
         .await
+        .unwrap_or_default()
 }
 
 /// When the last run started. `None` if the container never ran.

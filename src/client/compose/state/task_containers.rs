@@ -10,6 +10,7 @@ use orc_base::Time;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::schedule::Schedule;
 use orc_host::Host;
+use orc_host::container::restarts::Restarts;
 use orc_host::container::{Container, Details, Exit, RestartPolicy, SCHEDULE_LABEL, State};
 use orc_host::network::{Port, PublishedPort};
 use orc_host::swarm::{STACK_IMAGE, Service, ServiceMode, Task, TaskState};
@@ -81,6 +82,7 @@ pub async fn inspect(host: &dyn Host, reported: Container) -> Container {
     found.labels.extend(reported.labels);
     found.details.is_scheduled = reported.details.is_scheduled;
     found.details.next_run = reported.details.next_run;
+    found.details.restarts = reported.details.restarts;
     found.spec.image = reported.spec.image;
     found.spec.restart = reported.spec.restart;
     Container {
@@ -111,6 +113,7 @@ pub fn from_task(deployed: &Deployed, service: &Service, task: &Task) -> Contain
         finished_at: task.since,
     };
     container.created = task.created;
+    container.details.restarts = restarts(deployed, task);
     if let Some(error) = start_error(task) {
         let exit = Some(Exit {
             error: Some(error.to_owned()),
@@ -158,6 +161,25 @@ pub fn from_task(deployed: &Deployed, service: &Service, task: &Task) -> Contain
     });
     container.published = published.collect();
     container
+}
+
+/// The run before a task's last restart is listed as a task of its own, named `TASK/RESTARTS`.
+fn restarts(deployed: &Deployed, task: &Task) -> Option<Restarts> {
+    deployed.tasks.iter().find_map(|run| {
+        let exit_code = run.exit_code.filter(|_| run.service == task.service)?;
+        let count = run.name.strip_prefix(&task.name)?.strip_prefix('/')?;
+        Some(Restarts {
+            count: count.parse().ok().filter(|count: &u32| *count > 0)?,
+            exit_code,
+            oom_killed: false,
+            // A run that could not start has no start time.
+            run_time: if run.created == Time::EPOCH {
+                Duration::ZERO
+            } else {
+                run.since.since(run.created)
+            },
+        })
+    })
 }
 
 /// An `@every` interval counts from the last run.

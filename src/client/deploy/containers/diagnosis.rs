@@ -8,17 +8,19 @@ use orc_compose::state::{labels, task_containers};
 use orc_host::container::Container;
 
 use crate::connection::Connection;
-use crate::containers::names;
+use crate::containers::related::Related;
+use crate::containers::{names, published};
 use crate::target::location::Location;
 use crate::target::select;
 
 /// The diagnosis of a service or container.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// One text per container, then one per failing route.
+    /// One text per container, then one per failing port or route.
     pub findings: Vec<String>,
     /// The cluster's name for the service, if it runs there.
     pub cluster_service: Option<String>,
+    pub related: Related,
 }
 
 /// `name` is a container, or a service of `project`. If `project` is `None`, the service may belong to any
@@ -68,13 +70,25 @@ pub async fn explain(
     }
     containers.sort_by(|a, b| a.name.cmp(&b.name));
     for container in &containers {
-        let mut diagnosis = Diagnosis::collect(&*host, container).await;
+        let mut diagnosis = Diagnosis::examine(&*host, container, connection.now()).await;
         if diagnosis.ok {
             diagnosis.log.clear();
         }
         report.findings.push(diagnosis.to_string());
     }
+    let ports = if containers.is_empty() || report.cluster_service.is_some() {
+        let service = report.cluster_service.as_deref().unwrap_or(name);
+        published::check_service(connection, service).await
+    } else if let Some(running) = containers.iter().find(|one| one.state.is_running()) {
+        published::check_container(connection, running).await
+    } else {
+        Ok(Vec::new())
+    };
+    // Only a manager has services.
+    report.findings.extend(ports.unwrap_or_default());
+    report.related.has_route_findings = !services.is_empty();
     for (project, service) in services {
+        report.related.projects.insert(project.clone());
         let routes = crate::routes::project_routes(&*host, &project, &[&service])
             .await?
             .into_values();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Event;
-use orc_reconcile::fake::cache;
+use orc_reconcile::fake::{NOW, cache};
 use serde_json::{Value, json};
 
 use crate::why::explain::explain_pods;
@@ -30,7 +30,8 @@ fn check(state: &str, events: &[&str], name: &str, expected: &str) {
     let pods = find(&cache, &query, Some("default"));
     let events = events.iter().map(|line| event(line)).collect();
     let events = BTreeMap::from([("default".to_owned(), events)]);
-    let found = explain_pods(&cache, &pods, &events).join("\n");
+    let now = NOW.parse().expect("parse the time");
+    let found = explain_pods(&cache, &pods, &events, now).join("\n");
     let lines = expected.lines().map(str::trim);
     let expected = lines.filter(|line| !line.is_empty()).collect::<Vec<_>>();
     let found: Vec<&str> = found.lines().map(str::trim).collect();
@@ -125,5 +126,26 @@ fn scheduled_pod_lists_lifecycle_stages() {
          pulled   no
          main is waiting: ErrImagePull: no-such-image
          Failed: Failed to pull image",
+    );
+}
+
+#[test]
+fn ready_pod_can_be_in_a_crash_loop() {
+    let statuses = json!([{
+        "name": "main", "image": "", "imageID": "", "ready": true, "restartCount": 5,
+        "state": { "running": { "startedAt": "2026-01-01T00:09:30Z" } },
+        "lastState": { "terminated": {
+            "exitCode": 1, "startedAt": "2026-01-01T00:09:17Z", "finishedAt": "2026-01-01T00:09:29Z",
+        } },
+    }]);
+    check(
+        &format!("{NODES}pod default/a node=n2 ready status:containerStatuses={statuses}"),
+        &[],
+        "a",
+        "default/a is in a crash loop on n2
+         created  2026-01-01T00:09:00Z
+         started  2026-01-01T00:09:30Z
+         ready    2026-01-01T00:09:30Z
+         main: 5 restarts, last exit code 1 after 12s",
     );
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Event, Pod};
+use orc_base::Time;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::pods::{is_ready, is_terminated, node, phase};
@@ -74,12 +75,13 @@ pub(crate) fn explain_pods(
     cache: &Cache,
     pods: &[&Arc<Pod>],
     events: &BTreeMap<String, Vec<Event>>,
+    now: Time,
 ) -> Vec<String> {
     let mut assignments = Assignments::from_cache(cache);
     let events_of = |pod: &Pod| events.get(pod.namespace()).map_or(&[][..], Vec::as_slice);
     let explanations = pods
         .iter()
-        .map(|pod| explain(cache, &mut assignments, pod, events_of(pod)));
+        .map(|pod| explain(cache, &mut assignments, pod, events_of(pod), now));
     PodExplanation::render(explanations.collect())
 }
 
@@ -89,6 +91,7 @@ fn explain(
     assignments: &mut Assignments,
     pod: &Pod,
     events: &[Event],
+    now: Time,
 ) -> PodExplanation {
     let events = events_for(events, pod.uid());
     let (summary, details, is_healthy) = match node(pod) {
@@ -97,7 +100,7 @@ fn explain(
             String::new(),
             false,
         ),
-        Some(node) => explain_scheduled(cache, assignments, pod, node, &events),
+        Some(node) => explain_scheduled(cache, assignments, pod, node, &events, now),
     };
     PodExplanation {
         pod: format!("{}/{}", pod.namespace(), pod.name()),
@@ -154,6 +157,7 @@ fn explain_scheduled(
     pod: &Pod,
     node: &str,
     events: &[&Event],
+    now: Time,
 ) -> (String, String, bool) {
     let trace = trace(pod, events);
     if is_terminated(pod) {
@@ -165,6 +169,11 @@ fn explain_scheduled(
             is_healthy,
         );
     }
+    let crashes = describe_crash_loops(pod, now);
+    if !crashes.is_empty() {
+        let details = trace + &crashes + &warnings(events);
+        return (format!("is in a crash loop on {node}"), details, false);
+    }
     if !is_ready(pod) {
         let problems = describe_problems(pod, events);
         return (format!("is not ready on {node}"), trace + &problems, false);
@@ -175,6 +184,17 @@ fn explain_scheduled(
     assignments.set_pod(pod);
     let choice = format!("\nif scheduled again, {}", why.to_string().trim_end());
     (format!("is running on {node}"), trace + &choice, true)
+}
+
+/// One line for each container that is running, but keeps crashing.
+fn describe_crash_loops(pod: &Pod, now: Time) -> String {
+    let status = pod.status.clone().unwrap_or_default();
+    let all = [status.init_container_statuses, status.container_statuses];
+    let line = |status: &ContainerStatus| {
+        let restarts = orc_swarm::restarts::crash_loop(&serde_json::to_value(status).ok()?, now)?;
+        Some(format!("\n  {}: {restarts}", status.name))
+    };
+    all.iter().flatten().flatten().filter_map(line).collect()
 }
 
 /// The pod's container problems and warning Events, one per line.

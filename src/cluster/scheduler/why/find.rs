@@ -94,19 +94,24 @@ fn matches_query(cache: &Cache, pod: &Pod, query: &NameQuery<'_>) -> bool {
 }
 
 fn has_owner(cache: &Cache, pod: &Pod, query: &NameQuery<'_>) -> bool {
-    let mut next = pod.controller().cloned();
-    for _ in 0..MAX_OWNER_DEPTH {
-        let Some(owner) = next else { return false };
-        let target = cache.resolve_owner(&owner, pod.namespace());
+    owners(cache, pod).into_iter().any(|(name, target)| {
         let is_kind =
             |object_kind| target.is_some_and(|target| kind_of(object_kind) == target.kind);
-        if owner.name == query.name && query.kind.is_none_or(is_kind) {
-            return true;
-        }
+        name == query.name && query.kind.is_none_or(is_kind)
+    })
+}
+
+/// The names in the pod's chain of controllers, each with its object if that is cached.
+pub(crate) fn owners<'w>(cache: &'w Cache, pod: &Pod) -> Vec<(String, Option<&'w Ref>)> {
+    let (mut chain, mut next) = (Vec::new(), pod.controller().cloned());
+    for _ in 0..MAX_OWNER_DEPTH {
+        let Some(owner) = next else { break };
+        let target = cache.resolve_owner(&owner, pod.namespace());
         let metadata = target.and_then(|target| cache.metadata(target));
         next = metadata.and_then(|metadata| metadata.controller().cloned());
+        chain.push((owner.name, target));
     }
-    false
+    chain
 }
 
 /// Whether `name` is a Docker name for the pod: the service name, `web.2`, or a task ID prefix.

@@ -9,4 +9,4 @@ pub(crate) mod find;
 mod query;
 mod trace;
 
-pub use query::explain_placement;
+pub use query::{Placement, explain_placement};

@@ -1,9 +1,9 @@
 //! The entry point of `orc why`: reads the objects that an explanation needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Event;
-use orc_base::{Error, Result};
+use orc_base::{Error, Result, Time};
 use orc_kube::kinds::{
     CORE_EVENT, CSI_CAPACITY, CSI_DRIVER, CSI_NODE, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE,
     PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, REPLICA_SET, REPLICATION_CONTROLLER,
@@ -12,9 +12,10 @@ use orc_kube::kinds::{
 use orc_kube::{ListOptions, ObjectKind, Objects, Scope};
 use orc_reconcile::informer;
 use orc_reconcile::object::ResourceExt;
+use orc_reconcile::pods::{is_active, node};
 
 use crate::why::explain::{explain_pods, without_pods};
-use crate::why::find::{NameQuery, find, workload};
+use crate::why::find::{NameQuery, find, owners, workload};
 
 /// The kinds that affect scheduling. Kinds that contain secrets are not read.
 const KINDS_TO_READ: [&ObjectKind; 15] = [
@@ -35,6 +36,16 @@ const KINDS_TO_READ: [&ObjectKind; 15] = [
     &JOB,
 ];
 
+/// The explanations for a name, and the objects that they are about.
+#[derive(Debug, Default)]
+pub struct Placement {
+    /// Problems come first.
+    pub texts: Vec<String>,
+    pub namespaces: BTreeSet<String>,
+    pub workloads: BTreeSet<String>,
+    pub nodes: BTreeSet<String>,
+}
+
 /// Explains the placement of each pod that `name` refers to.
 ///
 /// `name` is a pod, workload, service or task, optionally prefixed with its kind. It is looked up in
@@ -45,7 +56,8 @@ pub async fn explain_placement(
     name: &str,
     namespace: &str,
     namespace_only: bool,
-) -> Result<Vec<String>> {
+    now: Time,
+) -> Result<Placement> {
     let query = NameQuery::parse(name)?;
     let cache = informer::read(objects, &KINDS_TO_READ).await?;
     let mut pods = find(&cache, &query, Some(namespace));
@@ -57,7 +69,12 @@ pub async fn explain_placement(
         let found = found
             .ok_or_else(|| Error::not_found(format!("no such pod, workload or service: {name}")))?;
         let events = events(objects, &found.namespace).await?;
-        return Ok(vec![without_pods(&cache, found, &events)]);
+        return Ok(Placement {
+            texts: vec![without_pods(&cache, found, &events)],
+            namespaces: [found.namespace.clone()].into(),
+            workloads: [found.name.clone()].into(),
+            nodes: BTreeSet::new(),
+        });
     }
     let mut events_by_namespace = BTreeMap::new();
     for pod in &pods {
@@ -68,7 +85,16 @@ pub async fn explain_placement(
             );
         }
     }
-    Ok(explain_pods(&cache, &pods, &events_by_namespace))
+    let owners = pods.iter().flat_map(|pod| owners(&cache, pod));
+    let active = pods.iter().filter(|pod| is_active(pod));
+    Ok(Placement {
+        texts: explain_pods(&cache, &pods, &events_by_namespace, now),
+        namespaces: events_by_namespace.into_keys().collect(),
+        workloads: owners.map(|(name, _)| name).collect(),
+        nodes: active
+            .filter_map(|pod| node(pod).map(str::to_owned))
+            .collect(),
+    })
 }
 
 async fn events(objects: &dyn Objects, namespace: &str) -> Result<Vec<Event>> {
