@@ -97,10 +97,15 @@ fn row(route: RouteStatus, is_table: bool) -> Row {
         name,
         urls,
         ready,
-        notes,
+        mut notes,
+        upstreams,
         traffic,
         ..
     } = route;
+    // A route that only redirects has no upstream.
+    if ready == 0 && !upstreams.is_empty() && errors.is_empty() && notes.is_empty() {
+        notes.push("no ready replica".into());
+    }
     let errors = errors.iter().map(|error| format!("error: {error}"));
     let status = errors.chain(notes).collect::<Vec<_>>().join("; ");
     let row = Row::default()
