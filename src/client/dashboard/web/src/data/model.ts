@@ -128,11 +128,28 @@ const unique = <V>(values: V[], key: (value: V) => unknown = (value) => value): 
 ];
 const uniquePorts = (ports: Port[]): Port[] => unique(ports, (one) => `${one.port}/${one.protocol}`);
 
+function instancePath({ cluster, project }: T.Problem, name: string): string {
+  return cluster && isManager() ? path("pods", project, name) : path("containers", name);
+}
+
+/** The failures that the state of a running instance does not show, by the instance's path. */
+function hiddenFailures(): Map<string, Status> {
+  const found = new Map<string, Status>();
+  for (const problem of store.problems ?? []) {
+    if (!["CrashLoop", "PortRefused", "NotReady"].includes(problem.status)) continue;
+    for (const name of [problem.instance, ...(problem.other_instances ?? [])]) {
+      found.set(instancePath(problem, name), { health: "failing", text: problem.status, reason: problem.reason });
+    }
+  }
+  return found;
+}
+
 class Builder {
   readonly projects = new Map<string, Project>();
   readonly instances = new Map<string, Instance>();
   /** The services of the pods so far, by namespace and owner. */
   private readonly owners = new Map<string, Service>();
+  private readonly hidden = hiddenFailures();
 
   service(isCluster: boolean, projectName: string, kind: Service["kind"], name: string): Service {
     const href = isCluster
@@ -167,6 +184,9 @@ class Builder {
   }
 
   add(service: Service, instance: Instance): void {
+    if (["running", "pending"].includes(instance.status.health)) {
+      instance.status = this.hidden.get(instance.href) ?? instance.status;
+    }
     instance.service = service;
     service.instances.push(instance);
     service.ready += Number(instance.status.health === "running");
@@ -307,14 +327,13 @@ function serviceStatus(service: Service): Status {
 /** The daemon decides what needs attention. The page adds links, and reasons that quote a container's output. */
 function linked(problem: T.Problem, instances: Map<string, Instance>): Problem {
   const { kind, project, count } = problem;
-  const instance = instances.get(
-    problem.cluster && isManager() ? path("pods", project, problem.instance) : path("containers", problem.instance),
-  );
+  const instance = instances.get(instancePath(problem, problem.instance));
   const pages: Record<string, string> = {
     node: "/cluster",
     route: "/routes",
     backup: "/storage",
     volume: "/cluster",
+    failover: "/cluster",
     service: path(problem.cluster ? "namespaces" : "projects", project),
   };
   return {

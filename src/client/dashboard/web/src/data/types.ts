@@ -63,6 +63,7 @@ export interface Problem {
   status: string;
   reason: string;
   instance: string;
+  other_instances?: string[];
   count: number;
   cluster: boolean;
 }
