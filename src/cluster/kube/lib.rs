@@ -38,6 +38,7 @@ pub mod usage;
 pub mod user;
 pub mod validation;
 pub mod volume_keys;
+pub mod withdrawal;
 
 pub use claim::{AllocationRequest, Claim, Pool};
 pub use kind::{Column, Format, ObjectKind, Subresource};

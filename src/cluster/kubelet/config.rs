@@ -14,6 +14,7 @@ use orc_host::network::cluster::POD_NETWORK;
 use orc_host::stream::{Bytes, Stream};
 use orc_identity::Svid;
 use orc_kube::pki::workload::SigningRequest;
+use orc_kube::withdrawal::Withdrawal;
 use orc_kube::{Object, Objects};
 use tokio::sync::watch;
 
@@ -112,6 +113,11 @@ pub trait Peers: Send + Sync {
     /// The node to ask for an image instead of `node`, if any. Waits while `node` is still fetching it.
     async fn image_referral(&self, _node: &str, _name: &str) -> Result<Option<String>> {
         Ok(None)
+    }
+
+    /// Waits until the nodes have confirmed that they no longer send to a pod.
+    async fn confirm_withdrawal(&self, _withdrawal: &Withdrawal) -> Result<()> {
+        Err(Error::unsupported("this node cannot reach a manager"))
     }
 
     /// Requests the certificate for a pod's identity volume.

@@ -22,10 +22,12 @@ use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::pki::workload::SigningRequest;
 use orc_kube::remote::{Member, RemoteObjects};
 use orc_kube::streams::LogStream;
+use orc_kube::withdrawal::Withdrawal;
 use orc_kube::{Object, Objects, Target};
 use orc_kubelet::{Agent, Peers};
 
 use crate::record::Identity;
+use crate::withdrawal_client::WithdrawalClient;
 
 /// How many of its blobs a node names when it requests an image. It is sent any others again.
 const MAX_LISTED_BLOBS: usize = 10_000;
@@ -89,6 +91,7 @@ impl fmt::Display for RemoteDaemon {
 pub(crate) struct AgentPeers {
     pub(crate) node_client: NodeClient,
     pub(crate) api: Arc<RemoteObjects>,
+    pub(crate) withdrawals: WithdrawalClient,
     pub(crate) engine: Arc<Engine>,
 }
 
@@ -109,6 +112,10 @@ impl Peers for AgentPeers {
 
     async fn image_referral(&self, node: &str, name: &str) -> Result<Option<String>> {
         self.node_client.image_referral(node, name).await
+    }
+
+    async fn confirm_withdrawal(&self, withdrawal: &Withdrawal) -> Result<()> {
+        self.withdrawals.confirm(withdrawal).await
     }
 
     async fn identity(&self, request: &SigningRequest) -> Result<Svid> {

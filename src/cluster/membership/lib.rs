@@ -70,6 +70,8 @@ mod tokens;
 mod transition;
 mod usage;
 mod vip;
+mod withdrawal;
+mod withdrawal_client;
 
 pub use manager::ManagerOptions;
 pub use orc_apiserver::config::Config as ApiConfig;
@@ -77,6 +79,7 @@ pub use orc_ingress_controller::certificate_store;
 pub use orc_kubelet::NodeLimits;
 pub use orc_mesos::scheduler::Settings as MesosSettings;
 pub use paths::probe::probe_peers;
+pub use withdrawal::ProxyEndpoints;
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -30,6 +30,7 @@ use rustix::fs::FallocateFlags;
 use crate::adapters::RemoteDaemon;
 use crate::metrics;
 use crate::record::Identity;
+use crate::withdrawal::ProxyEndpoints;
 
 /// The limit on concurrent API watches. Each node holds about ten.
 const MAX_WATCHES: usize = 60_000;
@@ -47,6 +48,8 @@ pub struct ManagerOptions {
     pub limits: orc_kubelet::NodeLimits,
     /// The proxy's HTTP and HTTPS ports. The leader assumes that all nodes use the same ones.
     pub proxy_ports: [u16; 2],
+    /// Also applies on a worker.
+    pub proxy_endpoints: ProxyEndpoints,
     /// Whether to serve Marathon's API.
     pub marathon: bool,
     /// Enables Mesos' scheduler API.

@@ -12,13 +12,14 @@ use orc_controllers::network::{HealthChecks, NetworkWatcher, NodeAddressing, Upd
 use orc_engine::Engine;
 use orc_host::network::cluster::ClusterNetwork;
 use orc_kube::Objects;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The delay between attempts to bind a node port that is in use.
 const PORT_RETRY_DELAY: Duration = Duration::from_secs(3);
-/// The pause between updates is limited to this much per service port and node, and to `MAX_PAUSE`. That is
-/// well below the one second that a rolling update gives a node to stop using a pod.
+/// The pause between updates is limited to this much per service port and node, and to `MAX_PAUSE`. It
+/// delays the confirmation that terminating pods wait for.
 const PAUSE_PER_ENTRY: Duration = Duration::from_millis(5);
 const MAX_PAUSE: Duration = Duration::from_millis(400);
 
@@ -27,6 +28,7 @@ pub(crate) async fn run(
     engine: Arc<Engine>,
     objects: Arc<dyn Objects>,
     addressing: NodeAddressing,
+    applied_revision: watch::Sender<u64>,
 ) {
     let mut logged = String::new();
     let mut health = HealthChecks::default();
@@ -38,6 +40,7 @@ pub(crate) async fn run(
             &addressing,
             &mut logged,
             &mut health,
+            &applied_revision,
         ))
         .await;
     }
@@ -50,13 +53,14 @@ async fn sync(
     addressing: &NodeAddressing,
     logged: &mut String,
     health: &mut HealthChecks,
+    applied_revision: &watch::Sender<u64>,
 ) -> Result<()> {
     let mut networks = NetworkWatcher::open(objects.clone(), addressing.clone()).await?;
     let (mut port_errors, mut retry) = (BTreeSet::new(), Instant::now());
     let mut network: Option<ClusterNetwork> = None;
     loop {
         let update = {
-            let mut next = pin!(networks.next());
+            let mut next = pin!(networks.next(applied_revision));
             loop {
                 tokio::select! {
                     next = &mut next => break next?,
@@ -100,6 +104,7 @@ async fn sync(
             }
         }
         networks.update_health(health);
+        networks.mark_applied(applied_revision);
         // Let changes accumulate, so that a constant stream of them takes at most 5% of the time.
         let size = network
             .as_ref()

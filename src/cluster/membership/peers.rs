@@ -53,10 +53,7 @@ impl Peers {
         let nodes = self.list(&NODE, "").await?;
         let others = nodes.iter().filter(|node| node.name() != self.local_node);
         let connect = |node: &Object| {
-            let mut conditions = node.list(&["status", "conditions"]).iter();
-            if conditions
-                .any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
-            {
+            if is_down(node) {
                 return Err(Error::unavailable("the node is down"));
             }
             Ok(self.client(node.name()))
@@ -80,6 +77,11 @@ impl Peers {
         });
         Ok(join_all(requests).await)
     }
+}
+
+pub(crate) fn is_down(node: &Object) -> bool {
+    let mut conditions = node.list(&["status", "conditions"]).iter();
+    conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
 }
 
 pub(crate) async fn with_timeout<T>(request: impl Future<Output = Result<T>>) -> Result<T> {

@@ -43,6 +43,8 @@ use crate::peers::Peers;
 use crate::record::Identity;
 use crate::task_logs::{self, LogCollector};
 use crate::transition::Transition;
+use crate::withdrawal::{Collector, Responder};
+use crate::withdrawal_client::WithdrawalClient;
 use crate::{autolock, leader, metrics, network_sync, overlays, renewal, vip};
 
 /// The static pod directory, relative to the data root.
@@ -172,6 +174,7 @@ impl RunningNode {
                 engine: engine.clone(),
                 node_client: node_client.clone(),
                 api: api.clone(),
+                withdrawals: WithdrawalClient::new(identity.clone(), node_client.clone()),
             }),
             heartbeat: heartbeat.subscribe(),
             settings,
@@ -181,6 +184,19 @@ impl RunningNode {
             Some(manager) => manager.handlers(&identity, &node_client, keys.clone(), socket)?,
             None => Vec::new(),
         };
+        let peers = Peers {
+            local_node: record.node.clone(),
+            objects: objects.clone(),
+            node_client: node_client.clone(),
+        };
+        let applied = watch::Sender::new(0);
+        let withdrawals = Responder {
+            applied: applied.subscribe(),
+            proxy: options.proxy_endpoints.clone(),
+            collector: manager
+                .is_some()
+                .then(|| Collector::new(Arc::new(peers.clone()))),
+        };
         let [rpc, kubelet_api] = node_handlers(
             &identity,
             manager.as_ref(),
@@ -188,6 +204,7 @@ impl RunningNode {
             engine,
             socket,
             &api,
+            withdrawals,
         )?;
         handlers.push(rpc);
         if manager.is_none() {
@@ -262,18 +279,14 @@ impl RunningNode {
         let collector = manager.as_ref().map(|_| {
             let collector = LogCollector {
                 archive: Arc::new(Archive::open(directory.join(task_logs::DIRECTORY))),
-                peers: Peers {
-                    local_node: record.node.clone(),
-                    objects: objects.clone(),
-                    node_client: node_client.clone(),
-                },
+                peers,
                 engine: engine.clone(),
                 clock: identity.clock(),
             };
             tasks.spawn("task logs", collector.clone().run());
             Arc::new(collector)
         });
-        let network_sync = network_sync::run(engine.clone(), objects.clone(), addressing);
+        let network_sync = network_sync::run(engine.clone(), objects.clone(), addressing, applied);
         tasks.spawn("pod network", network_sync);
         let only_node = manager.is_none().then(|| record.node.clone());
         tasks.spawn(
@@ -399,6 +412,7 @@ fn node_handlers(
     engine: &Arc<Engine>,
     socket: &Path,
     api: &Arc<RemoteObjects>,
+    withdrawals: Responder,
 ) -> Result<[AlpnHandler; 2]> {
     let (node, clock) = (identity.record().node, identity.clock());
     let usage = Arc::new(crate::usage::UsageSampler::new(engine.clone()));
@@ -441,6 +455,7 @@ fn node_handlers(
             usage,
             socket: socket.to_owned(),
             references: manager.map(Manager::reference_lookup),
+            withdrawals: Arc::new(withdrawals),
         }),
     };
     Ok([rpc, kubelet_api])

@@ -181,6 +181,13 @@ impl Informers {
             .map(|informer| informer.spec.object_kind)
     }
 
+    /// The revision up to which a kind's changes have been returned.
+    pub fn revision(&self, object_kind: &ObjectKind) -> Option<u64> {
+        let mut informers = self.informers.iter();
+        let informer = informers.find(|informer| informer.spec.object_kind == object_kind)?;
+        informer.version.parse().ok()
+    }
+
     /// The updates that are available without blocking.
     pub async fn poll_ready(&mut self, objects: &dyn Objects) -> Result<Vec<CacheUpdate>> {
         let mut all = Vec::new();

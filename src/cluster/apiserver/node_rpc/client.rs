@@ -16,8 +16,8 @@ use tokio_rustls::client::TlsStream;
 
 use crate::frame::{self, Frame};
 use crate::node_rpc::{
-    Container, END, PROTOCOL, RESIZE, Request, STDERR, STDIN, STDOUT, Streams, frame, keep_alive,
-    parse_end_frame,
+    Container, END, PROTOCOL, ProgressQuery, RESIZE, Request, STDERR, STDIN, STDOUT, Streams,
+    frame, keep_alive, parse_end_frame,
 };
 use orc_kube::Object;
 use orc_kube::pki::identity::{NodeIdentity, Role};
@@ -26,6 +26,7 @@ use orc_kube::streams::{
     Connection, ContainerTarget, LogOptions, LogStream, NodeStreams, ProcessIo,
 };
 use orc_kube::usage::{NodeUsage, UsageSource};
+use orc_kube::withdrawal::{Progress, Withdrawal};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -99,6 +100,20 @@ impl NodeClient {
         self.connect(node, &Request::Daemon).await
     }
 
+    /// Waits until `manager` has the nodes' confirmations.
+    pub async fn confirm_withdrawal(&self, manager: &str, withdrawal: &Withdrawal) -> Result<()> {
+        let request = Request::ConfirmWithdrawal(withdrawal.clone());
+        read_ack(&mut self.send_request(manager, &request).await?).await
+    }
+
+    pub async fn withdrawal_progress(&self, node: &str) -> Result<Box<dyn ProgressQuery>> {
+        let mut stream = self
+            .send_request(node, &Request::WithdrawalProgress)
+            .await?;
+        read_ack(&mut stream).await?;
+        Ok(Box::new(ProgressConnection(stream)))
+    }
+
     async fn send_request(&self, node: &str, request: &Request) -> Result<TlsStream<TcpStream>> {
         let send = async {
             let address = self.resolver.resolve(node).await?;
@@ -168,6 +183,18 @@ impl NodeClient {
             code = receive => code,
             error = forward_input(writer, stdin, sizes) => Err(error),
         }
+    }
+}
+
+struct ProgressConnection(TlsStream<TcpStream>);
+
+#[async_trait]
+impl ProgressQuery for ProgressConnection {
+    async fn query(&mut self, withdrawal: &Withdrawal) -> Result<Progress> {
+        let query = frame(STDIN, serde_json::to_vec(withdrawal)?);
+        frame::send(&mut self.0, &query).await?;
+        let response = frame::read(&mut self.0).await?;
+        Ok(serde_json::from_slice(&response.bytes)?)
     }
 }
 

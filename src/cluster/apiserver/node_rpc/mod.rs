@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Managers may make any call, because the API server has already authorized the user. Workers may only fetch
-//! images and the list of images and volumes that they must not prune.
+//! images and the list of images and volumes that they must not prune, and wait for a pod's withdrawal.
 
 mod client;
 mod server;
@@ -32,6 +32,7 @@ use tokio::net::TcpStream;
 use crate::frame::Frame;
 use orc_kube::Status;
 use orc_kube::streams::{LogOptions, LogStream, ProcessIo};
+use orc_kube::withdrawal::{Progress, Withdrawal};
 
 pub use client::{AddressResolver, NodeClient};
 pub use server::NodeServer;
@@ -53,6 +54,22 @@ pub trait Images: Send + Sync {
 
     /// Another node that `caller` should ask for an image, if this one has sent it often enough.
     async fn referral(&self, name: &str, caller: &str) -> Result<Option<String>>;
+}
+
+/// Tells whether nodes still send to terminating pods.
+#[async_trait]
+pub trait Withdrawals: Send + Sync {
+    /// What this node has applied. Waits briefly for the withdrawal's revision.
+    async fn progress(&self, withdrawal: &Withdrawal) -> Result<Progress>;
+
+    /// On a manager, waits for the confirmation of all nodes.
+    async fn confirm(&self, withdrawal: Withdrawal) -> Result<()>;
+}
+
+/// A connection for repeated calls of a node's [`Withdrawals::progress`].
+#[async_trait]
+pub trait ProgressQuery: Send {
+    async fn query(&mut self, withdrawal: &Withdrawal) -> Result<Progress>;
 }
 
 /// Returns the images and volumes that the cluster needs on a node, as JSON.
@@ -93,6 +110,9 @@ enum Request {
     },
     Usage,
     Daemon,
+    ConfirmWithdrawal(Withdrawal),
+    /// Each further frame is a `Withdrawal`, and is answered with a `Progress`.
+    WithdrawalProgress,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -16,14 +16,15 @@ use tokio::sync::mpsc;
 
 use crate::frame::{self, Frame};
 use crate::node_rpc::{
-    Container, Images, RESIZE, ReferenceLookup, Request, STDERR, STDIN, STDOUT, Streams, end_frame,
-    frame, keep_alive,
+    Container, Images, RESIZE, ReferenceLookup, Request, STDERR, STDIN, STDOUT, Streams,
+    Withdrawals, end_frame, frame, keep_alive,
 };
 use crate::port::{Client, ConnectionHandler, Stop};
 use crate::server::kubelet::Endpoints;
 use orc_kube::Object;
 use orc_kube::pki::identity::{NodeIdentity, Role};
 use orc_kube::streams::{Connection, ContainerTarget, LogStream, NodeStreams, ProcessIo};
+use orc_kube::withdrawal::Withdrawal;
 
 /// How long a client has to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,6 +44,7 @@ pub struct NodeServer {
     pub socket: PathBuf,
     /// `None` on a worker.
     pub references: Option<ReferenceLookup>,
+    pub withdrawals: Arc<dyn Withdrawals>,
 }
 
 #[async_trait]
@@ -82,7 +84,10 @@ impl ConnectionHandler for NodeServer {
 
 fn authorize(caller: &NodeIdentity, request: &Request) -> Result<()> {
     match request {
-        Request::Image { .. } | Request::ImageReferral { .. } | Request::References => Ok(()),
+        Request::Image { .. }
+        | Request::ImageReferral { .. }
+        | Request::References
+        | Request::ConfirmWithdrawal(_) => Ok(()),
         _ if caller.role == Role::Manager => Ok(()),
         _ => Err(Error::denied(format!(
             "node {} is not a manager and may not access pods",
@@ -157,12 +162,31 @@ impl NodeServer {
                 let pod = Object::from_value(pod)?;
                 proxy(stream, node.port_forward(&pod, port).await).await
             }
+            Request::ConfirmWithdrawal(withdrawal) => {
+                let (reader, mut writer) = tokio::io::split(stream);
+                tokio::select! {
+                    result = self.withdrawals.confirm(withdrawal) => finish(&mut writer, result.map(|()| 0)).await,
+                    () = wait_for_disconnect(reader) => Ok(()),
+                }
+            }
+            Request::WithdrawalProgress => report_progress(stream, &*self.withdrawals).await,
             Request::Daemon => {
                 let daemon = UnixStream::connect(&self.socket).await;
                 proxy(stream, daemon.context(|| "connect to the node's daemon")).await
             }
         }
     }
+}
+
+/// Answers queries until the client disconnects.
+async fn report_progress(mut stream: impl Connection, withdrawals: &dyn Withdrawals) -> Result<()> {
+    send_ack(&mut stream).await?;
+    while let Ok(query) = frame::read(&mut stream).await {
+        let withdrawal: Withdrawal = serde_json::from_slice(&query.bytes)?;
+        let progress = serde_json::to_vec(&withdrawals.progress(&withdrawal).await?)?;
+        frame::send(&mut stream, &frame(STDOUT, progress)).await?;
+    }
+    Ok(())
 }
 
 /// Copies data both ways between the client and `upstream` until both sides close.

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-use super::{AddressResolver, Images, NodeClient, NodeServer, PROTOCOL};
+use super::{AddressResolver, Images, NodeClient, NodeServer, PROTOCOL, Withdrawals};
 use crate::port::{self, AlpnHandler};
 use orc_kube::Object;
 use orc_kube::pki::ca::DEFAULT_NODE_VALIDITY;
@@ -25,6 +25,7 @@ use orc_kube::pki::trust::{TrustStore, allow_all_peers};
 use orc_kube::streams::{
     Connection, ContainerTarget, LogOptions, LogStream, NodeStreams, ProcessIo, WindowSize,
 };
+use orc_kube::withdrawal::{Progress, Withdrawal};
 
 struct Echo;
 
@@ -111,6 +112,23 @@ impl Images for Echo {
     }
 }
 
+#[async_trait]
+impl Withdrawals for Echo {
+    async fn progress(&self, withdrawal: &Withdrawal) -> Result<Progress> {
+        Ok(Progress {
+            revision: withdrawal.revision,
+            in_use: withdrawal.endpoints.clone(),
+        })
+    }
+
+    async fn confirm(&self, withdrawal: Withdrawal) -> Result<()> {
+        match withdrawal.revision {
+            0 => Ok(()),
+            _ => Err(Error::timeout("a node still uses the pod")),
+        }
+    }
+}
+
 struct FixedAddress(SocketAddr);
 
 #[async_trait]
@@ -158,6 +176,7 @@ async fn start_node() -> (NodeClient, NodeClient, watch::Sender<bool>) {
             kubelet: Arc::new(|path| Box::pin(async { Ok(path) })),
             socket: "/nowhere".into(),
             references: None,
+            withdrawals: Arc::new(Echo),
         }),
     };
     let stop = watch::Sender::new(false);
@@ -302,4 +321,23 @@ async fn errors_keep_their_kind_and_cause() {
         bytes += chunk.unwrap().len();
     }
     assert_eq!(bytes, 64 << 20);
+}
+
+#[tokio::test]
+async fn workers_wait_for_withdrawals_and_managers_query_them() {
+    let (manager, worker, _stop) = start_node().await;
+    let at = |revision| Withdrawal {
+        revision,
+        ..Withdrawal::default()
+    };
+    worker.confirm_withdrawal("n1", &at(0)).await.unwrap();
+    let late = worker.confirm_withdrawal("n1", &at(1)).await.unwrap_err();
+    assert_eq!(late.kind(), Kind::Timeout);
+    let denied = worker.withdrawal_progress("n1").await.err().unwrap();
+    assert_eq!(denied.kind(), Kind::Denied);
+    let mut connection = manager.withdrawal_progress("n1").await.unwrap();
+    for revision in [1, 2] {
+        let progress = connection.query(&at(revision)).await.unwrap();
+        assert_eq!(progress.revision, revision);
+    }
 }

@@ -23,6 +23,7 @@ use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::EventSpec;
 use orc_reconcile::reference::Ref;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 pub use crate::network::health::HealthChecks;
@@ -61,7 +62,10 @@ impl NetworkWatcher {
     }
 
     /// Waits for the next update. The first one is a full update.
-    pub async fn next(&mut self) -> Result<Update> {
+    ///
+    /// The caller must have applied all earlier updates. `applied` receives the revision of the EndpointSlices
+    /// that they reflect, which also advances with changes that need no update.
+    pub async fn next(&mut self, applied: &watch::Sender<u64>) -> Result<Update> {
         loop {
             for change in self.informers.poll_ready(&*self.objects).await? {
                 self.tracker.apply(change);
@@ -77,6 +81,7 @@ impl NetworkWatcher {
                 }
                 return Ok(update);
             }
+            self.mark_applied(applied);
             let event = tokio::select! {
                 event = self.informers.wait() => event,
                 () = sleep_until(self.new_services_due), if self.tracker.has_new_services => continue,
@@ -85,6 +90,11 @@ impl NetworkWatcher {
                 self.tracker.apply(change);
             }
         }
+    }
+
+    /// Reports that all updates so far are in effect.
+    pub fn mark_applied(&self, applied: &watch::Sender<u64>) {
+        applied.send_replace(self.informers.revision(&ENDPOINT_SLICE).unwrap_or(0));
     }
 
     /// Watches NetworkPolicies and, while any exist, this node's pods.
