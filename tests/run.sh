@@ -8,8 +8,6 @@ cd "$(dirname "$0")/.." || exit
 cargo_test=("${CARGO:-cargo}" test --workspace --all-features --locked --no-fail-fast)
 target=${CARGO_TARGET_DIR:-target}
 logs=$target/test-logs
-# A rolling update gives every node one second to stop using a pod, which an overloaded host does not grant.
-alone=e2e::cluster::promises::updates::lose_no_request
 edits=edits_match_the_model
 
 # lane NAME THREADS COMMAND...
@@ -62,11 +60,10 @@ unit=$!
 # These never wait, so they get the CPU time that the others leave.
 lane edits "$(nproc)" nice -n 19 "${cargo_test[@]}" --test edits -- $edits &
 sequences=$!
-lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc -- --skip="$alone" || status=1
+lane e2e $(($(nproc) + 2)) "${cargo_test[@]}" --test orc || status=1
 wait $scenarios || status=1
 wait $unit || status=1
 wait $sequences || status=1
-lane alone 1 "${cargo_test[@]}" --test orc -- "$alone" || status=1
 
 report_times
 grep --no-filename --only-matching 'SKIPPED .*' "$logs"/*.log
