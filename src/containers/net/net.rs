@@ -369,6 +369,17 @@ impl Net {
         Ok(())
     }
 
+    /// Leaves a container out of the DNS names that it shares with others, until it is detached.
+    pub async fn mark_stopping(&self, container: &Id) -> Result<()> {
+        let container = container.clone();
+        self.worker
+            .run(move |runner| {
+                runner.mark_stopping(&container);
+                Ok(())
+            })
+            .await
+    }
+
     /// Changes a container's DNS name. Does nothing if it is not attached.
     pub async fn rename(&self, container: &Id, name: Name) -> Result<()> {
         let container = container.clone();

@@ -11,6 +11,7 @@ use orc_host::container::stop::StopOptions;
 use orc_host::stream::STOP_TIMEOUT;
 use orc_runtime::signal;
 
+use crate::container::dependencies::service_of;
 use crate::container::handle::{ContainerHandle, Run};
 use crate::container::lifecycle::{Action, Event, Phase};
 use crate::container::start::activate;
@@ -122,6 +123,10 @@ async fn terminate(
     let grace_period = timeout
         .or(container.record().spec.stop_timeout)
         .unwrap_or(STOP_TIMEOUT);
+    if has_other_replica(core, container) {
+        // A failure must not prevent the stop.
+        let _ = core.net.mark_stopping(container.id()).await;
+    }
     send_and_unpause(core, container, &run, number).await?;
     let exited = container.wait_until(|state| !state.running);
     if tokio::time::timeout(grace_period, exited).await.is_err() {
@@ -129,6 +134,18 @@ async fn terminate(
     }
     container.wait_for_teardown().await;
     Ok(())
+}
+
+/// Whether another container of the same Compose service is running.
+fn has_other_replica(core: &Core, container: &ContainerHandle) -> bool {
+    let record = container.record();
+    let service = service_of(&record);
+    service.is_some()
+        && core.containers.all().iter().any(|other| {
+            other.id() != container.id()
+                && service_of(&other.record()) == service
+                && other.run().is_some()
+        })
 }
 
 /// Persists a manual stop, which the restart policy must respect even after a power failure.

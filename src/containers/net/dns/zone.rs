@@ -31,6 +31,8 @@ pub(crate) struct Zone {
     index_of: HashMap<Id, usize>,
     cluster: Option<Arc<ClusterZone>>,
     segments: Arc<[Segment]>,
+    /// The containers that are being stopped, by address.
+    stopping: HashMap<IpAddr, Id>,
 }
 
 /// Identifies the sender of a query.
@@ -106,6 +108,36 @@ impl Zone {
         Self { segments, ..self }
     }
 
+    /// Takes the records of `new`, and remembers which of its containers are being stopped.
+    pub(crate) fn replace(&mut self, new: Self) {
+        let mut stopping = std::mem::take(&mut self.stopping);
+        stopping.retain(|_, id| new.containers.contains_key(id));
+        *self = Self { stopping, ..new };
+    }
+
+    /// Leaves a container out of the names that it shares with others, until it is removed.
+    pub(crate) fn mark_stopping(&mut self, sandbox: &Sandbox) {
+        for endpoint in &sandbox.endpoints {
+            self.stopping
+                .insert(endpoint.address.into(), sandbox.container.clone());
+            if let Some(ipv6) = endpoint.ipv6 {
+                self.stopping
+                    .insert(ipv6.address.into(), sandbox.container.clone());
+            }
+        }
+    }
+
+    /// The addresses whose containers are not being stopped, or all if there are none.
+    fn prefer_staying(&self, addresses: &[IpAddr]) -> Vec<IpAddr> {
+        let mut staying = addresses.to_vec();
+        staying.retain(|address| !self.stopping.contains_key(address));
+        if staying.is_empty() {
+            addresses.to_vec()
+        } else {
+            staying
+        }
+    }
+
     pub(crate) fn set_cluster(
         &mut self,
         cluster: Option<Arc<ClusterZone>>,
@@ -156,6 +188,7 @@ impl Zone {
     /// Undoes [`Zone::add`].
     pub(crate) fn remove(&mut self, sandbox: &Sandbox) {
         self.containers.remove(&sandbox.container);
+        self.stopping.retain(|_, id| *id != sandbox.container);
         for endpoint in &sandbox.endpoints {
             let Some(&index) = self.index_of.get(&endpoint.network) else {
                 continue;
@@ -217,7 +250,9 @@ impl Zone {
                 Answer::Cname(name.to_owned())
             }
             None if let Some(answer) = service() => answer,
-            Some(addresses) => Answer::from_addresses(addresses, kind, rotation),
+            Some(addresses) => {
+                Answer::from_addresses(&self.prefer_staying(addresses), kind, rotation)
+            }
             // A single-label name is assumed to be a missing container. Forwarding it would be slow and would
             // leak the project's names.
             None if is_host_query(kind) && !name.contains('.') => Answer::NxDomain,
@@ -566,6 +601,28 @@ mod tests {
 
     fn addresses(texts: &[&str]) -> Answer {
         Answer::Addresses(texts.iter().map(|text| text.parse().unwrap()).collect())
+    }
+
+    #[test]
+    fn a_stopping_replica_keeps_only_its_own_names() {
+        let fixture = Fixture::new()
+            .with_container("old", 2, &[0], &["web"])
+            .with_container("new", 3, &[0], &["web"]);
+        let build = || Zone::new(&fixture.networks, &fixture.sandboxes, None);
+        let resolve = |zone: &Zone, name: &str| {
+            let query = Query::query(Name::from_ascii(name).unwrap(), RecordType::A);
+            zone.resolve(Source::Address([10, 0, 0, 1].into()), &query, 0)
+        };
+        let mut sandboxes = fixture.sandboxes.values();
+        let old = sandboxes.find(|sandbox| &*sandbox.name == "old").unwrap();
+        let mut zone = build();
+        zone.mark_stopping(old);
+        zone.replace(build());
+        assert_eq!(resolve(&zone, "web."), addresses(&["10.0.0.3"]));
+        assert_eq!(resolve(&zone, "old."), addresses(&["10.0.0.2"]));
+        zone.remove(old);
+        zone.add(old);
+        assert!(matches!(resolve(&zone, "web."), Answer::Addresses(all) if all.len() == 2));
     }
 
     #[test]

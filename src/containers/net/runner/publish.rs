@@ -1,6 +1,6 @@
 //! Derives the firewall rules and DNS names from the runner's records.
 
-use orc_base::{Kind, Result};
+use orc_base::{Id, Kind, Result};
 
 use crate::dns::zone::Zone;
 use crate::firewall::rules::{self, DNS_PORT, RenderInput};
@@ -25,6 +25,12 @@ impl Runner {
         match self.rules_without_and_with(sandbox) {
             Some([without, with]) if self.nft.try_apply_diff(&with, &without) => Ok(()),
             _ => self.set_rules(),
+        }
+    }
+
+    pub(crate) fn mark_stopping(&self, container: &Id) {
+        if let Some(sandbox) = self.registry().sandboxes.get(container) {
+            self.dns.update_zone(|zone| zone.mark_stopping(sandbox));
         }
     }
 
@@ -72,7 +78,7 @@ impl Runner {
         };
         let segments = self.segments.clone().unwrap_or_default();
         self.dns
-            .update_zone(|old| *old = zone.with_segments(segments));
+            .update_zone(|old| old.replace(zone.with_segments(segments)));
     }
 
     /// Replaces the main table, which another program may have removed.
