@@ -1,6 +1,6 @@
 //! The daemon's side of [`Storage`]: Compose history and locks, and staging directories.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,6 @@ use orc_host::storage::in_use::References;
 use orc_host::stream::{Bytes, Stream, lease};
 use orc_linux::root::Root;
 use serde_json::Value;
-use tokio::sync::Mutex;
 use tokio_util::io::StreamReader;
 
 use orc_archive::pipe::{blocking, tar_stream};
@@ -48,7 +47,6 @@ pub(crate) struct DiskStorage {
     handovers: PathBuf,
     staging: PathBuf,
     mirrors: Mirrors,
-    locks: Mutex<BTreeMap<Name, Arc<Mutex<()>>>>,
 }
 
 impl DiskStorage {
@@ -61,7 +59,6 @@ impl DiskStorage {
             handovers: dirs.data().join("compose/handover"),
             staging,
             engine,
-            locks: Mutex::default(),
             mirrors: Mirrors::default(),
         }
     }
@@ -124,9 +121,7 @@ impl Storage for DiskStorage {
     }
 
     async fn lock_project(&self, project: &Name) -> Result<Stream<bool>> {
-        let mut locks = self.locks.lock().await;
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        let lock = Arc::clone(locks.entry(project.clone()).or_default());
+        let lock = self.engine.project_lock(project.as_str());
         let busy = lock.try_lock().is_err().then_some(Ok(false));
         let (engine, project) = (Arc::clone(&self.engine), project.clone());
         let held = stream::once(async move {

@@ -81,6 +81,8 @@ pub(crate) struct Core {
     pub warned_projects: Mutex<BTreeSet<String>>,
     /// The Compose project of each container that is being created.
     pub creations: tokio::sync::watch::Sender<Vec<String>>,
+    /// The locks that Compose commands hold, by project.
+    pub project_locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// Set during shutdown. Restart policies are then left to the next daemon.
     pub closing: AtomicBool,
     /// The daemon's API socket.
@@ -124,6 +126,15 @@ pub(crate) enum DeferredAction {
 impl Core {
     pub(crate) fn now(&self) -> Time {
         self.clock.now()
+    }
+
+    pub(crate) fn project_lock(&self, project: &str) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self
+            .project_locks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(project.to_owned()).or_default())
     }
 
     /// The image store with the current request's proxies. Call it before spawning a task.

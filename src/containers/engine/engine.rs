@@ -167,6 +167,11 @@ impl Engine {
         self.core.store.dirs()
     }
 
+    /// The lock that a Compose command holds while it changes a project.
+    pub fn project_lock(&self, project: &str) -> Arc<tokio::sync::Mutex<()>> {
+        self.core.project_lock(project)
+    }
+
     /// Waits for the operations that have begun on a Compose project's containers.
     pub async fn wait_for_project(&self, project: &str) {
         crate::system::in_flight::wait(&self.core, project).await;
@@ -225,6 +230,7 @@ impl Engine {
             cluster: Default::default(),
             has_unsaved_endpoints: false.into(),
             list_overlays: Mutex::default(),
+            project_locks: Mutex::default(),
             references: Default::default(),
             attached: Default::default(),
             execs: Execs::default(),

@@ -19,9 +19,10 @@ use crate::container::lifecycle::Phase;
 use crate::container::{schedule, stop};
 use crate::core::Core;
 
-/// Gives a Compose command time to restart the dependents itself, with their hooks, and skips an owner that
-/// crashes immediately.
-const REJOIN_DELAY: Duration = Duration::from_secs(1);
+/// An owner that crashes sooner does not restart its dependents.
+const MIN_UPTIME: Duration = Duration::from_secs(1);
+/// The command that holds the project's lock may itself be waiting for a dependent to become healthy.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest time between the exits of an owner and of a container that the kernel killed with it.
 const MAX_EXIT_GAP: Duration = Duration::from_secs(2);
 const EXIT_KILLED: i32 = 137;
@@ -33,9 +34,10 @@ pub(crate) async fn restart_dependents(
     owner: &ContainerHandle,
     last_exit: Option<Time>,
 ) -> Result<()> {
-    if service_of(&owner.record()).is_none() {
+    let owner_record = owner.record();
+    let Some((project, _)) = service_of(&owner_record) else {
         return Ok(());
-    }
+    };
     let is_owner = |name: &str| {
         core.find(name)
             .is_ok_and(|container| container.id() == owner.id())
@@ -50,8 +52,13 @@ pub(crate) async fn restart_dependents(
             || [&spec.ipc, &spec.pid, &spec.uts].into_iter().any(joins);
         shares && service_of(&record).is_some() && !schedule::is_scheduled(&record)
     });
+    if dependents.is_empty() {
+        return Ok(());
+    }
+    tokio::time::sleep(MIN_UPTIME).await;
+    // A Compose command restarts the dependents itself, with their hooks, so let it finish.
+    drop(tokio::time::timeout(LOCK_TIMEOUT, core.project_lock(project).lock_owned()).await);
     let rejoin = async |container: &Arc<ContainerHandle>| {
-        tokio::time::sleep(REJOIN_DELAY).await;
         let _guard = container.op_lock.lock().await;
         let Phase::Running {
             started_at: owner_started_at,
