@@ -162,7 +162,9 @@ fn listing(slices: &[Object], pod: &str, pod_ips: &[String], host_network: bool)
         };
         let conditions = &endpoint["conditions"];
         if is_ready(endpoint) && conditions["terminating"] != true {
-            let is_managed = conditions["terminating"] == false;
+            // The Service `kubernetes` lists the address of a manager's host-network pods, but no pod.
+            let is_managed =
+                conditions["terminating"] == false && endpoint["targetRef"].is_object();
             return Listing::Ready { is_managed };
         }
         is_listed = true;

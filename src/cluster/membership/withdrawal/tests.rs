@@ -134,7 +134,9 @@ async fn pods_share_their_queries() {
         .send_replace((0..100).map(|index| format!("n{index}")).collect());
     cluster.applied.send_replace(2000);
     let pods = (0..2000).map(|revision| collector.confirm(withdrawal(revision)));
-    try_join_all(pods).await.unwrap();
+    tokio::task::unconstrained(try_join_all(pods))
+        .await
+        .unwrap();
     assert!((100..=300).contains(&cluster.queries.load(Ordering::Relaxed)));
 }
 
