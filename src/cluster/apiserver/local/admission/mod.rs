@@ -126,7 +126,10 @@ impl Request<'_> {
     /// Whether policies and webhooks apply. A broken webhook must not block its own removal or the leader's
     /// start-up.
     fn is_extensible(&self) -> bool {
-        let is_bookkeeping = self.user.is_none() && [&LEASE, &CORE_EVENT].contains(&self.kind);
+        // A restore suspends credentials before any webhook runs.
+        let is_bookkeeping = self.user.is_none()
+            && ([&LEASE, &CORE_EVENT].contains(&self.kind)
+                || self.options.manager == orc_kube::credentials::FIELD_MANAGER);
         self.kind.group != VALIDATING_WEBHOOKS.group && !is_bookkeeping
     }
 }
