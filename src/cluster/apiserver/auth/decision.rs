@@ -2,6 +2,8 @@
 
 /// The key in `User::extra` that marks writes made by a namespace's session.
 pub(crate) const SESSION: &str = "session.orc.dev";
+/// The same for writes made through an adapter, such as Marathon's API.
+pub(crate) const ADAPTER: &str = "adapter.orc.dev";
 
 /// The attributes of a request, as in Kubernetes' `authorizer.Attributes`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -9,6 +9,7 @@ use orc_store::Consistency;
 use orc_swarm::keys::EXTRAS;
 use serde_json::Value;
 
+use crate::auth::decision::{ADAPTER, SESSION};
 use crate::local::admission::extras;
 use crate::local::admission::request::{Plugin, Request};
 
@@ -156,15 +157,18 @@ impl Plugin for TemplateSecurity {
             .get(&Target::new(&NAMESPACE, "", workload.namespace()), "")
             .await
             .unwrap_or_default();
-        // `orc up` would otherwise stop tasks for pods that are never created.
+        // `orc up` and Marathon would otherwise stop tasks for pods that are never created.
+        let enforced = match request.user {
+            Some(user) if user.extra.contains_key(SESSION) => {
+                namespace.label(ENFORCE).or(Some("baseline"))
+            }
+            Some(user) if user.extra.contains_key(ADAPTER) => namespace.label(ENFORCE),
+            _ => None,
+        };
         if request
-            .user
-            .is_some_and(|user| user.extra.contains_key(crate::auth::decision::SESSION))
-            && request
-                .old
-                .is_none_or(|old| old.at(&["spec", "template"]) != template)
-            && let Some(violation_message) =
-                violation(namespace.label(ENFORCE).or(Some("baseline")), &pod)
+            .old
+            .is_none_or(|old| old.at(&["spec", "template"]) != template)
+            && let Some(violation_message) = violation(enforced, &pod)
         {
             return request.forbid(workload, &format!("violates {violation_message}"));
         }

@@ -17,7 +17,7 @@ use orc_kube::{
 };
 use orc_swarm::keys::{ALLOWED_NETWORKS, NAME, PART_OF};
 
-use crate::auth::decision::{Attributes, SESSION};
+use crate::auth::decision::{ADAPTER, Attributes, SESSION};
 use crate::server::audit::Line;
 use crate::server::audit_log::AuditEntry;
 use crate::server::authorize;
@@ -167,6 +167,8 @@ impl Session {
     fn admission_user(&self) -> User {
         let mut user = self.user.clone();
         if self.adapter_uri.is_some() {
+            user.extra
+                .insert(ADAPTER.to_owned(), vec![self.namespace.clone()]);
             return user;
         }
         user.groups.retain(|group| group != ADMIN_GROUP);
