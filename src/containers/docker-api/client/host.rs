@@ -562,6 +562,15 @@ impl orc_host::Registries for Client {
         Ok(registry::manifest_from_wire(reply))
     }
 
+    async fn check_image(&self, reference: &str, credentials: Option<Credentials>) -> Result<()> {
+        let uri = RequestUri::with_name("/distribution/{}/json", reference).param("orc-check", "1");
+        let request = self
+            .settings
+            .add_registry_auth(ApiRequest::get(uri), reference, credentials)
+            .await?;
+        request.execute(&self.connections).await
+    }
+
     async fn push_artifact(
         &self,
         reference: &str,

@@ -38,6 +38,11 @@ pub(crate) async fn tags(call: Call) -> Result<Reply> {
 pub(crate) async fn look_up(call: Call) -> Result<Reply> {
     let header = call.header("x-registry-auth").unwrap_or_default();
     let credentials = image::auth_from_header(header)?;
+    // orc's client asks only whether the image is readable. Earlier releases answer that with the lookup.
+    if call.query.flag("orc-check") {
+        call.host.check_image(&call.name, credentials).await?;
+        return reply::ok(&serde_json::Map::new());
+    }
     let lookup = call.host.resolve_image(&call.name, credentials);
     let manifest = match call.host.inspect_image(&call.name).await {
         Ok(_) => tokio::time::timeout(LOOKUP_TIMEOUT, lookup)
