@@ -85,6 +85,9 @@ impl Tenant {
     }
 }
 
+/// Each is compared with all stored ones.
+const MAX_REVISIONS: usize = 1000;
+
 /// Makes `user` the author of each revision that is not already stored. The inventory and the group member stay as
 /// they are, because they decide which paths and files an administrator's next command deploys.
 fn set_author(history: &Value, stored: &Value, user: &str) -> Result<Value> {
@@ -100,10 +103,12 @@ fn set_author(history: &Value, stored: &Value, user: &str) -> Result<Value> {
         // Serde would also deserialize a revision from an array, which cannot carry an author.
         let revisions = history[key]
             .as_array()
-            .filter(|all| all.iter().all(Value::is_object));
-        let mut revisions = revisions
-            .cloned()
-            .ok_or_else(|| Error::invalid(format!("`{key}` must be a list of objects")))?;
+            .filter(|all| all.len() <= MAX_REVISIONS && all.iter().all(Value::is_object));
+        let mut revisions = revisions.cloned().ok_or_else(|| {
+            Error::invalid(format!(
+                "`{key}` must be a list of objects, at most {MAX_REVISIONS}"
+            ))
+        })?;
         for revision in &mut revisions {
             if !stored[key]
                 .as_array()
