@@ -195,6 +195,7 @@ async fn serve(
     let engine = Engine::open(options).await?;
     let references = references::Sources::register(&engine);
     let audit = orc_membership::audit::sink(&manager.api);
+    let proxy_endpoints = manager.proxy_endpoints.clone();
     let member = Member::open(&dirs, &path, engine.clone(), manager).await?;
     check::register(&engine, &member);
     let listener = UnixListener::from_std(socket.listener.try_clone()?)?;
@@ -211,6 +212,17 @@ async fn serve(
         member.clone(),
         storage.clone(),
     );
+    // The routes own the member, which owns this lookup.
+    let routes = Arc::downgrade(&ingress);
+    proxy_endpoints.set(move || {
+        let routes = routes.upgrade();
+        Box::pin(async move {
+            match routes {
+                Some(routes) => routes.endpoints_in_use().await,
+                None => Vec::new(),
+            }
+        })
+    });
     references.set(member.clone(), storage.clone(), ingress.clone());
     tasks.supervise("heap-trim", memory::trim_when_idle);
     let routes = ingress.clone();

@@ -13,10 +13,9 @@ use tokio_tungstenite::tungstenite::Message;
 use crate::backend::Backend;
 use crate::websocket::{self, Socket};
 
-const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
-/// The API cannot signal an exec, so Ctrl+C stops the foreground command and Ctrl+D exits the shell.
-const HANG_UP: [&[u8]; 3] = [b"\x03", b"\x04", b"\x04"];
-const KEY_DELAY: std::time::Duration = std::time::Duration::from_millis(200);
+/// The API cannot signal an exec, so the shell first prints its PID, to which a second exec sends SIGHUP.
+const SHELL: &str = "echo $$; command -v bash >/dev/null && exec bash; exec sh";
+const MAX_PID_LINE_BYTES: usize = 16;
 
 pub(crate) async fn run(backend: Arc<Backend>, container: String, mut socket: Socket) {
     let result = relay(&backend, &container, &mut socket).await;
@@ -42,9 +41,20 @@ async fn relay(backend: &Backend, container: &str, socket: &mut Socket) -> Resul
         .input
         .ok_or_else(|| Error::internal("the shell has no input"))?;
     let (mut output, (mut sender, mut messages)) = (attached.output, socket.split());
+    let mut head = Vec::new();
+    while !head.contains(&b'\n') && head.len() < MAX_PID_LINE_BYTES {
+        let Some(chunk) = output.try_next().await? else {
+            break;
+        };
+        head.extend_from_slice(&chunk.bytes);
+    }
+    let pid = take_pid(&mut head);
+    if !head.is_empty() {
+        let _ = sender.send(Message::Binary(head.into())).await;
+    }
     let forward_output = async {
         while let Some(chunk) = output.try_next().await? {
-            // If the page is gone, keep draining the output so that the shell reads the hang-up keys.
+            // If the page is gone, the relay must go on until the hang-up is sent.
             let _ = sender.send(Message::Binary(chunk.bytes)).await;
         }
         Ok(())
@@ -62,9 +72,13 @@ async fn relay(backend: &Backend, container: &str, socket: &mut Socket) -> Resul
                 _ => {}
             }
         }
-        for key in HANG_UP {
-            input.write_all(key).await?;
-            tokio::time::sleep(KEY_DELAY).await;
+        if let Some(pid) = pid {
+            let hang_up = ExecSpec {
+                command: vec!["sh".into(), "-c".into(), format!("kill -HUP {pid}")],
+                ..ExecSpec::default()
+            };
+            let id = daemon.create_exec(container, &hang_up).await?;
+            daemon.start_exec(&id, true).await?;
         }
         Ok(())
     };
@@ -72,4 +86,15 @@ async fn relay(backend: &Backend, container: &str, socket: &mut Socket) -> Resul
         result = forward_output => result,
         result = forward_input => result,
     }
+}
+
+/// Removes the first line if it is a PID. Otherwise it says why the shell did not start.
+fn take_pid(output: &mut Vec<u8>) -> Option<u32> {
+    let end = output.iter().position(|byte| *byte == b'\n')?;
+    let pid = String::from_utf8_lossy(&output[..end])
+        .trim()
+        .parse()
+        .ok()?;
+    output.drain(..=end);
+    Some(pid)
 }

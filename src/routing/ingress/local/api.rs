@@ -226,6 +226,23 @@ fn validate_routes(routes: &ServiceRoutes) -> Result<()> {
 }
 
 impl HostIngress {
+    /// The endpoints to which the proxy may send a request, or has one in flight.
+    pub async fn endpoints_in_use(&self) -> Vec<std::net::SocketAddr> {
+        let mut state = self.state.lock().await;
+        if !state.proxy.traffic.draining.is_empty() {
+            state.proxy.refresh_traffic().await;
+        }
+        let table = state.proxy.table().unwrap_or(&state.cluster.table);
+        let routed = table
+            .upstreams
+            .values()
+            .flat_map(|upstream| &upstream.endpoints);
+        routed
+            .chain(&state.proxy.traffic.draining)
+            .copied()
+            .collect()
+    }
+
     /// The IDs of the containers that were stopped for being idle and start on the next request.
     pub async fn idle_containers(&self) -> Result<BTreeSet<String>> {
         let state = self.state.lock().await;
