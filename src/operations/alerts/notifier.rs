@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use orc_base::duty::Duty;
 use orc_base::format::Format;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Kind, Result};
@@ -97,10 +98,9 @@ impl Notifier {
 
     /// Runs until it is dropped.
     pub async fn run(mut self) {
+        let mut duty = Duty::new("alerts", MIN_INTERVAL).urgent();
         loop {
-            if let Err(error) = self.tick().await {
-                tracing::debug!(%error, "check what needs attention");
-            }
+            duty.attempt(self.tick()).await;
             tokio::time::sleep((self.webhook.delay / 10).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
         }
     }

@@ -101,6 +101,10 @@ impl Sources {
         let report = self.ingress.routes(true).await?;
         problems.extend(crate::routes::problems(&report));
         let routes = report.routes;
+        let is_disconnected = problems
+            .iter()
+            .any(|problem| problem.status == "Disconnected");
+        problems.extend(crate::duties::problems(is_disconnected));
         let all = ContainerFilter {
             all: true,
             ..ContainerFilter::default()

@@ -67,15 +67,11 @@ impl Nodes {
         for name in names {
             self.tasks.entry((*name).to_owned()).or_insert_with(|| {
                 let tasks = Tasks::default();
-                tasks.spawn(
-                    "route sync",
-                    sync(
-                        (*name).to_owned(),
-                        connect(name),
-                        self.routes.subscribe(),
-                        self.shared.clone(),
-                    ),
-                );
+                let (node, daemon) = ((*name).to_owned(), Arc::<dyn Ingress>::from(connect(name)));
+                let (routes, shared) = (self.routes.subscribe(), self.shared.clone());
+                tasks.supervise("route-sync", move || {
+                    sync(node.clone(), daemon.clone(), routes.clone(), shared.clone())
+                });
                 tasks
             });
         }
@@ -95,7 +91,7 @@ impl Nodes {
 
 async fn sync(
     node: String,
-    daemon: Box<dyn Ingress>,
+    daemon: Arc<dyn Ingress>,
     mut routes: watch::Receiver<Arc<ClusterRoutes>>,
     shared: Arc<Shared>,
 ) {

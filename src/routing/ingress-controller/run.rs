@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::dirs::Dirs;
+use orc_base::duty::Duty;
 use orc_base::{Clock, Result, Time};
 use orc_controllers::autoscale::{RequestRate, RequestRates};
 use orc_host::ingress::{ClusterRoutes, RouteReport};
@@ -46,8 +47,7 @@ const GATEWAY_KINDS: [&str; 6] = [
     "ReferenceGrant",
 ];
 
-/// Runs the controller forever. It restarts itself on failure, so that the leader's other controllers keep
-/// running.
+/// Runs the controller forever. Certificate orders and the nodes' counters survive a failure.
 pub async fn run(
     objects: Arc<dyn Objects>,
     dirs: &Dirs,
@@ -65,6 +65,7 @@ pub async fn run(
         Issuer::for_cluster(vault, orc_ingress::host_vault(dirs), hooks),
         Nodes::default(),
     );
+    let mut duty = Duty::new("ingress-compiler", TICK);
     loop {
         let run = async {
             let is_new = class::ensure_ingress_class(&*objects).await?;
@@ -89,10 +90,8 @@ pub async fn run(
             };
             controller.run(clock).await
         };
-        if let Err(error) = run.await {
-            tracing::debug!(%error, "run the ingress controller");
-        }
-        tokio::time::sleep(TICK).await;
+        duty.tick(run).await;
+        rates.set(Vec::new());
     }
 }
 

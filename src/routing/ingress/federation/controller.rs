@@ -158,10 +158,10 @@ impl FederationController {
         ));
         let (tasks, mut dns_errors) = (Tasks::default(), Vec::new());
         for address in results.borrow().keys() {
-            tasks.spawn(
-                "federation probe",
-                probe::run(*address, credentials.clone(), sender.clone()),
-            );
+            let (address, credentials, sender) = (*address, credentials.clone(), sender.clone());
+            tasks.supervise("federation-probe", move || {
+                probe::run(address, credentials.clone(), sender.clone())
+            });
         }
         for host in &settings.dns_hosts {
             let Some(zone) = config.dns_zone(&host.0).cloned() else {
@@ -177,7 +177,10 @@ impl FederationController {
             };
             let error = watch::Sender::default();
             dns_errors.push((host.0.clone(), error.subscribe()));
-            tasks.spawn("federation records", records.run(results.clone(), error));
+            let results = results.clone();
+            tasks.supervise("federation-records", move || {
+                records.clone().run(results.clone(), error.clone())
+            });
         }
         Running {
             config: config.clone(),

@@ -19,6 +19,7 @@ use crate::federation::probe::Results;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
+#[derive(Clone)]
 pub(super) struct Records {
     pub(super) host: String,
     pub(super) ttl: u32,
