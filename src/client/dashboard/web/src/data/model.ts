@@ -331,6 +331,7 @@ function linked(problem: T.Problem, instances: Map<string, Instance>): Problem {
   const pages: Record<string, string> = {
     node: "/cluster",
     route: "/routes",
+    certificate: "/routes",
     backup: "/storage",
     volume: "/cluster",
     failover: "/cluster",
