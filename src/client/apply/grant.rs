@@ -35,7 +35,7 @@ impl Grant<'_> {
     /// Issues the certificate and binds the role. Returns the `user` entry for a kubeconfig, and the
     /// credential's ID.
     pub async fn issue(&self, objects: &dyn Objects) -> Result<(Value, String)> {
-        if !(HOUR..=HOUR * 24 * 365).contains(&self.lifetime) {
+        if !(HOUR..=credentials::MAX_LIFETIME).contains(&self.lifetime) {
             return Err(Error::invalid("--expires must be between 1h and 8760h"));
         }
         if self.user.is_empty() || self.user.contains(['/', '%']) {
@@ -54,7 +54,7 @@ impl Grant<'_> {
             namespace: self.namespace.unwrap_or_default().to_owned(),
         };
         // The cluster's clock decides the expiry.
-        let mut credential = Credential::new(self.user, role, Time::EPOCH);
+        let mut credential = Credential::new(self.user, Some(role), Time::EPOCH);
         let (request, key) = new_user_csr(&credential.subject())?;
         let certificate =
             tokio::time::timeout(ISSUE_TIMEOUT, self.request_certificate(objects, &request)).await;

@@ -20,6 +20,7 @@
 mod adapters;
 mod address_change;
 mod addresses;
+mod admin_config;
 pub mod allocator;
 pub mod audit;
 mod autolock;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orc_apiserver::join::{self, JoinResponse, ListenAddress, new_member_id};
 use orc_apiserver::membership::{ClusterInit, check_certificate_lifetime};
-use orc_apiserver::server::kubeconfig;
 use orc_base::{Context as _, Error, Result, fs};
 use orc_docker_api::Client;
 use orc_host::Host;
@@ -40,12 +39,9 @@ use crate::running::{RunningNode, StartMode};
 use crate::telemetry::DaemonTelemetry;
 use crate::transition::Transition;
 use crate::{
-    Member, MemberState, address_change, addresses, autolock, damage, init_networks, joining,
-    leaving, nodes, record_file, recovery, settings, vip,
+    Member, MemberState, address_change, addresses, admin_config, autolock, damage, init_networks,
+    joining, leaving, nodes, record_file, recovery, settings, vip,
 };
-
-/// The default and maximum lifetime of an administrator's certificate.
-const ADMIN_CERT_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 fn ensure_inactive(state: &MemberState) -> Result<()> {
     match state {
@@ -461,35 +457,11 @@ impl Membership for Member {
     }
 
     async fn kubeconfig(&self) -> Result<String> {
-        self.expiring_kubeconfig(ADMIN_CERT_LIFETIME).await
+        admin_config::unrecorded(&self.manager_context().await?).await
     }
 
     async fn expiring_kubeconfig(&self, lifetime: Duration) -> Result<String> {
-        if !(Duration::from_secs(3600)..=ADMIN_CERT_LIFETIME).contains(&lifetime) {
-            return Err(Error::invalid("--expires must be between 1h and 8760h"));
-        }
-        let manager = self.manager().await?;
-        let issued = manager
-            .members
-            .issue_admin_certificate("orc-admin", lifetime)
-            .await?;
-        let roots = manager
-            .members
-            .local_roots()
-            .await?
-            .trusted_roots()
-            .concat();
-        let identity = self.manager_context().await?.identity;
-        let record = identity.record();
-        let server = if let Some(vip) = record.join_response.networks.vip {
-            (vip, record.listen.port()).into()
-        } else if record.has_lost_address().await {
-            identity.local_address()
-        } else {
-            record.join_response.address
-        };
-        let server = format!("https://{server}");
-        Ok(kubeconfig::render("orc", &server, &roots, &issued).to_string())
+        admin_config::recorded(&self.manager_context().await?, self.clock.now(), lifetime).await
     }
 
     async fn services(&self) -> Result<Arc<dyn Services>> {

@@ -113,7 +113,8 @@ pub trait Membership: Send + Sync {
     /// Returns an administrator kubeconfig, as JSON (which is valid YAML).
     async fn kubeconfig(&self) -> Result<String>;
 
-    /// Like [`Self::kubeconfig`], but the certificate expires after `lifetime` instead of one year.
+    /// Like [`Self::kubeconfig`], but the certificate expires after `lifetime`, and is revocable if the cluster
+    /// can record it.
     async fn expiring_kubeconfig(&self, lifetime: Duration) -> Result<String> {
         let _ = lifetime;
         unsupported()

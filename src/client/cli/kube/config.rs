@@ -9,9 +9,12 @@ use clap::Args;
 use orc_apply::connect::no_cluster_error;
 use orc_apply::grant::Grant;
 use orc_apply::{kubeconfig, kubeconfig_file};
-use orc_base::{Error, units};
+use orc_base::{Error, Kind, Result, units};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
+use orc_kube::credentials::MAX_LIFETIME;
+use orc_kube::pki::peer::Peer;
+use orc_kube::user::User;
 use orc_terminal::out;
 use orc_terminal::views::info::lost_address_warning;
 
@@ -30,7 +33,7 @@ pub(super) struct Config {
     /// Name of the cluster, user and context in the kubeconfig
     #[arg(long, value_name = "NAME", default_value = "orc")]
     name: String,
-    /// Print a kubeconfig for this user, with a new, revocable credential, instead of the administrator's
+    /// Print a kubeconfig for this user, with a new credential, instead of the administrator's
     #[arg(long = "for", value_name = "USER", conflicts_with = "merge")]
     user: Option<String>,
     /// ClusterRole to bind to the user, such as view, edit, admin or cluster-admin
@@ -67,22 +70,21 @@ impl Config {
         }
         let mut config = source.config;
         match (&self.user, self.expires) {
-            (None, Some(validity)) if source.is_local => {
-                let text = session
-                    .membership()
-                    .await?
-                    .expiring_kubeconfig(validity)
-                    .await?;
-                config = kubeconfig::parse("the daemon's kubeconfig", &text)?;
+            (None, validity) if source.is_local => {
+                let membership = session.membership().await?;
+                match membership
+                    .expiring_kubeconfig(validity.unwrap_or(MAX_LIFETIME))
+                    .await
+                {
+                    // A daemon before 0.3.0.
+                    Err(error) if validity.is_none() && error.kind() == Kind::Unsupported => {}
+                    text => config = kubeconfig::parse("the daemon's kubeconfig", &text?)?,
+                }
+                report_revocability(&config)?;
             }
             (None, Some(_)) => {
                 return Err(
                     Error::invalid("`--expires` without `--for` works only on a manager").into(),
-                );
-            }
-            (None, None) if source.is_local && orc_terminal::terminal::stderr_is_terminal() => {
-                out::note(
-                    "This administrator's certificate lasts a year and cannot be revoked: shorten it with `--expires`, or use `--for USER`",
                 );
             }
             _ => {}
@@ -115,9 +117,7 @@ impl Config {
                 renamed["users"] = serde_json::json!([{ "name": self.name, "user": credentials }]);
                 renamed["contexts"][0]["context"]["namespace"] =
                     self.scope.as_deref().unwrap_or("default").into();
-                out::note(&format!(
-                    "To revoke this access, run `orc kube credential revoke {id}`"
-                ));
+                note_revocation(&id);
             }
             out::bytes(document(&renamed)?.as_bytes());
             return Ok(OK);
@@ -133,4 +133,24 @@ impl Config {
         }
         Ok(OK)
     }
+}
+
+fn note_revocation(id: &str) {
+    out::note(&format!(
+        "To revoke this access, run `orc kube credential revoke {id}`"
+    ));
+}
+
+fn report_revocability(admin: &serde_json::Value) -> Result<()> {
+    if let kubeconfig::Identity::Certificate(pem, _) = kubeconfig::access(admin, None)?.identity {
+        let subject = Peer::from_pem(&pem)?.common_name;
+        match User::split_credential(&subject) {
+            Some((_, id)) if orc_terminal::terminal::stderr_is_terminal() => note_revocation(id),
+            Some(_) => {}
+            None => out::warning(
+                "this certificate is not recorded, so only `orc swarm ca --rotate` revokes it: recording needs orc 0.4.0 and a quorum; see the daemon's log",
+            ),
+        }
+    }
+    Ok(())
 }

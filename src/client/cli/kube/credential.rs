@@ -1,4 +1,4 @@
-//! `orc kube credential`: the credentials that `orc kube config --for` has issued.
+//! `orc kube credential`: the credentials that `orc kube config` has issued.
 
 use clap::Subcommand;
 use orc_base::{Context as _, Error, Result};
@@ -88,6 +88,8 @@ fn print(all: &[(Credential, State)], format: &Format) -> Outcome {
                 "" => "*",
                 namespace => namespace,
             });
+        let roles = roles.chain(credential.is_admin().then_some("administrator"));
+        let scopes = scopes.chain(credential.is_admin().then_some("*"));
         let expires = credential.expires.map(orc_kube::format_time);
         Row::default()
             .with("ID", credential.id.as_str())
@@ -104,6 +106,6 @@ fn print(all: &[(Credential, State)], format: &Format) -> Outcome {
 /// Follows a restore of the cluster's state.
 pub(crate) fn note_suspension() {
     out::note(
-        "Any credentials from `orc kube config --for` are suspended, because the backup lacks later revocations: see `orc kube credential ls`, then `resume` or `revoke` each",
+        "Any credentials from `orc kube config` are suspended, because the backup lacks later revocations: see `orc kube credential ls`, then `resume` or `revoke` each",
     );
 }

@@ -143,10 +143,16 @@ impl Authenticator {
     }
 }
 
-/// When the certificate was issued, if it can belong to a credential. Those have no group, unlike the certificates
-/// of nodes and administrators.
+/// When the certificate was issued, if it can belong to a credential. The one that orc's commands get from the
+/// socket has a group but no ID, so no record can lock them out.
 pub(crate) fn revocable_since(peer: &Peer) -> Option<Time> {
-    (peer.node.is_none() && peer.organizations.is_empty()).then(|| peer.not_before.plus(BACKDATE))
+    let is_revocable = peer.organizations.is_empty() || admin_credential(peer).is_some();
+    (peer.node.is_none() && is_revocable).then(|| peer.not_before.plus(BACKDATE))
+}
+
+/// The user and the ID, if this is an administrator's file.
+fn admin_credential(peer: &Peer) -> Option<(&str, &str)> {
+    User::split_credential(&peer.common_name).filter(|_| peer.organizations == [ADMIN_GROUP])
 }
 
 /// Nodes are identified by the certificate's URI, which only the CA assigns. A user therefore cannot become a
@@ -160,7 +166,14 @@ pub(crate) fn certificate_user(peer: &Peer) -> User {
         None => {
             let mut groups = peer.organizations.clone();
             groups.retain(|group| group == ADMIN_GROUP || !group.starts_with("system:"));
-            User::new(&peer.common_name, &groups)
+            let mut user = User::new(&peer.common_name, &groups);
+            // RBAC need not tell these files apart, and admission policies may name the administrator.
+            if let Some((name, id)) = admin_credential(peer) {
+                user.name = name.to_owned();
+                user.extra
+                    .insert(CREDENTIAL_ID.to_owned(), vec![id.to_owned()]);
+            }
+            user
         }
     }
 }

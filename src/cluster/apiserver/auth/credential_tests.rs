@@ -77,7 +77,7 @@ impl Cluster {
             name: "edit".into(),
             namespace: namespace.into(),
         };
-        let credential = Credential::new("ci", role, day(30));
+        let credential = Credential::new("ci", Some(role), day(30));
         credentials::register(&*self.objects, &credential)
             .await
             .unwrap();
@@ -218,4 +218,40 @@ async fn stored_records_are_read_and_pruned() {
         assert_eq!(cluster.access("ci#3f9c2a71b0de").await, "refused");
         assert_eq!(cluster.access("ann").await, "refused");
     }
+}
+
+#[tokio::test]
+async fn revoking_an_administrator_does_not_lock_the_socket_out() {
+    let cluster = Cluster::start().await;
+    let stored = include_str!("../../../../tests/fixtures/optional-members/admin-credential.json");
+    cluster
+        .create(Object::from_value(serde_json::from_str(stored).unwrap()).unwrap())
+        .await;
+    let name = async |subject: &str| {
+        let certificate = authenticator::Credential::Certificate(Box::new(Peer {
+            common_name: subject.into(),
+            organizations: vec!["system:masters".into()],
+            node: None,
+            serial: "01".into(),
+            not_before: Time::EPOCH,
+            not_after: day(30),
+        }));
+        let user = cluster.authenticator.authenticate(&certificate).await;
+        user.map_or_else(|_| "refused".to_owned(), |user| user.name)
+    };
+    let (file, state) = cluster.list(day(0)).await.remove(0);
+    assert_eq!(state, State::Active);
+    assert_eq!(name(&file.subject()).await, "orc-admin");
+    cluster.revoke(&file).await;
+    assert_eq!(name(&file.subject()).await, "refused");
+    // A user of an earlier release with the same name.
+    cluster
+        .revoke(&Credential {
+            id: "644145b56faf".into(),
+            expires: None,
+            ..file
+        })
+        .await;
+    assert_eq!(cluster.access("orc-admin").await, "refused");
+    assert_eq!(name("orc-admin").await, "orc-admin");
 }

@@ -82,6 +82,7 @@ impl KubeletServer {
             Credential::Certificate(peer) => {
                 let mut user = certificate_user(&peer);
                 if let Some(issued) = revocable_since(&peer) {
+                    user.name.clone_from(&peer.common_name);
                     user.extra
                         .insert(ISSUED.to_owned(), vec![issued.to_string()]);
                 }

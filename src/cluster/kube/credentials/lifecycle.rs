@@ -55,7 +55,7 @@ pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, S
             State::Expired
         } else if has(&SUSPENDED) {
             State::Suspended
-        } else if bound.iter().any(|(name, _)| *name == subject) {
+        } else if credential.is_admin() || bound.iter().any(|(name, _)| *name == subject) {
             State::Active
         } else {
             State::Unbound
@@ -91,7 +91,7 @@ pub async fn resume(objects: &dyn Objects, credential: &Credential, state: State
         State::Active => Ok(()),
         State::Suspended => annotate(objects, &credential.id, SUSPENDED.name, Value::Null).await,
         State::Unbound | State::Expired | State::Revoked => Err(Error::conflict(format!(
-            "it is {state}: issue a new one with `orc kube config --for`"
+            "it is {state}: issue a new one with `orc kube config`"
         ))),
     }
 }

@@ -1,4 +1,4 @@
-//! The credentials that `orc kube config --for` issues.
+//! The credentials that `orc kube config` issues.
 //!
 //! Each certificate has its own subject, `USER#ID`, so RBAC keeps the files of one user apart, also on a manager of
 //! an earlier release. Its record is a ClusterRole without rules: no role in a namespace can write that, and no
@@ -12,4 +12,4 @@ mod lifecycle;
 mod record;
 
 pub use lifecycle::{list, prune, register, resume, revoke, suspend_all};
-pub use record::{Credential, FIELD_MANAGER, Role, State, check};
+pub use record::{Credential, FIELD_MANAGER, MAX_LIFETIME, Role, State, check};

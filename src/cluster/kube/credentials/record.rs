@@ -1,6 +1,7 @@
 //! A credential, its stored form, and whether that admits a certificate.
 
 use std::fmt;
+use std::time::Duration;
 
 use orc_base::id::{hex, random_bytes};
 use orc_base::{Error, Result, Time};
@@ -14,6 +15,8 @@ use crate::objects::{Objects, Target};
 use crate::status::Reason;
 use crate::user::{CREDENTIAL_ID_BYTES, User};
 
+/// Also the default for an administrator.
+pub const MAX_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 pub const FIELD_MANAGER: &str = "orc-credentials";
 pub(super) const NAME_PREFIX: &str = "orc:credential:";
 pub(super) const CREDENTIAL: Key<Credential> = Key::json("orc.dev/credential");
@@ -25,7 +28,7 @@ pub(super) const SUSPENDED: Key<Time> = Key::text("orc.dev/suspended");
 pub struct Credential {
     pub id: String,
     pub user: String,
-    /// Only a legacy credential has more than one.
+    /// Only a legacy credential has more than one. An administrator's has none: its certificate names a group.
     pub roles: Vec<Role>,
     /// `None` for a legacy credential.
     pub expires: Option<Time>,
@@ -63,13 +66,17 @@ impl fmt::Display for State {
 }
 
 impl Credential {
-    pub fn new(user: &str, role: Role, expires: Time) -> Self {
+    pub fn new(user: &str, role: Option<Role>, expires: Time) -> Self {
         Self {
             id: hex(&random_bytes::<CREDENTIAL_ID_BYTES>()),
             user: user.to_owned(),
-            roles: vec![role],
+            roles: Vec::from_iter(role),
             expires: Some(expires),
         }
+    }
+
+    pub fn is_admin(&self) -> bool {
+        self.roles.is_empty()
     }
 
     pub fn is_legacy(&self) -> bool {
@@ -104,7 +111,12 @@ pub async fn check(objects: &dyn Objects, subject: &str, issued: Time) -> Result
             "credential {id} of {subject:?} is {state}"
         )))
     };
-    let record = match objects.get(&target(&id), "0").await {
+    let mut found = objects.get(&target(&id), "0").await;
+    // Another manager may have issued it a moment ago.
+    if own_id.is_some() && found.is_err() {
+        found = objects.get(&target(&id), "").await;
+    }
+    let record = match found {
         Ok(record) => record,
         Err(status) if status.reason() != Reason::NotFound => return Err(status.into()),
         Err(_) if own_id.is_some() => return deny(State::Revoked),
