@@ -12,7 +12,8 @@ Who may call each endpoint, and what it may send. [HTTP API](api.md) describes r
 
 - **Path:** `{}` stands for a name, and `{..}` for one that may contain slashes. Marathon's and Mesos' paths take the prefix `/orc/v1/namespaces/NAME`.
 - **Permission:** it is checked before the body is read. Whoever can open the socket may call all its endpoints. A verb with a resource is what a user needs in the namespace,
-  besides `list pods` and without `resourceNames`, in a [session](api.md#namespace-sessions) or on the cluster port. Each object that the request touches is authorized too.
+  besides `list pods`, in a [session](api.md#namespace-sessions) or on the cluster port. For this check, one of `resourceNames` is enough, any write counts for another,
+  and Jobs or DaemonSets count for Deployments. Then each object that the request touches is authorized exactly.
 - **Objects, values:** the most JSON objects, and the most array elements and object members, in a body. They are counted before it is parsed.
 ";
 

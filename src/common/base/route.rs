@@ -38,7 +38,8 @@ pub enum Access {
     Node,
     /// A user who can open a session in the namespace, which requires permission to list its pods.
     Session,
-    /// Such a user, with this RBAC verb on a `RESOURCE[.GROUP]` there.
+    /// Such a user, with this RBAC verb on some `RESOURCE[.GROUP]` there. Any write counts for another, and so does
+    /// any kind of workload.
     Can(&'static str, &'static str),
 }
 

@@ -122,6 +122,18 @@ def sessions():
     expect({404}, session("editor"), SOCKET[0]._replace(path="/orc/v1/undeclared"))
 
 
+def custom_roles():
+    """Besides reading, `jobs` may write only Jobs, and `named` only the Deployment `web`."""
+    routes = {route.path.removeprefix("/orc/v1/namespaces/shop"): route for route in ROUTES if route.method == "POST"}
+    for caller in ("jobs", "named"):
+        expect({400}, session(caller), routes["/services/create"], b"!")
+        expect({400}, connect(caller), routes["/v2/apps"], b"!")
+        expect({403}, session(caller), routes["/secrets/create"])
+        # The objects themselves are still authorized.
+        app = {"id": "other", "instances": 0, "container": {"type": "DOCKER", "docker": {"image": "example/busybox:1"}}}
+        expect({403}, connect(caller), routes["/v2/apps"], json.dumps(app).encode())
+
+
 @contextmanager
 def memory_cap(route):
     """Bounds the growth of the daemon's peak. An rlimit would count the address space that mimalloc reserves."""

@@ -3,6 +3,7 @@
 //! This crate authenticates the user and gives a [`Session`] to the [`Handler`] that serves the connection.
 //! Each operation of the session is authorized, admitted and audited like a request of that user.
 
+mod access;
 mod adapter;
 mod objects;
 

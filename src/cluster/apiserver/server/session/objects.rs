@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::Error;
-use orc_base::route::Access;
 use orc_kube::kinds::{CONFIG_MAP, NAMESPACE, NODE, POD};
 use orc_kube::pki::identity::ADMIN_GROUP;
 use orc_kube::streams::{
@@ -79,26 +78,6 @@ impl Session {
             .inspect_err(|status| self.audit(&access, Some(status), false))
     }
 
-    /// Like [`Self::require`], for the permission of a route.
-    pub async fn require_access(&self, access: Access) -> Result<()> {
-        let (verb, resource) = match access {
-            Access::Admin | Access::Node => return Err(unavailable()),
-            Access::Session => return Ok(()),
-            Access::Can(verb, resource) => (verb, resource),
-        };
-        let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
-        let access = Attributes {
-            verb: verb.to_owned(),
-            group: group.to_owned(),
-            resource: resource.to_owned(),
-            namespace: self.namespace.clone(),
-            ..Attributes::default()
-        };
-        self.check(&access)
-            .await
-            .inspect_err(|status| self.audit(&access, Some(status), false))
-    }
-
     /// Audits a change that has no Kubernetes object, in the same way as on the daemon's socket.
     pub fn audit_docker(&self, resource: &str, name: &str, subresource: &str) {
         let access = Attributes {
@@ -113,7 +92,7 @@ impl Session {
         self.audit(&access, None, false);
     }
 
-    async fn check(&self, access: &Attributes) -> Result<()> {
+    pub(super) async fn check(&self, access: &Attributes) -> Result<()> {
         // Nodes are rejected because their writes need checks that only the HTTP API performs.
         if access.namespace != self.namespace || self.user.node().is_some() {
             let reason = format!("this connection is limited to namespace {}", self.namespace);
@@ -137,7 +116,7 @@ impl Session {
         result
     }
 
-    fn audit(&self, access: &Attributes, failure: Option<&Status>, dry_run: bool) {
+    pub(super) fn audit(&self, access: &Attributes, failure: Option<&Status>, dry_run: bool) {
         let code = failure.map_or(200, Status::code);
         if code == 403 || !dry_run && !matches!(access.verb.as_str(), "get" | "list" | "watch") {
             self.state.audit(&Line {
@@ -216,7 +195,7 @@ impl Session {
     }
 }
 
-fn unavailable() -> Status {
+pub(super) fn unavailable() -> Status {
     Status::new(
         Reason::Forbidden,
         "this operation is not available in a session",
