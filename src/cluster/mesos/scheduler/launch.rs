@@ -1,6 +1,6 @@
 //! Converts a `TaskInfo` to a pod. Performs no I/O.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Pod, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -8,6 +8,8 @@ use orc_kube::Object;
 use orc_marathon::container::{self, CheckTiming, DockerNetwork, PodBuilder};
 use orc_marathon::input::{Invalid, decode, ensure};
 use orc_marathon::limits::check_lists;
+use orc_swarm::extras::Extras;
+use orc_swarm::keys::EXTRAS;
 use serde_json::json;
 
 use crate::scheduler::framework::{Offer, name_prefix};
@@ -47,7 +49,7 @@ pub(super) fn pod(
     )?;
     let (size, ports) = resources(&task, offer)?;
     let mut builder = pod_builder(&task, size, &ports, &offer.agent)?;
-    default_user(&mut builder, &task, &framework.user)?;
+    let extras = default_user(&mut builder, &task, &framework.user);
     let (mut spec, mut warnings) = builder.build();
     warnings.extend(ignored);
     // By default, a pod that fits no other node waits for its own forever.
@@ -72,9 +74,11 @@ pub(super) fn pod(
         ports,
         update: None,
     };
+    let mut annotations = BTreeMap::from([(TASK.to_owned(), json!(record).to_string())]);
+    annotations.extend(extras.map(|extras| (EXTRAS.to_owned(), Extras::KEY.encode(&extras))));
     let metadata = ObjectMeta {
         generate_name: Some(name_prefix(&task.name)),
-        annotations: Some([(TASK.into(), json!(record).to_string())].into()),
+        annotations: Some(annotations),
         finalizers: Some(vec![TASK.into()]),
         owner_references: Some(vec![OwnerReference {
             api_version: owner.api_version().into(),
@@ -98,19 +102,27 @@ pub(super) fn pod(
 }
 
 /// Only the Mesos containerizer runs a task as the framework's user. Docker's uses that of the image.
-fn default_user(builder: &mut PodBuilder, task: &TaskInfo, user: &str) -> Result<(), Invalid> {
+/// A pod spec holds only IDs, so a name goes in the extras, and the node looks it up in the image.
+fn default_user(builder: &mut PodBuilder, task: &TaskInfo, user: &str) -> Option<Extras> {
     let security = builder.container.security_context.as_ref();
     if user.is_empty() || security.is_some_and(|security| security.run_as_user.is_some()) {
-        return Ok(());
+        return None;
     }
     let field = "framework_info.user";
     if task.container.kind == "MESOS" || task.container.docker.image.is_none() {
-        builder.user(field, user)?;
+        if builder.user(field, user).is_err() {
+            let mut extras = Extras {
+                container_name: container::CONTAINER.to_owned(),
+                ..Extras::default()
+            };
+            extras.container.user = Some(user.to_owned());
+            return Some(extras);
+        }
     } else if user != "root" {
         let message = "a DOCKER container runs as its image's user: set command.user";
         builder.warnings.push(Invalid::new(field, message));
     }
-    Ok(())
+    None
 }
 
 fn resources(task: &TaskInfo, offer: &Offer) -> Result<(Scalars, BTreeSet<u16>), Invalid> {

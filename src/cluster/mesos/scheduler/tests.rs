@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use orc_kube::Object;
 use orc_marathon::input::{Invalid, decode};
+use orc_swarm::extras::Extras;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -13,7 +14,7 @@ use crate::scheduler::resources::Scalars;
 use crate::scheduler::support::subscription_warnings;
 use crate::scheduler::wire::{Accept, Call, FrameworkInfo, Subscribe};
 
-/// `settings` has words of the form `PATH=JSON`. Returns the pod's spec, and the fields with warnings.
+/// `settings` has words of the form `PATH=JSON`. Returns the pod's spec with its `extras`, and the fields with warnings.
 fn convert(user: &str, settings: &str) -> Result<(Value, Vec<String>), Invalid> {
     let mut task = json!({
         "task_id": { "value": "web" },
@@ -38,7 +39,9 @@ fn convert(user: &str, settings: &str) -> Result<(Value, Vec<String>), Invalid> 
     let framework: FrameworkInfo = decode(json!({ "name": "batch", "user": user }))?;
     let (pod, _, warnings) = launch::pod(decode(task)?, &owner, &framework, &mut offer)?;
     let fields = warnings.into_iter().map(|warning| warning.field);
-    Ok((json!(pod.spec), fields.collect()))
+    let mut spec = json!(pod.spec);
+    spec["extras"] = json!(Extras::from_annotations(&pod.metadata.annotations.unwrap()).unwrap());
+    Ok((spec, fields.collect()))
 }
 
 #[test]
@@ -54,8 +57,12 @@ fn the_user_of_the_framework_is_the_default() {
         let (spec, fields) = convert(user, settings).unwrap();
         let found = spec["containers"][0]["securityContext"]["runAsUser"].as_u64();
         assert_eq!((found, fields.len()), (id, warnings), "{user} {settings}");
+        assert!(spec["extras"].is_null());
     }
-    assert_eq!(convert("ann", "").unwrap_err().field, "framework_info.user");
+    assert_eq!(
+        convert("ann", "").unwrap().0["extras"],
+        json!({ "of": "task", "container": { "user": "ann" } })
+    );
 }
 
 #[test]
