@@ -113,10 +113,10 @@ impl TargetHost {
             .iter()
             .chain(arguments);
         let line = Vec::from_iter(words.map(|word| ssh::quote(word))).join(" ");
-        let mut command = self
-            .0
-            .as_ref()
-            .map_or_else(|| Command::new("sh"), ssh::command);
+        let mut command = match &self.0 {
+            Some(address) => ssh::command(address).await,
+            None => Command::new("sh"),
+        };
         command.args(self.0.is_none().then_some("-c")).arg(line);
         command
             .stdin(Stdio::piped())

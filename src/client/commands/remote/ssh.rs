@@ -25,9 +25,10 @@ use crate::remote::address::SshAddress;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long ssh may take to exit after it has closed its output.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long ssh may take to print its configuration.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Like `scp`, these turn off what a user configures for interactive logins. `ConnectTimeout` is left to the user:
-/// a value here would override theirs, and Windows' OpenSSH before 8.5 always waits for all of it.
+/// Like `scp`, these turn off what a user configures for interactive logins.
 const OPTIONS: [&str; 4] = [
     "ClearAllForwardings=yes",
     "PermitLocalCommand=no",
@@ -64,7 +65,7 @@ impl Ssh {
     }
 
     async fn start(&self) -> Result<(Tunnel, Child)> {
-        let mut child = spawn(&mut self.command())?;
+        let mut child = spawn(&mut self.command().await)?;
         let pipes = child.stdout.take().zip(child.stdin.take());
         let (output, input) = pipes.ok_or_else(|| Error::internal("ssh has no pipes"))?;
         match timeout(LOGIN_TIMEOUT, Tunnel::open(tokio::io::join(output, input))).await {
@@ -85,8 +86,8 @@ impl Ssh {
         }))
     }
 
-    fn command(&self) -> Command {
-        let mut command = command(&self.address);
+    async fn command(&self) -> Command {
+        let mut command = command(&self.address).await;
         // The remote user's current context must not redirect the connection to a third host.
         let daemon = match &self.address.socket {
             Some(socket) => format!("--host {}", quote(&format!("unix://{socket}"))),
@@ -104,12 +105,39 @@ impl Ssh {
 }
 
 /// The `ssh` command line without the remote command.
-pub(crate) fn command(address: &SshAddress) -> Command {
+pub(crate) async fn command(address: &SshAddress) -> Command {
+    // Windows' OpenSSH before 8.5 always waits for the whole timeout.
+    if !cfg!(windows)
+        && let Some(config) = effective_config(address).await
+        && needs_timeout(&config, orc_terminal::terminal::stderr_is_terminal())
+    {
+        return command_with(&["-o", "ConnectTimeout=30"], address);
+    }
+    command_with(&[], address)
+}
+
+/// The user's settings for this host. `ssh -G` does not connect.
+async fn effective_config(address: &SshAddress) -> Option<String> {
+    let mut command = command_with(&["-G"], address);
+    // A wrapper that ignores `-G` must not open a shell.
+    command.arg("true").stdin(Stdio::null()).kill_on_drop(true);
+    let output = timeout(CONFIG_TIMEOUT, command.output()).await.ok()?.ok()?;
+    String::from_utf8(output.stdout).ok()
+}
+
+/// A timeout would override the user's own, and would run while they answer the prompts of a jump host.
+fn needs_timeout(config: &str, is_interactive: bool) -> bool {
+    let has = |setting: &str| config.lines().any(|line| line.starts_with(setting));
+    let may_prompt = is_interactive && (has("proxyjump ") || has("proxycommand "));
+    has("connecttimeout none") && !may_prompt
+}
+
+fn command_with(flags: &[&str], address: &SshAddress) -> Command {
     let SshAddress {
         user, host, port, ..
     } = address;
     let mut command = Command::new("ssh");
-    command.arg("-T");
+    command.args(flags).arg("-T");
     for option in OPTIONS {
         command.args(["-o", option]);
     }
@@ -176,7 +204,7 @@ impl fmt::Display for Ssh {
 
 #[test]
 fn only_the_settings_for_interactive_logins_are_overridden() {
-    let command = command(&"ann@prod.example".parse().unwrap());
+    let command = command_with(&[], &"ann@prod.example".parse().unwrap());
     let line = format!("{:?}", command.as_std());
     for option in [
         "RemoteCommand=none",
@@ -186,4 +214,18 @@ fn only_the_settings_for_interactive_logins_are_overridden() {
         assert!(line.contains(option), "{line}");
     }
     assert!(!line.contains("ConnectTimeout"), "{line}");
+}
+
+#[test]
+fn the_default_timeout_yields_to_the_user() {
+    for (config, in_script, at_terminal) in [
+        ("proxyusefdpass no\nconnecttimeout none", true, true),
+        ("connecttimeout 90", false, false),
+        ("connecttimeout none\nproxyjump gate", true, false),
+        ("connecttimeout none\nproxycommand login %h", true, false),
+        ("", false, false),
+    ] {
+        assert_eq!(needs_timeout(config, false), in_script, "{config}");
+        assert_eq!(needs_timeout(config, true), at_terminal, "{config}");
+    }
 }
