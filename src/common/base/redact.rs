@@ -1,4 +1,4 @@
-//! Hides the logins of URLs in messages. Errors, warnings and the daemon's log all pass through it.
+//! Hides the logins of URLs and image references. Errors, warnings and the daemon's log all pass through it.
 //!
 //! It works on raw text, because the URL that a message quotes is often malformed.
 
@@ -9,7 +9,24 @@ pub fn logins(text: impl Into<String>) -> String {
         return text;
     }
     // restic's `s3:HOST/BUCKET` needs no slashes.
-    hide_after("s3:", &hide_after("://", &text))
+    let text = hide_after("s3:", &hide_after("://", &text));
+    let mut shown = String::new();
+    for word in text.split_inclusive(|c: char| c.is_whitespace() || matches!(c, '"' | '`' | '/')) {
+        match registry_after_login(word) {
+            Some(registry) => shown.extend(["xxxxx@", registry]),
+            None => shown.push_str(word),
+        }
+    }
+    shown
+}
+
+/// The end of `USER:PASSWORD@HOST[:PORT]/`.
+fn registry_after_login(word: &str) -> Option<&str> {
+    let (login, registry) = word.rsplit_once('@')?;
+    let address = registry.strip_suffix('/')?;
+    let (host, port) = address.split_once(':').unwrap_or((address, "443"));
+    let is_host = host.starts_with(char::is_alphanumeric) && port.parse::<u16>().is_ok();
+    (is_host && login.contains(':') && !login.ends_with(":xxxxx")).then_some(registry)
 }
 
 fn hide_after(marker: &str, text: &str) -> String {
@@ -65,12 +82,20 @@ mod tests {
             }
         }
         assert_eq!(logins("https://token@h/a@b"), "https://xxxxx@h/a@b");
+        for login in ["a:b", "a:b@c", "a@b:c"] {
+            let text = |login: &str| format!("pull {login}@h/a:1, `{login}@h:1/a@sha256:1f`");
+            assert_eq!(logins(text(login)), text("xxxxx"));
+        }
     }
 
     #[test]
     fn leaves_other_addresses() {
         for text in [
             "ssh://deploy@prod:22",
+            "git@h:team/app",
+            "sftp:ann@h:/backups",
+            "data:/app/@types/node",
+            "/images/app:1@sha256:1f/json",
             "http[s]://[user:password@]host",
             "https://h:8443/@scope/name",
             "oci://h:5000/app:1@sha256:12",

@@ -43,6 +43,15 @@ impl Reference {
     /// its tag is `latest`.
     pub fn parse(text: &str) -> Result<Self> {
         parse(text).map_err(|why| {
+            // No digest has a slash. `why` may quote a part of the password.
+            if let Some((start, _)) = text.rsplit_once('/')
+                && let Some(at) = start.rfind('@')
+            {
+                let shown = orc_base::error::excerpt(&text[at..]);
+                return Error::invalid(format!(
+                    "invalid image reference `xxxxx{shown}`: it cannot hold a login; use `orc login`"
+                ));
+            }
             let shown = orc_base::error::excerpt(text);
             Error::invalid(format!("invalid image reference `{shown}`: {why}"))
         })
@@ -561,6 +570,14 @@ mod tests {
             assert_eq!(error.kind(), orc_base::Kind::Invalid);
             let text = error.to_string();
             assert!(text.len() < 800 && !text.contains('\n'), "{text}");
+        }
+    }
+
+    #[test]
+    fn hides_a_login() {
+        for login in ["mark", "a:mark", "a:b@mark", "a:mark/mark"] {
+            let error = Reference::parse(&format!("{login}@host/a:1")).unwrap_err();
+            assert!(!error.to_string().contains("mark"), "{error}");
         }
     }
 

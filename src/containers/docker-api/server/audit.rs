@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use orc_base::error::excerpt;
+use orc_base::redact::logins;
 use orc_base::{Result, Time, url};
 use serde::Deserialize;
 use tokio::net::unix::UCred;
@@ -54,10 +55,14 @@ tokio::task_local! {
 }
 
 pub(crate) fn uri(path: &str, query: &Query) -> String {
-    let mut uri = path.to_owned();
+    // An image's name may hold a login, which is not recognized once it is encoded.
+    let mut uri = match url::decode(path) {
+        Ok(plain) if logins(&plain) != plain => logins(plain),
+        _ => path.to_owned(),
+    };
     for name in LOGGED_PARAMETERS {
         for value in query.all(name) {
-            url::append_parameter(&mut uri, name, value);
+            url::append_parameter(&mut uri, name, &logins(value));
         }
     }
     uri
