@@ -32,7 +32,7 @@ use crate::remote::{
     ClusterClient, Connect, PLACEMENT_KINDS, RECORD_KINDS, STOP_TIMEOUT, TASK_KINDS, USER_KINDS,
 };
 use crate::standby_record::{PRUNE_ALL, StandbyRecord};
-use crate::{adopt, failover, fence, moving, prepare, standby};
+use crate::{adopt, failover, fence, moving, prepare, quota, standby};
 
 /// The cluster volume API.
 pub struct Volumes {
@@ -207,6 +207,7 @@ impl ClusterVolumes for Volumes {
     }
 
     async fn prepare_volumes(&self, request: &PrepareRequest) -> Result<PrepareResponse> {
+        quota::check(&*self.cluster.objects, &request.services).await?;
         adopt::check_nodes(&self.cluster, &request.services).await?;
         adopt::adopt(&self.cluster, &request.services, &self.local_node).await?;
         self.cluster

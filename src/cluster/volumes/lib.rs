@@ -12,6 +12,7 @@ pub mod images;
 pub mod in_use;
 mod moving;
 mod prepare;
+mod quota;
 mod remote;
 mod restore;
 mod standby;

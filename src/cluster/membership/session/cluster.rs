@@ -23,7 +23,6 @@ use orc_host::swarm::{
 use orc_kube::kinds::{DEPLOYMENT, POD, SERVICE};
 use orc_swarm::names::label;
 
-use crate::session::claims;
 use crate::session::view::{ScopedDaemon, restricted};
 
 /// Each service of a request costs a dry run.
@@ -55,7 +54,6 @@ impl ScopedDaemon {
             );
         }
         Error::all(errors)?;
-        claims::admit(&self.session, &request.services).await?;
         let projects = BTreeSet::from_iter(
             request
                 .services

@@ -5,7 +5,6 @@
 //! this daemon, and filters the response.
 
 mod backups;
-mod claims;
 mod cluster;
 mod host;
 mod view;

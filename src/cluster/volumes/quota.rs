@@ -4,27 +4,37 @@
 
 use std::collections::BTreeMap;
 
-use orc_apiserver::server::session::Session;
 use orc_base::{Error, Result};
 use orc_host::swarm::ServiceSpec;
 use orc_host::swarm::claims::{StorageRequest, claim_name, storage_request};
-use orc_kube::kinds::PERSISTENT_VOLUME_CLAIM;
-use orc_kube::{Object, Objects as _, Reason, Scope, Target, Write, WriteOptions};
+use orc_kube::kinds::{NAMESPACE, PERSISTENT_VOLUME_CLAIM};
+use orc_kube::{Object, Objects, Reason, Scope, Target, Write, WriteOptions};
+use orc_swarm::names::NamespacedName;
 
 /// Creates the missing claims in one dry run, so that their sum counts.
-pub(super) async fn admit(session: &Session, services: &[ServiceSpec]) -> Result<()> {
-    let (kind, namespace) = (&PERSISTENT_VOLUME_CLAIM, session.namespace());
-    let mut requests = BTreeMap::<&str, StorageRequest>::new();
-    for mount in services.iter().flat_map(ServiceSpec::mounts) {
-        requests.extend(storage_request(mount)?);
+pub(super) async fn check(objects: &dyn Objects, services: &[ServiceSpec]) -> Result<()> {
+    let kind = &PERSISTENT_VOLUME_CLAIM;
+    let mut requests = BTreeMap::<(String, String), StorageRequest>::new();
+    for spec in services {
+        for mount in spec.mounts() {
+            // The plan reports an invalid request, with its service.
+            if let Ok(Some((volume, request))) = storage_request(mount) {
+                let key = NamespacedName::from_docker_name("service", &spec.labels)?;
+                requests.insert((key.namespace, volume.to_owned()), request);
+            }
+        }
     }
     let (mut volumes, mut writes) = (Vec::new(), Vec::new());
-    for (volume, request) in requests {
-        let target = Target::new(kind, namespace, &claim_name(volume));
-        let found = session.get(&target, "").await;
-        // Deploying needs no permissions for claims.
+    for ((namespace, volume), request) in requests {
+        let namespace = namespace.as_str();
+        let target = Target::new(kind, namespace, &claim_name(&volume));
+        let found = objects.get(&target, "").await;
+        // A namespace that is yet to be created, or created again, has no quota.
+        let owner = objects
+            .get(&Target::new(&NAMESPACE, "", namespace), "")
+            .await;
         if found.is_err_and(|status| status.reason() == Reason::NotFound)
-            && session.require("create", &target).await.is_ok()
+            && owner.is_ok_and(|owner| !owner.is_being_deleted())
         {
             let mut object = Object::new("v1", kind.kind, namespace, &target.name);
             object.set(&["spec", "accessModes"], vec![request.access_mode]);
@@ -45,7 +55,7 @@ pub(super) async fn admit(session: &Session, services: &[ServiceSpec]) -> Result
         dry_run: true,
         ..WriteOptions::by("orc")
     };
-    match session.transact(writes, &options).await {
+    match objects.transact(writes, &options).await {
         Err(failure) if failure.status.reason() == Reason::Forbidden => {
             Err(Error::from(failure.status)
                 .within(format!("x-orc-storage of {}", volumes.join(", "))))
