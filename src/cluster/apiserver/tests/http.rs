@@ -13,6 +13,7 @@ use orc_apiserver::server::state::ServerDeps;
 use orc_apiserver::{LocalObjects, Settings};
 use orc_base::clock::FakeClock;
 use orc_base::{Error, Time};
+use orc_kube::credentials::{self, Credential, Role};
 use orc_kube::kinds::NAMESPACE;
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::trust::PeerCheck;
@@ -26,6 +27,7 @@ const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 struct Server {
     service: Arc<Service>,
+    objects: Arc<LocalObjects>,
     audit: Arc<Mutex<Vec<String>>>,
     removed: Arc<Mutex<bool>>,
 }
@@ -73,6 +75,7 @@ async fn server() -> Server {
     });
     Server {
         service,
+        objects,
         audit,
         removed,
     }
@@ -462,6 +465,44 @@ async fn watch_ends_when_access_is_revoked() {
     );
     assert!(started.elapsed().as_secs() <= 30);
     assert_eq!(next_event(&mut watch).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_ends_when_its_file_is_revoked() {
+    let server = server().await;
+    let viewer = json!({
+        "metadata": { "name": "viewer" },
+        "rules": [{ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["watch"] }],
+    });
+    create(
+        &server,
+        "/apis/rbac.authorization.k8s.io/v1/clusterroles",
+        viewer,
+    )
+    .await;
+    let role = Role {
+        name: "viewer".into(),
+        namespace: "default".into(),
+    };
+    for (role, organizations) in [(Some(role), Vec::new()), (None, admin().organizations)] {
+        let file = Credential::new("ann", role, admin().not_after);
+        credentials::register(&*server.objects, &file)
+            .await
+            .unwrap();
+        let peer = Peer {
+            common_name: file.subject(),
+            organizations,
+            ..admin()
+        };
+        let request = request(Method::GET, &format!("{CONFIG_MAPS}?watch=true"), "", "");
+        let mut watch = server.service.handle(request, Some(peer)).await;
+        assert_eq!(watch.status(), 200);
+        credentials::revoke(&*server.objects, &file, Time::EPOCH)
+            .await
+            .unwrap();
+        assert_eq!(next_event(&mut watch).await.unwrap()["object"]["code"], 401);
+        assert_eq!(next_event(&mut watch).await, None);
+    }
 }
 
 #[tokio::test]
