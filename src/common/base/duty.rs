@@ -6,14 +6,7 @@
 //! State that the work borrows outlives a panic, so it must be valid between any two statements. Create other
 //! state inside the attempt.
 //!
-//! ```ignore
-//! Duty::new("quotas", INTERVAL).repeat(|| restore_quotas(objects)).await;
-//!
-//! let mut duty = Duty::new("autoscaler", INTERVAL);
-//! loop {
-//!     duty.tick(autoscaler.sync()).await;
-//! }
-//! ```
+#![cfg_attr(doc, doc = concat!("```\n", include_str!("tests/duty_example.rs"), "```"))]
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
