@@ -252,10 +252,8 @@ async fn serve(
         &tasks,
     )?;
     if let Some(address) = metrics_address {
-        let (member, ingress) = (member.clone(), ingress.clone());
-        tasks.supervise("metrics-exporter", move || {
-            exporter::serve(address, member.clone(), ingress.clone())
-        });
+        let serving = exporter::serve(address, member.clone(), ingress.clone());
+        tasks.spawn("metrics exporter", serving);
     }
     // Errors are ignored: only systemd listens, and it reports a missing notification itself.
     let _ = sd_notify::notify(&[NotifyState::Ready]);

@@ -45,7 +45,7 @@ pub(crate) async fn serve(
             .serve_connection(TokioIo::new(stream), service)
     };
     server::serve(
-        "metrics",
+        "metrics-exporter",
         listener,
         MAX_CONNECTIONS,
         std::future::pending(),

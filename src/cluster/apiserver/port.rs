@@ -95,7 +95,13 @@ pub async fn serve_filtered(
             accept(stream, &handlers, stop).await
         }
     };
-    let serving = server::serve("cluster", listener, MAX_CONNECTIONS, stop.wait(), handle);
+    let serving = server::serve(
+        "cluster-port",
+        listener,
+        MAX_CONNECTIONS,
+        stop.wait(),
+        handle,
+    );
     let connections = serving.await;
     alpn_handlers
         .iter()

@@ -10,6 +10,8 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
+use crate::duty::Duty;
+
 /// The delay after a failed `accept`. The usual cause is `EMFILE`, which lasts until a file is closed.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -51,6 +53,7 @@ pub async fn accept<L: Listener>(name: &str, listener: &L) -> L::Connection {
 }
 
 /// Runs `handle` in a task for each connection. Beyond `limit` connections, clients wait in the backlog.
+/// The loop is the [`Duty`] `name`, and open connections outlive its failures.
 ///
 /// When `stop` completes, closes the listener and returns the tasks that are still running, for [`drain`].
 /// Dropping them, or this future, aborts them.
@@ -66,20 +69,28 @@ where
 {
     let mut tasks = JoinSet::new();
     let mut stop = pin!(stop);
+    let mut duty = Duty::new(name, RETRY_DELAY).urgent();
     loop {
-        tokio::select! {
-            () = &mut stop => return tasks,
-            Some(_) = tasks.join_next() => {}
-            connection = accept(name, &listener), if tasks.len() < limit => {
-                let served = handle(connection);
-                tasks.spawn(async move {
-                    if let Err(error) = served.await {
-                        tracing::debug!(server = name, %error, "connection failed");
-                    }
-                });
+        let next = async {
+            tokio::select! {
+                Some(_) = tasks.join_next() => {}
+                connection = listener.try_accept(), if tasks.len() < limit => {
+                    let served = handle(connection?);
+                    tasks.spawn(async move {
+                        if let Err(error) = served.await {
+                            tracing::debug!(server = name, %error, "connection failed");
+                        }
+                    });
+                }
             }
+            Ok(())
+        };
+        tokio::select! {
+            () = &mut stop => break,
+            _ = duty.attempt(next) => {}
         }
     }
+    tasks
 }
 
 /// Waits up to `grace` for the connections to end, and then aborts the rest.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use orc_archive::limits::Limits;
 use orc_base::clock::SystemClock;
 use orc_base::dirs::Dirs;
-use orc_base::duty::supervise;
+use orc_base::duty::{Duty, supervise};
 use orc_base::task::Tasks;
 use orc_base::{Clock, Context, Error, Result};
 use orc_builder::builder::Builder;
@@ -449,12 +449,19 @@ async fn run_deferred_actions(
     core: Arc<Core>,
     mut deferred_rx: mpsc::UnboundedReceiver<DeferredAction>,
 ) {
-    while let Some(action) = deferred_rx.recv().await {
-        let inner = core.clone();
-        core.spawn(
-            "wish",
-            async move { execute_deferred(&inner, action).await },
-        );
+    let mut duty = Duty::new("engine-actions", Duration::from_secs(1));
+    loop {
+        let dispatch = async {
+            while let Some(action) = deferred_rx.recv().await {
+                let inner = core.clone();
+                let work = async move { execute_deferred(&inner, action).await };
+                core.spawn("deferred action", work);
+            }
+            Ok(())
+        };
+        if duty.attempt(dispatch).await.is_some() {
+            return;
+        }
     }
 }
 

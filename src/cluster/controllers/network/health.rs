@@ -97,7 +97,7 @@ async fn serve(port: u16, body: watch::Receiver<Value>) {
             .serve_connection(TokioIo::new(stream), respond)
     };
     orc_base::server::serve(
-        "health check",
+        "health-check-port",
         listener,
         MAX_CONNECTIONS,
         std::future::pending(),

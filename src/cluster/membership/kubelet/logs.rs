@@ -18,7 +18,7 @@ use futures_util::StreamExt as _;
 use orc_base::dirs::{Dirs, RUN_ROOT};
 use orc_base::duty::Duty;
 use orc_base::task::{Tasks, blocking};
-use orc_base::{Context, Result, Time, fs};
+use orc_base::{Context, Kind, Result, Time, fs};
 use orc_engine::Engine;
 use orc_host::container::{Container, State};
 use orc_host::event::{EventFilter, Subject};
@@ -26,7 +26,7 @@ use orc_host::network::cluster::{POD_CONTAINER, POD_NAME, POD_NAMESPACE, POD_UID
 use orc_host::stream::LogOptions;
 use orc_host::{Containers as _, System as _};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 
 use crate::kubelet::containers::pod_containers;
 use crate::kubelet::log_file::{LogFile, rotated};
@@ -205,12 +205,17 @@ impl PodLogs {
 }
 
 async fn follow(engine: Arc<Engine>, path: PathBuf, mut run: watch::Receiver<(String, Time)>) {
+    let mut duty = Duty::new("pod-log-copy", SWEEP_INTERVAL);
     loop {
         let id = run.borrow_and_update().0.clone();
-        if let Err(error) = copy(&engine, &id, path.clone()).await {
-            tracing::debug!(%error, "cannot write {}, will retry", path.display());
-            sleep(SWEEP_INTERVAL).await;
-        } else if run.changed().await.is_err() {
+        let work = async {
+            match copy(&engine, &id, path.clone()).await {
+                // The container has been removed.
+                Err(error) if error.kind() == Kind::NotFound && path.exists() => Ok(()),
+                result => result.context(|| format!("write {}", path.display())),
+            }
+        };
+        if duty.attempt(work).await.is_some() && run.changed().await.is_err() {
             return;
         }
     }

@@ -5,12 +5,15 @@
 //! (Raft thesis, section 6.4).
 
 use std::future::Future;
+use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::{Error, Result};
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of reads that share one request.
 const MAX_BATCH_SIZE: usize = 1024;
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 
 /// Obtains the log index that a linearizable read must wait for.
 #[derive(Clone)]
@@ -27,11 +30,20 @@ impl ReadIndexBatcher {
     {
         let (sender, mut waiting) = mpsc::channel(MAX_BATCH_SIZE);
         let worker = async move {
-            let mut readers: Vec<oneshot::Sender<Result<u64>>> = Vec::new();
-            while waiting.recv_many(&mut readers, MAX_BATCH_SIZE).await > 0 {
-                let result = fetch_index().await;
-                for reader in readers.drain(..) {
-                    let _ = reader.send(result.clone());
+            let mut duty = Duty::new("store-reads", RESTART_DELAY).urgent();
+            loop {
+                let serve = async {
+                    let mut readers: Vec<oneshot::Sender<Result<u64>>> = Vec::new();
+                    while waiting.recv_many(&mut readers, MAX_BATCH_SIZE).await > 0 {
+                        let result = fetch_index().await;
+                        for reader in readers.drain(..) {
+                            let _ = reader.send(result.clone());
+                        }
+                    }
+                    Ok(())
+                };
+                if duty.attempt(serve).await.is_some() {
+                    return;
                 }
             }
         };
@@ -51,7 +63,6 @@ impl ReadIndexBatcher {
 mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
-    use std::time::Duration;
 
     use super::*;
 

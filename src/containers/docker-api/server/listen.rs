@@ -101,7 +101,7 @@ pub async fn serve(
     let stop = CancellationToken::new();
     let handle = |stream| serve_connection(stream, shared.clone(), stop.clone());
     let connections =
-        server::serve("Docker API", listener, MAX_CONNECTIONS, shutdown, handle).await;
+        server::serve("api-socket", listener, MAX_CONNECTIONS, shutdown, handle).await;
     stop.cancel();
     server::drain(connections, options.shutdown_grace).await;
     Ok(())

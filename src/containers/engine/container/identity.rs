@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::{Context as _, Result, fs};
 use orc_host::container::Content;
 use orc_host::container::origin::COMPOSE_PROJECT;
@@ -97,19 +98,21 @@ pub(super) async fn renew(core: &Arc<Core>, container: &ContainerHandle) -> Infa
     else {
         return std::future::pending().await;
     };
+    let mut duty = Duty::new("identity-renewal", CHECK_INTERVAL);
     loop {
-        let (now, due) = (core.now(), issued.plus(settings.renew_after()));
-        if (issued..due).contains(&now) {
-            tokio::time::sleep(due.since(now).min(CHECK_INTERVAL)).await;
-            continue;
-        }
-        let (core, record, settings) = (core.clone(), container.record(), settings.clone());
-        match blocking(move || issue(&core, &record, &settings)).await {
-            Ok(()) => issued = now,
-            Err(error) => {
-                tracing::error!(%error, container = %container.record().name, "cannot renew the identity certificate");
-                tokio::time::sleep(CHECK_INTERVAL).await;
+        duty.attempt(async {
+            let (now, due) = (core.now(), issued.plus(settings.renew_after()));
+            if (issued..due).contains(&now) {
+                tokio::time::sleep(due.since(now).min(CHECK_INTERVAL)).await;
+                return Ok(());
             }
-        }
+            let (core, record, settings) = (core.clone(), container.record(), settings.clone());
+            blocking(move || issue(&core, &record, &settings))
+                .await
+                .context(|| format!("renew the certificate of {}", container.record().name))?;
+            issued = now;
+            Ok(())
+        })
+        .await;
     }
 }

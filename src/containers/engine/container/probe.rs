@@ -5,8 +5,9 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orc_base::Result;
+use orc_base::duty::supervise;
 use orc_base::fs::Durability;
+use orc_base::{Result, Time};
 use orc_host::container::Probe;
 use orc_host::event::Origin;
 use orc_host::exec::ExecSpec;
@@ -39,16 +40,29 @@ pub(crate) async fn run_health_checks(
     ) else {
         return std::future::pending().await;
     };
+    supervise("health-probes", || {
+        probe_repeatedly(core, container, run, &config, started_at)
+    })
+    .await
+}
+
+async fn probe_repeatedly(
+    core: &Arc<Core>,
+    container: &Arc<ContainerHandle>,
+    run: &Run,
+    config: &ProbeConfig,
+    started_at: Time,
+) -> Infallible {
     let mut health = container.state().health.unwrap_or_else(health::starting);
     container.set_health(Some(health.clone()));
     loop {
-        let delay = health::next_probe_delay(&health, started_at, core.now(), &config);
+        let delay = health::next_probe_delay(&health, started_at, core.now(), config);
         tokio::time::sleep(delay).await;
         if !matches!(container.phase(), Phase::Running { paused: false, .. }) {
             continue;
         }
-        let probe = run_once(core, container, run, &config).await;
-        let next = health::apply_probe(&health, probe, started_at, &config);
+        let probe = run_once(core, container, run, config).await;
+        let next = health::apply_probe(&health, probe, started_at, config);
         let changed = next.status != health.status;
         health = next;
         container.set_health(Some(health.clone()));

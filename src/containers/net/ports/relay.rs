@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use orc_base::duty::Duty;
 use orc_base::task::Tasks;
 use orc_base::{Context, Result};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -95,8 +96,8 @@ impl Relays {
             Protocol::Udp => {
                 let closable = Arc::new(Closable::new(into_udp_socket(reservation.socket)?));
                 self.sockets.push(closable.clone());
-                let work = datagrams::serve(closable, port, targets);
-                self.tasks.spawn("datagram-relay", work);
+                let work = move || datagrams::serve(closable.clone(), port, targets.clone());
+                self.tasks.supervise("datagram-relay", work);
             }
         }
         Ok(())
@@ -137,22 +138,21 @@ async fn serve(
 ) {
     // Bounded by `slots`, and aborted with this task.
     let mut connections = JoinSet::new();
+    let mut duty = Duty::new("port-relay", ERROR_DELAY).urgent();
     // The semaphore is never closed.
     while let Ok(slot) = Arc::clone(&slots).acquire_owned().await {
         while connections.try_join_next().is_some() {}
-        match accept(&closable).await {
-            None => return,
-            Some(Ok(client)) => {
+        let next = async { Ok(accept(&closable).await.transpose()?) };
+        match duty.attempt(next).await {
+            Some(None) => return,
+            Some(Some(client)) => {
                 let targets = targets.list();
                 connections.spawn(async move {
                     proxy_connection(client, targets, port).await;
                     drop(slot);
                 });
             }
-            Some(Err(error)) => {
-                tracing::debug!(%error, "accept a connection to a published port");
-                tokio::time::sleep(ERROR_DELAY).await;
-            }
+            None => {}
         }
     }
 }

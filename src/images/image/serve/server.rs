@@ -82,7 +82,13 @@ impl Server {
         let handle = move |(stream, peer)| {
             connection(stream, peer, tls.clone(), Arc::clone(&handler), log.clone())
         };
-        let serving = server::serve("registry", listener, MAX_CONNECTIONS, pending(), handle);
+        let serving = server::serve(
+            "registry-server",
+            listener,
+            MAX_CONNECTIONS,
+            pending(),
+            handle,
+        );
         tasks.spawn(async { drop(serving.await) });
         Ok(Self {
             address,
