@@ -14,7 +14,7 @@ const EVENT_TTL: Duration = Duration::from_secs(3600);
 /// Maximum number of deletions in one transaction.
 const BATCH_SIZE: usize = 100;
 
-/// Deletes expired events. Fails only if listing fails; failed deletions are retried by the next call.
+/// Deletes expired events. A batch that fails does not hold up the others.
 pub async fn delete_expired_events(objects: &dyn Objects, now: Time) -> Result<()> {
     let all = Scope::all(&CORE_EVENT);
     let list = objects.list(&all, &ListOptions::default()).await?;
@@ -31,15 +31,16 @@ pub async fn delete_expired_events(objects: &dyn Objects, now: Time) -> Result<(
             options: DeleteOptions::default(),
         })
         .collect();
+    let mut result = Ok(());
     for batch in deletions.chunks(BATCH_SIZE) {
         let deleted = objects
             .transact(batch.to_vec(), &WriteOptions::by("events"))
             .await;
         if let Err(error) = deleted {
-            tracing::debug!(status = %error.status, "failed to delete expired events");
+            result = Err(error.status);
         }
     }
-    Ok(())
+    result
 }
 
 #[cfg(test)]

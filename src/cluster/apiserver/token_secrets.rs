@@ -8,7 +8,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use futures_util::TryStreamExt as _;
-use orc_base::{Clock, Result, Time};
+use orc_base::duty::Duty;
+use orc_base::{Clock, Context as _, Result, Time};
 use orc_kube::kinds::{SECRET, SERVICE_ACCOUNT};
 use orc_kube::{
     DeleteOptions, FieldSelector, Object, Objects, Reason, Scope, Target, WatchEvent, WatchOptions,
@@ -34,6 +35,7 @@ pub async fn run(objects: &dyn Objects, keys: &Keys, roots: &str, clock: &dyn Cl
         tokio::time::interval(RESYNC_INTERVAL),
     );
     resync.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut duty = Duty::new("token-secrets", RESYNC_INTERVAL);
     loop {
         let mut due = Vec::new();
         tokio::select! {
@@ -48,11 +50,12 @@ pub async fn run(objects: &dyn Objects, keys: &Keys, roots: &str, clock: &dyn Cl
             },
             _ = resync.tick(), if !secrets.is_empty() => due.extend(secrets.values()),
         }
+        let mut result = Ok(());
         for secret in due {
-            if let Err(error) = reconcile(objects, keys, roots, secret, clock.now()).await {
-                tracing::debug!(%error, "cannot fill {secret}, will retry");
-            }
+            let filled = reconcile(objects, keys, roots, secret, clock.now()).await;
+            result = result.and(filled.context(|| format!("fill {secret}")));
         }
+        duty.report(result);
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-use orc_base::Result;
 use orc_base::duty::Duty;
+use orc_base::{Context as _, Result};
 use orc_host::Host;
 use orc_host::container::{Container, ContainerFilter};
 use orc_host::network::cluster::{POD_CONTAINER, POD_UID};
@@ -52,12 +52,12 @@ impl DiskLimitedPods {
 pub(crate) async fn enforce(shared: Arc<Shared>, limited: Arc<DiskLimitedPods>) {
     let check_all = || async {
         let all: Vec<_> = limited.lock().values().cloned().collect();
+        let mut result = Ok(());
         for desired in all {
-            if let Err(error) = check(&shared, &desired).await {
-                tracing::debug!(%error, pod = desired.pod.name(), "cannot check the disk usage");
-            }
+            let checked = check(&shared, &desired).await;
+            result = result.and(checked.context(|| format!("check pod {}", desired.pod.name())));
         }
-        Ok(())
+        result
     };
     Duty::new("disk-limits", CHECK_INTERVAL)
         .repeat(check_all)

@@ -101,10 +101,7 @@ impl Agent {
             "static pods",
             statics::apply::watch_manifests(shared.clone(), pods.clone(), manifests),
         );
-        tasks.supervise("mirror-pods", {
-            let shared = shared.clone();
-            move || statics::mirror::sync(shared.clone())
-        });
+        tasks.spawn("mirror pods", statics::mirror::sync(shared.clone()));
         api_watch::watch(shared.clone(), pods).await;
         Ok(())
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use orc_apiserver::join::{self, Manager};
 use orc_apiserver::membership::{Membership, RotationStatus};
+use orc_base::duty::Duty;
 use orc_base::{Error, Kind, Result};
 use orc_engine::Engine;
 use orc_kube::annotation::or_warn;
@@ -85,15 +86,17 @@ impl NodeWatcher {
     async fn watch_cluster(&self) -> Transition {
         let mut renewer = Renewer::new(self.identity.clone());
         let mut failures = 0;
+        let mut duty = Duty::new("node-watch", RETRY_DELAY);
         loop {
             let wants_renewal = tokio::select! {
                 result = self.watch_nodes() => match result {
                     Ok(needs_renewal) => {
+                        duty.report(Ok(()));
                         failures = 0;
                         needs_renewal
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "watch nodes");
+                        duty.report(Err(error.clone()));
                         tokio::time::sleep(RETRY_DELAY).await;
                         failures += 1;
                         error.kind() == Kind::Denied || failures % FAILURES_BEFORE_RENEWAL == 0

@@ -219,6 +219,15 @@ impl Duty {
         result.map_err(|_| self.record_panic())
     }
 
+    /// Records the result of one round of work that must keep its own pace, such as a heartbeat.
+    pub fn report(&mut self, result: Result<()>) {
+        if let Err(error) = result {
+            self.record(Some(error), self.interval);
+        } else {
+            self.streak = None;
+        }
+    }
+
     /// Whether it has failed since its last successful attempt.
     pub fn has_failed(&self) -> bool {
         self.streak.is_some()
@@ -353,6 +362,19 @@ mod tests {
         assert!(started.elapsed() >= FAILING_AFTER);
         duty.tick(ready(Ok(()))).await;
         assert!(!is_failing("errors"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_with_its_own_pace_is_reported_too() {
+        let mut duty = Duty::new("paced", MAX_DELAY);
+        for _ in 0..=12 {
+            assert!(!is_failing("paced"));
+            duty.report(Err(Error::invalid("no")));
+            sleep(MAX_DELAY).await;
+        }
+        assert!(is_failing("paced"));
+        duty.report(Ok(()));
+        assert!(!is_failing("paced"));
     }
 
     #[tokio::test(start_paused = true)]

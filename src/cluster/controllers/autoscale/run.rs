@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use orc_base::{Clock, Error, Result, Time};
+use orc_base::duty::Duty;
+use orc_base::{Clock, Context as _, Error, Result, Time};
 use orc_host::swarm::autoscale::Autoscale;
 use orc_kube::json::{items, text};
 use orc_kube::kinds::{self, AUTOSCALER, CRD, POD};
@@ -56,6 +57,7 @@ pub async fn autoscale(
         nodes: BTreeMap::new(),
         events: EventQueue::default(),
     };
+    let mut duty = Duty::new("autoscaler", SYNC_INTERVAL);
     loop {
         tokio::time::sleep(SYNC_INTERVAL).await;
         let scalers = objects
@@ -66,11 +68,12 @@ pub async fn autoscale(
             .histories
             .retain(|uid, _| scalers.iter().any(|hpa| hpa.uid() == uid));
         autoscaler.nodes.clear();
+        let mut result = Ok(());
         for hpa in scalers {
-            if let Err(error) = autoscaler.reconcile(&hpa, clock.now()).await {
-                tracing::debug!(%error, "autoscale {hpa}");
-            }
+            let updated = autoscaler.reconcile(&hpa, clock.now()).await;
+            result = result.and(updated.context(|| format!("update {hpa}")));
         }
+        duty.report(result);
         while autoscaler.events.flush(objects).await {}
     }
 }

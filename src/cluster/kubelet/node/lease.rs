@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use orc_base::Error;
+use orc_base::duty::Duty;
 use orc_kube::kinds::LEASE;
 use orc_kube::{Object, Patch, Reason, Scope, Target, WriteOptions, format_micro_time};
 use orc_reconcile::heartbeat::{MAX_MISSED_HEARTBEATS, NODE_LEASE_NAMESPACE};
@@ -14,17 +16,21 @@ use crate::shared::Shared;
 /// none.
 pub(crate) async fn renew(shared: Arc<Shared>) {
     let mut heartbeat = shared.deps.heartbeat.clone();
-    let mut renewals = JoinSet::new();
+    let mut renewals = JoinSet::<orc_base::Result<()>>::new();
+    let mut duty = Duty::new("node-lease", *heartbeat.borrow());
     loop {
         let (period, shared) = (*heartbeat.borrow_and_update(), shared.clone());
-        while renewals.try_join_next().is_some() {}
+        while let Some(joined) = renewals.try_join_next() {
+            if let Ok(result) = joined {
+                duty.report(result);
+            } else {
+                duty.record_panic();
+            }
+        }
         renewals.spawn(async move {
             match tokio::time::timeout(period * MAX_MISSED_HEARTBEATS, renew_once(&shared)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(status)) => {
-                    tracing::debug!(why = status.message(), "failed to renew the node lease");
-                }
-                Err(_) => tracing::debug!("failed to renew the node lease: timed out"),
+                Ok(result) => result.map_err(Error::from),
+                Err(_) => Err(Error::timeout("no manager responded to the heartbeat")),
             }
         });
         tokio::select! {

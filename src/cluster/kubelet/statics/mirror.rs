@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orc_base::Context as _;
+use orc_base::duty::Duty;
 use orc_kube::kinds::{NODE, POD};
 use orc_kube::{
     DeleteOptions, Object, Patch, Reason, Result, Scope, Subresource, Target, WriteOptions,
@@ -16,33 +18,40 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Never returns.
 pub(crate) async fn sync(shared: Arc<Shared>) {
+    let mut duty = Duty::new("mirror-pods", RETRY_INTERVAL);
     loop {
-        let state = shared.static_pods.lock().clone();
-        let mut results = Vec::new();
-        for (name, mirror) in &state.mirrors {
-            let pod = state.pods.get(name).filter(|pod| pod.uid() == mirror.uid());
-            let result = match pod.filter(|_| !mirror.is_being_deleted()) {
-                Some(pod) => copy_status(&shared, pod, mirror).await,
-                None => delete(&shared, mirror).await,
-            };
-            results.push((mirror, result));
-        }
-        for (name, pod) in &state.pods {
-            if !state.mirrors.contains_key(name) {
-                results.push((pod, create(&shared, pod).await));
-            }
-        }
-        for (pod, result) in results {
-            match result {
-                Err(status) if matches!(status.reason(), Reason::Forbidden | Reason::Invalid) => {
-                    shared.record_node_warning("FailedMirrorPod", format!("{pod}: {status}"));
-                }
-                Err(error) => tracing::debug!(%error, %pod, "cannot write the mirror pod"),
-                Ok(()) => {}
-            }
-        }
-        let _ = tokio::time::timeout(RETRY_INTERVAL, shared.static_pods.changed.notified()).await;
+        duty.attempt(sync_and_wait(&shared)).await;
     }
+}
+
+async fn sync_and_wait(shared: &Shared) -> orc_base::Result<()> {
+    let state = shared.static_pods.lock().clone();
+    let mut results = Vec::new();
+    for (name, mirror) in &state.mirrors {
+        let pod = state.pods.get(name).filter(|pod| pod.uid() == mirror.uid());
+        let result = match pod.filter(|_| !mirror.is_being_deleted()) {
+            Some(pod) => copy_status(shared, pod, mirror).await,
+            None => delete(shared, mirror).await,
+        };
+        results.push((mirror, result));
+    }
+    for (name, pod) in &state.pods {
+        if !state.mirrors.contains_key(name) {
+            results.push((pod, create(shared, pod).await));
+        }
+    }
+    let mut written = Ok(());
+    for (pod, result) in results {
+        match result {
+            Err(status) if matches!(status.reason(), Reason::Forbidden | Reason::Invalid) => {
+                shared.record_node_warning("FailedMirrorPod", format!("{pod}: {status}"));
+            }
+            result => written = written.and(result.context(|| format!("mirror {pod}"))),
+        }
+    }
+    written?;
+    let _ = tokio::time::timeout(RETRY_INTERVAL, shared.static_pods.changed.notified()).await;
+    Ok(())
 }
 
 async fn create(shared: &Shared, pod: &Object) -> Result<()> {
