@@ -5,5 +5,6 @@
 #![cfg(test)]
 
 mod agent;
+mod applied_revision;
 mod sim;
 mod swarm;

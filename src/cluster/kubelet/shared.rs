@@ -118,6 +118,7 @@ impl Shared {
     }
 
     /// The names of the Services that select a pod, or whose endpoints are not managed by a selector.
+    /// A terminating Service is left out, because its slices are no longer updated.
     pub(crate) fn possible_services(&self, pod: &Pod) -> Vec<String> {
         let services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let matching = services.iter().filter(|((namespace, _), service)| {
@@ -127,6 +128,7 @@ impl Shared {
                 .flat_map(|spec| &spec.selector)
                 .flatten();
             namespace == pod.namespace()
+                && !service.is_terminating()
                 && selector.all(|(key, value)| pod.labels().get(key) == Some(value))
         });
         matching.map(|((_, name), _)| name.clone()).collect()
