@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use crate::support::lab::{CommandOutput, Lab};
+use crate::support::panics;
 
 /// The image that a new [`Cluster`] has on its first node only.
 pub(crate) const BUSYBOX: &str = "example/busybox:1";
@@ -215,6 +216,7 @@ impl Drop for ClusterGuard {
             std::thread::sleep(IDLE_TIMEOUT);
             drop(running);
         });
+        panics::assert_none(&panics::find(&self.host().data_root()));
     }
 }
 

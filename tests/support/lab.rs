@@ -2,7 +2,7 @@
 //!
 //! The host is a network namespace, created with `ip netns`, with its own data root, run root and cgroup
 //! parent. Commands run inside it. Dropping it stops the daemon, kills the remaining processes by PID and
-//! removes everything, even if the test panics.
+//! removes everything, even if the test panics. It fails the test if a daemon has panicked.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::leaks::Snapshot;
+use crate::support::panics;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -316,6 +317,7 @@ impl Drop for Lab {
             eprintln!("--- the daemon's log ends with:");
             tail.iter().rev().for_each(|line| eprintln!("{line}"));
         }
+        let panicked = panics::find(&self.data_root());
         if self.data_root().join("labs").exists() {
             let _ = run(&mut self.command(["orc", "lab", "rm", "--all"]));
         }
@@ -336,6 +338,7 @@ impl Drop for Lab {
         let _ = Command::new("ip")
             .args(["netns", "delete", &self.name])
             .status();
+        panics::assert_none(&panicked);
     }
 }
 

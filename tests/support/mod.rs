@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod disk;
 pub(crate) mod lab;
 pub(crate) mod leaks;
+mod panics;
 pub(crate) mod registry;
 pub(crate) mod server;
 mod timing;
