@@ -101,7 +101,6 @@ async fn sync(
         let is_current = node_version.as_ref() == Some(&desired.version);
         let request = SyncRequest {
             routes: (!is_current).then(|| (*desired).clone()),
-            handover: None,
         };
         let reply = tokio::select! {
             _ = routes.changed(), if is_current => continue,

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use orc_base::{Context as _, Result};
+use orc_base::{Kind, Result};
 use orc_compose::model::Project;
+use orc_host::ingress::CertificateHandover;
 use orc_host::ingress::settings::{RouteSettings, Tls};
-use orc_host::ingress::{CertificateHandover, SyncRequest};
+use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
 use crate::target::location::Location;
@@ -16,14 +17,19 @@ pub(super) async fn copy(to: &ProjectContext<'_>) -> Result<()> {
         return Ok(());
     };
     let to_cluster = to.target.location() == Location::Cluster;
-    let request = SyncRequest {
-        routes: None,
-        handover: Some(CertificateHandover { hosts, to_cluster }),
-    };
-    let reply = ingress.sync(&request).await;
-    reply
-        .map(drop)
-        .context(|| format!("move the certificates of project {}", to.project.name))
+    let request = CertificateHandover { hosts, to_cluster };
+    match ingress
+        .copy_certificates(to.project.name.as_str(), &request)
+        .await
+    {
+        Err(error) if error.kind() == Kind::Unsupported => {
+            out::warning(&format!(
+                "certificates and ACME settings are not moved: {error}"
+            ));
+            Ok(())
+        }
+        result => result,
+    }
 }
 
 fn automatic_hosts(project: &Project) -> BTreeSet<String> {

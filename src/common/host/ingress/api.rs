@@ -24,8 +24,11 @@ pub trait Ingress: Send + Sync {
     /// set.
     async fn routes(&self, local: bool) -> Result<RouteReport>;
 
+    /// Prepares the move of a project between this manager's host and its cluster.
+    async fn copy_certificates(&self, project: &str, request: &CertificateHandover) -> Result<()>;
+
     /// Receives the cluster's routes from the leader. If there are no new routes, long-polls for about a
-    /// second for a request to an idle service. A [`CertificateHandover`] does not wait.
+    /// second for a request to an idle service.
     async fn sync(&self, request: &SyncRequest) -> Result<SyncReply>;
 }
 
@@ -203,14 +206,12 @@ pub struct CertificateHandover {
     pub to_cluster: bool,
 }
 
-/// Sent by the leader to each node, and by a client that moves a project.
+/// Sent by the leader to each node.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SyncRequest {
     /// `None` if the node already has the current routes.
     pub routes: Option<ClusterRoutes>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub handover: Option<CertificateHandover>,
 }
 
 /// A node's response to a [`SyncRequest`].

@@ -8,8 +8,8 @@ use orc_base::{Context as _, Error, Result};
 use orc_host::ingress::settings::RouteSettings;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::ingress::{
-    Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService, ServiceRoutes, SyncReply,
-    SyncRequest,
+    CertificateHandover, Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService,
+    ServiceRoutes, SyncReply, SyncRequest,
 };
 
 use crate::builder::Builder;
@@ -126,10 +126,14 @@ impl Ingress for HostIngress {
         Ok(report)
     }
 
+    async fn copy_certificates(&self, project: &str, request: &CertificateHandover) -> Result<()> {
+        self.hand_over(request)
+            .await
+            .context(|| format!("move the certificates of project {project}"))
+    }
+
     async fn sync(&self, request: &SyncRequest) -> Result<SyncReply> {
-        if let Some(handover) = &request.handover {
-            self.hand_over(handover).await?;
-        } else if request.routes.is_none() {
+        if request.routes.is_none() {
             let _ = tokio::time::timeout(TICK, self.request_waiting.notified()).await;
         }
         let mut state = self.state.lock().await;
