@@ -11,12 +11,13 @@ pub(crate) fn problems(report: &RouteReport) -> Vec<Problem> {
         ..problem::new("route", "", &found.subject, "Error", &found.reason)
     });
     let errors = report.routes.iter().filter_map(route_problem);
-    let expiring = report.routes.iter().filter_map(expiry_problem);
-    errors.chain(expiring).chain(shared).collect()
+    let certificates = report.routes.iter().flat_map(certificate_problems);
+    errors.chain(certificates).chain(shared).collect()
 }
 
 fn route_problem(route: &RouteStatus) -> Option<Problem> {
     let mut errors = route.errors.clone();
+    errors.retain(|error| !route.certificate_errors.contains(error));
     errors.extend(
         route
             .refused_ports
@@ -30,12 +31,17 @@ fn route_problem(route: &RouteStatus) -> Option<Problem> {
     })
 }
 
-/// It has its own kind, so that weeks of notice do not suppress the alert for an error of the route.
-fn expiry_problem(route: &RouteStatus) -> Option<Problem> {
-    let reason = route.certificate_warnings.join("; ");
-    (!reason.is_empty()).then(|| Problem {
+/// They are separate from the route's problem, because an alert does not fire again when its reason changes.
+fn certificate_problems(route: &RouteStatus) -> impl Iterator<Item = Problem> {
+    [
+        ("Invalid", &route.certificate_errors),
+        ("Expiring", &route.certificate_warnings),
+    ]
+    .into_iter()
+    .filter(|(_, reasons)| !reasons.is_empty())
+    .map(move |(status, reasons)| Problem {
         cluster: route.cluster,
-        ..problem::new("certificate", "", &route.name, "Expiring", &reason)
+        ..problem::new("certificate", "", &route.name, status, &reasons.join("; "))
     })
 }
 
@@ -44,15 +50,15 @@ fn certificates_and_members_need_attention() {
     let stored = include_str!("../../../tests/fixtures/optional-members/route-problems.json");
     let report: RouteReport = serde_json::from_str(stored).unwrap();
     assert_eq!(report.routes[0].certificate_errors, report.routes[0].errors);
-    let found: Vec<String> = problems(&report)
+    let found: Vec<String> = problem::grouped(problems(&report))
         .iter()
         .map(|found| format!("{} {}: {}", found.kind, found.name, found.status))
         .collect();
     assert_eq!(
         found,
         [
-            "route ingress/shop/web: Error",
             "certificate ingress/shop/web: Expiring",
+            "certificate ingress/shop/web: Invalid",
             "route member us: Error"
         ]
     );

@@ -207,11 +207,13 @@ impl Running {
             }
         }
         for (host, error) in &self.dns_errors {
-            let unserved = records::is_unserved(&results, host).then(|| {
-                format!("no member is healthy for {host}, so its DNS records stay as they are: it needs a route with a backend and, for HTTPS, a valid certificate")
-            });
-            if let Some(text) = unserved.or(error.borrow().clone()) {
+            if records::is_unserved(&results, host) {
+                let text = format!(
+                    "no member is healthy for {host}, so its DNS records stay as they are: it needs a route with a backend and, for HTTPS, a valid certificate"
+                );
                 warn(&format!("DNS {host}"), text);
+            } else if let Some(text) = error.borrow().clone() {
+                warn(&format!("DNS update {host}"), text);
             }
         }
     }
