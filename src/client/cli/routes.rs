@@ -91,35 +91,38 @@ fn is_terminal_too_narrow(routes: &[RouteStatus]) -> bool {
         && terminal::size().is_some_and(|size| usize::from(size.columns) < needed)
 }
 
+fn status(route: &RouteStatus) -> String {
+    let mut parts = Vec::from_iter(routes::problems(route).map(|error| format!("error: {error}")));
+    // A route that only redirects has no upstream.
+    if parts.is_empty()
+        && route.ready == 0
+        && !route.upstreams.is_empty()
+        && !routes::is_idle(route)
+    {
+        parts.push("no ready replica".into());
+    }
+    parts.extend_from_slice(&route.notes);
+    if parts.is_empty() {
+        "ok".into()
+    } else {
+        parts.join("; ")
+    }
+}
+
 fn row(route: RouteStatus, is_table: bool) -> Row {
-    let errors: Vec<String> = routes::problems(&route).collect();
+    let status = status(&route);
     let RouteStatus {
         name,
         urls,
         ready,
-        mut notes,
-        upstreams,
         traffic,
         ..
     } = route;
-    // A route that only redirects has no upstream.
-    if ready == 0 && !upstreams.is_empty() && errors.is_empty() && notes.is_empty() {
-        notes.push("no ready replica".into());
-    }
-    let errors = errors.iter().map(|error| format!("error: {error}"));
-    let status = errors.chain(notes).collect::<Vec<_>>().join("; ");
     let row = Row::default()
         .with("Name", name)
         .with("URLs", urls.join(", "))
         .with("Ready", ready)
-        .with(
-            "Status",
-            if status.is_empty() {
-                "ok".into()
-            } else {
-                status
-            },
-        );
+        .with("Status", status);
     let p95 = traffic.quantile(0.95);
     if !is_table {
         return row
@@ -133,4 +136,23 @@ fn row(route: RouteStatus, is_table: bool) -> Row {
             "P95",
             p95.map_or("-".into(), |seconds| format!("{:.1}ms", seconds * 1e3)),
         )
+}
+
+#[test]
+fn a_route_with_backends_is_ok_only_with_a_ready_replica() {
+    for (ready, upstream, note, expected) in [
+        (1, Some("web:80"), None, "ok"),
+        (0, None, None, "ok"),
+        (0, Some("web:80"), None, "no ready replica"),
+        (0, Some("web:80"), Some("note"), "no ready replica; note"),
+        (0, Some("web:80"), Some("idle"), "idle"),
+    ] {
+        let route = RouteStatus {
+            ready,
+            upstreams: Vec::from_iter(upstream.map(str::to_owned)),
+            notes: Vec::from_iter(note.map(str::to_owned)),
+            ..RouteStatus::default()
+        };
+        assert_eq!(status(&route), expected);
+    }
 }

@@ -71,14 +71,14 @@ pub fn report_certificates(
             let hint = match state {
                 CertificateState::Secret => "replace it in the route's secret",
                 CertificateState::Failed(_) => "its renewal failed",
-                CertificateState::Local | CertificateState::Acme | CertificateState::Ordering => {
-                    continue;
-                }
+                CertificateState::Acme => "its renewal is pending",
+                CertificateState::Local | CertificateState::Ordering => continue,
             };
             let Some(pair) = served(&table.certificates, host) else {
                 continue;
             };
             match verify(&table.certificates, pair, host, now) {
+                Ok(_) if *state == CertificateState::Acme => {}
                 Ok(Period { start, end }) => {
                     let left = end.since(now);
                     if left < EXPIRY_NOTICE && (left < end.since(start) / 4 || !is_renewed(pair)) {
@@ -97,6 +97,28 @@ pub fn report_certificates(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_automatic_certificate_is_reported_once_it_has_expired() {
+        let table = RouteTable {
+            certificates: [(
+                "a.test".to_owned(),
+                crate::fixture::certificate("a.test", 6),
+            )]
+            .into(),
+            ..RouteTable::default()
+        };
+        for (day, errors) in [(2, 0), (7, 1)] {
+            let mut report = RouteReport::default();
+            report.routes.push(orc_host::ingress::RouteStatus {
+                certificates: [("a.test".to_owned(), CertificateState::Acme)].into(),
+                ..Default::default()
+            });
+            report_certificates(&table, &mut report, crate::fixture::day(day), |_| false);
+            let route = &report.routes[0];
+            assert_eq!((route.errors.len(), route.notes.len()), (errors, 0));
+        }
+    }
 
     #[test]
     fn wrong_and_expiring_certificates_are_reported() {
