@@ -41,7 +41,7 @@ pub struct ServiceRoutes {
     /// Whether a port or a certificate may just need more time.
     is_pending: bool,
     certificate_errors: BTreeSet<String>,
-    certificate_warnings: BTreeSet<String>,
+    pub(crate) certificate_warnings: BTreeSet<String>,
 }
 
 impl ServiceRoutes {

@@ -94,7 +94,12 @@ pub async fn explain(
             .into_values();
         report.findings.extend(
             routes
-                .flat_map(|routes| routes.problems)
+                .flat_map(|routes| {
+                    routes
+                        .problems
+                        .into_iter()
+                        .chain(routes.certificate_warnings)
+                })
                 .map(|problem| format!("route of {service}: {problem}")),
         );
     }

@@ -11,7 +11,7 @@ pub struct Related {
     pub projects: BTreeSet<String>,
     pub workloads: BTreeSet<String>,
     pub nodes: BTreeSet<String>,
-    /// Whether its own routes have been diagnosed. Otherwise, any route of its namespace may lead to it.
+    /// Whether the routes that it declares have been diagnosed. Any other route of its namespace may lead to it.
     pub has_route_findings: bool,
 }
 
@@ -26,7 +26,9 @@ impl Related {
             ("webhook", _) | ("backup", ["cluster-state"]) => false,
             ("node", _) => !problem.cluster || self.nodes.contains(&problem.name),
             ("service", _) => is_own(&problem.project) && self.workloads.contains(&problem.name),
-            ("route", [.., project, _]) => !self.has_route_findings && is_own(project),
+            ("route" | "certificate", [.., project, _]) => {
+                is_own(project) && !(self.has_route_findings && is_declared(&segments))
+            }
             ("backup", [_, project]) => is_own(project),
             ("volume", _) if problem.project.is_empty() => self
                 .projects
@@ -37,13 +39,24 @@ impl Related {
     }
 }
 
+/// Whether the segments name a route from `x-orc-route`, rather than a user's own Ingress or HTTPRoute.
+fn is_declared(segments: &[&str]) -> bool {
+    match segments {
+        [_, _] | ["service", ..] => true,
+        ["ingress", _, name] => name
+            .trim_end_matches(|c: char| c == '-' || c.is_ascii_digit())
+            .ends_with("-route"),
+        _ => false,
+    }
+}
+
 #[test]
 fn selects_the_problems_of_one_service() {
     let related = Related {
         projects: ["shop".to_owned()].into(),
         workloads: ["web".to_owned()].into(),
         nodes: ["n1".to_owned()].into(),
-        has_route_findings: false,
+        has_route_findings: true,
     };
     for (kind, project, name, expected) in [
         ("node", "", "n1", true),
@@ -53,6 +66,11 @@ fn selects_the_problems_of_one_service() {
         ("service", "blog", "web", false),
         ("route", "", "ingress/shop/www", true),
         ("route", "", "blog/shop", false),
+        ("route", "", "ingress/shop/web-route-2", false),
+        ("route", "", "member us", true),
+        ("certificate", "", "shop/web", false),
+        ("certificate", "", "httproute/shop/www", true),
+        ("certificate", "", "ingress/blog/www", false),
         ("backup", "", "project/shop", true),
         ("backup", "", "namespace/blog", false),
         ("volume", "", "shop_db.diverged-1", true),
