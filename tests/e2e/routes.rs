@@ -25,12 +25,15 @@ fn a_host_serves_the_routes_of_its_projects() {
 #[test]
 fn access_restrictions_apply_on_host_and_cluster() {
     let checks = include_str!("routes/protected/checks.txt");
+    let certificates = include_str!("routes/protected/certificates.txt");
     let sessions = [
         include_str!("routes/protected/host.txt"),
+        certificates,
         checks,
         include_str!("routes/protected/cluster.txt"),
+        certificates,
         checks,
-        "$ orc rm -f cdn >/dev/null; orc swarm leave --force >/dev/null",
+        "$ stop_webhook; orc rm -f cdn >/dev/null; orc swarm leave --force >/dev/null",
     ];
     run_transcripts(&Lab::new("routes"), &sessions);
 }

@@ -265,3 +265,66 @@ impl Running {
         peers.into_iter().map(|(_, name)| name).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use orc_base::dirs::Dirs;
+    use orc_host::ingress::federation::Health;
+    use serde_json::json;
+
+    use super::*;
+
+    /// A response that names the owner of `a.test`, if there is one.
+    fn health(id: &str, owner: Option<&str>) -> Health {
+        Health {
+            id: id.to_owned(),
+            owners: HostOwners::from_iter(owner.map(|name| ("a.test".to_owned(), name.to_owned()))),
+            ..Health::default()
+        }
+    }
+
+    #[test]
+    fn a_name_is_released_only_by_a_reachable_member() {
+        let [eu, us] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], 443)));
+        let settings = json!({ "key-from": "key", "members": { "eu": [eu], "us": [us] } });
+        let config = Config::parse(&json!({ "federation": settings })).unwrap();
+        let (sender, results) = watch::channel(Results::new());
+        let directory = tempfile::tempdir().unwrap();
+        let controller = FederationController {
+            vault: crate::host_vault(&Dirs::new(directory.path(), "/nonexistent")),
+            hooks: PathBuf::new(),
+            id: "eu".into(),
+            running: Some(Running {
+                config: config.clone(),
+                credentials: Credentials::derive(&[0; 32]).unwrap(),
+                results,
+                dns_errors: Vec::new(),
+                _tasks: Tasks::default(),
+            }),
+        };
+        let (shop, blog) = (Some("shop"), Some("blog"));
+        let mut owners = HostOwners::new();
+        for (step, here, there, expected) in [
+            ("only here", shop, Some(Ok(None)), None),
+            ("claimed", None, Some(Ok(shop)), shop),
+            ("unreachable", None, Some(Err(String::new())), shop),
+            ("not probed yet", None, None, shop),
+            ("contested", shop, Some(Ok(blog)), shop),
+            ("passed on", None, Some(Ok(blog)), blog),
+            ("released", blog, Some(Ok(None)), None),
+            ("claimed again", None, Some(Ok(shop)), shop),
+        ] {
+            let there = there.map(|result| result.map(|owner| health("us", owner)));
+            sender.send_replace(Results::from([
+                (eu, Some(Ok(health("eu", here)))),
+                (us, there),
+            ]));
+            controller.update_owners(&config, &mut owners);
+            assert_eq!(owners.get("a.test").map(String::as_str), expected, "{step}");
+        }
+        controller.update_owners(&Config::default(), &mut owners);
+        assert!(owners.is_empty());
+    }
+}
