@@ -10,7 +10,8 @@ use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
 use orc_host::container::origin::COMPOSE_PROJECT;
 use orc_host::ingress::{
-    Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
+    CertificateHandover, Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService,
+    SyncReply, SyncRequest,
 };
 use orc_host::stream::{Bytes, Stream};
 use orc_host::swarm::standby::{Failover, Standby, StandbyRequest};
@@ -155,6 +156,7 @@ restricted! {
     Ingress deny {
         project_routes(&str) -> BTreeMap<String, RoutedService>;
         set_routes(&str, &RouteChanges) -> ();
+        copy_certificates(&str, &CertificateHandover) -> ();
         sync(&SyncRequest) -> SyncReply;
     }
 

@@ -7,7 +7,7 @@ use futures_util::{StreamExt as _, stream};
 use orc_base::os::daemon_path;
 use orc_base::{Name, Result};
 use orc_host::ingress::{
-    Ingress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
+    CertificateHandover, Ingress, RouteChanges, RouteReport, RoutedService, SyncReply, SyncRequest,
 };
 use orc_host::stream::{Bytes, Stream};
 use orc_host::volume::project_files::{AttachRequest, PathState, ProjectFiles};
@@ -77,6 +77,9 @@ endpoints! {
 
     POST "/orc/v1/compose/{}/routes" (Admin, Json)
     fn set_routes([name] project: &str, [&json] services: &RouteChanges) -> () as empty;
+
+    POST "/orc/v1/compose/{}/certificates" (Admin, Json)
+    fn copy_certificates([name] project: &str, [&json] request: &CertificateHandover) -> () as empty;
 
     GET "/orc/v1/routes" (Can("list", "services"), Empty)
     fn routes([flag "local"] local: bool) -> RouteReport as json by ingress::list;
