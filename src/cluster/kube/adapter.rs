@@ -59,6 +59,9 @@ impl Request {
 /// An API that is implemented on Kubernetes objects.
 #[async_trait]
 pub trait Adapter: Send + Sync {
+    /// The name of the duty that calls [`Adapter::run`].
+    fn name(&self) -> &'static str;
+
     /// Whether a path, in the form of [`Request::path`], belongs to this API.
     fn serves(&self, path: &[&str]) -> bool;
 

@@ -140,7 +140,7 @@ async fn run_duties(context: &ManagerContext, dirs: &Dirs) {
         }),
     ]);
     for adapter in manager.adapters.iter() {
-        duties.push(repeat("api-adapter", RETRY_DELAY, move || {
+        duties.push(repeat(adapter.name(), RETRY_DELAY, move || {
             adapter.run(objects)
         }));
     }

@@ -180,6 +180,10 @@ async fn kill_task(context: &Context<'_>) -> Result {
 
 #[async_trait]
 impl Adapter for Marathon {
+    fn name(&self) -> &'static str {
+        "marathon"
+    }
+
     fn serves(&self, path: &[&str]) -> bool {
         matches!(path, ["ping"] | ["v2", ..])
     }

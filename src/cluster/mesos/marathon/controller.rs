@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use orc_base::duty::Duty;
 use orc_kube::annotation::or_warn;
 use orc_kube::kinds::DEPLOYMENT;
 use orc_kube::{Object, Objects, Patch, Result, Target, Write, WriteOptions};
@@ -16,6 +17,7 @@ use crate::pods;
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(objects: &dyn Objects) -> Result<()> {
+    let mut duty = Duty::new("marathon", MIN_INTERVAL);
     loop {
         // A list has all steps of a deployment, whereas a watch delivers them one by one.
         let (workloads, mut changes) = pods::list_and_watch(objects, &DEPLOYMENT, APP).await?;
@@ -23,14 +25,16 @@ pub(super) async fn run(objects: &dyn Objects) -> Result<()> {
         if writes.is_empty() {
             changes.next().await;
         }
+        let mut result = Ok(());
         for write in writes {
             if let Err(error) = objects
                 .transact(vec![write], &WriteOptions::by("marathon"))
                 .await
             {
-                tracing::debug!(error = %error.status, "advance a Marathon deployment");
+                result = Err(error.status.into());
             }
         }
+        duty.report(result);
         tokio::time::sleep(MIN_INTERVAL).await;
     }
 }

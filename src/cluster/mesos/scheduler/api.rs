@@ -108,6 +108,10 @@ impl Mesos {
 
 #[async_trait]
 impl Adapter for Mesos {
+    fn name(&self) -> &'static str {
+        "mesos"
+    }
+
     fn serves(&self, path: &[&str]) -> bool {
         ROUTES
             .iter()

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use orc_base::Clock;
+use orc_base::duty::Duty;
 use orc_kube::adapter::{Request, Response};
 use orc_kube::kinds::{CONFIG_MAP, NODE, POD};
 use orc_kube::{Object, Objects, Patch, Reason, Result, Scope, Status, Target, WatchEvent, Write};
@@ -69,12 +70,13 @@ pub(super) async fn run(
         master.cluster.apply(&WatchEvent::Added(object));
     }
     let mut events = stream::select_all([record_events, node_events, pod_events]);
+    let mut duty = Duty::new("mesos", TICK);
     let mut due = Instant::now();
     loop {
         tokio::select! {
             biased;
             () = sleep_until(due) => {
-                master.tick().await;
+                master.tick(&mut duty).await;
                 due = Instant::now() + TICK;
             }
             event = events.next() => match event {
@@ -113,14 +115,16 @@ impl Master<'_> {
         }
     }
 
-    async fn tick(&mut self) {
+    async fn tick(&mut self, duty: &mut Duty) {
+        let mut written = Ok(());
         for result in write_each(self.objects, self.pending_writes()).await {
             match result {
                 Ok(object) if object.kind() == POD.kind => self.cluster.set_pod(&object),
                 Ok(record) => drop(self.frameworks.remove(record.uid())),
-                Err(error) => tracing::debug!(%error, "update a Mesos task or framework"),
+                Err(error) => written = Err(error.into()),
             }
         }
+        duty.report(written);
         if self
             .frameworks
             .values()
