@@ -80,7 +80,7 @@ impl Diagnosis {
                 (self.ok, self.failed, self.is_crash_loop) = (false, true, true);
             }
             (state, Some(restarts)) if state.is_active() => {
-                self.status += &format!(" ({restarts})")
+                self.status += &format!(" ({restarts})");
             }
             _ => {}
         }
