@@ -34,16 +34,15 @@ impl Records {
         mut results: watch::Receiver<Results>,
         error: watch::Sender<Option<String>>,
     ) {
-        let (mut last, mut due) = (BTreeSet::new(), Instant::now());
+        let (mut last, mut due) = (View::default(), Instant::now());
         while results.changed().await.is_ok() {
-            let healthy = healthy_addresses(&results.borrow(), &self.host);
-            let Some(healthy) = healthy.filter(|healthy| *healthy != last || due <= Instant::now())
-            else {
+            let view = View::of(&results.borrow(), &self.host);
+            let Some(view) = view.filter(|view| *view != last || due <= Instant::now()) else {
                 continue;
             };
-            let result = self.write(&healthy).await;
+            let result = self.write(&view.healthy).await;
             (last, due) = (
-                healthy,
+                view,
                 Instant::now()
                     + if result.is_ok() {
                         REFRESH_INTERVAL
@@ -67,20 +66,28 @@ impl Records {
     }
 }
 
-/// `None` leaves the records as they are: a probe has no result yet, the members disagree about the name's
-/// owner, or no address is healthy, which may be this cluster's own fault.
-fn healthy_addresses(results: &Results, host: &str) -> Option<BTreeSet<IpAddr>> {
-    let mut healthy = BTreeSet::new();
-    for (address, result) in results {
-        if result
-            .as_ref()?
-            .as_ref()
-            .is_ok_and(|health| health.hosts.contains(host))
-        {
-            healthy.insert(address.ip());
+/// The records are written whenever this changes.
+#[derive(Debug, Default, PartialEq)]
+struct View {
+    healthy: BTreeSet<IpAddr>,
+    /// A member may add its own address and die before a probe from here has seen it healthy.
+    unreachable: BTreeSet<IpAddr>,
+}
+
+impl View {
+    /// `None` leaves the records as they are: a probe has no result yet, the members disagree about the name's
+    /// owner, or no address is healthy, which may be this cluster's own fault.
+    fn of(results: &Results, host: &str) -> Option<Self> {
+        let mut view = Self::default();
+        for (address, result) in results {
+            match result.as_ref()? {
+                Ok(health) if health.hosts.contains(host) => view.healthy.insert(address.ip()),
+                Ok(_) => continue,
+                Err(_) => view.unreachable.insert(address.ip()),
+            };
         }
+        (!view.healthy.is_empty() && owners(results, host).len() < 2).then_some(view)
     }
-    (!healthy.is_empty() && owners(results, host).len() < 2).then_some(healthy)
 }
 
 /// The namespaces that own `host` in the reachable members.
@@ -98,25 +105,43 @@ pub(super) fn is_unserved(results: &Results, host: &str) -> bool {
     results.values().all(Option::is_some) && !reachable.any(|health| health.hosts.contains(host))
 }
 
-#[test]
-fn a_contested_name_keeps_its_records() {
-    let member = |last: u8, namespace: &str| {
-        let health = orc_host::ingress::federation::Health {
-            id: last.to_string(),
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use orc_host::ingress::federation::Health;
+
+    use super::*;
+
+    fn serving(namespace: &str) -> Health {
+        Health {
             hosts: ["a.test".to_owned()].into(),
             owners: [("a.test".to_owned(), namespace.to_owned())].into(),
-        };
-        (
-            std::net::SocketAddr::from(([192, 0, 2, last], 443)),
-            Some(Ok(health)),
-        )
-    };
-    for (namespace, count) in [("shop", Some(2)), ("blog", None)] {
-        let results = Results::from([member(1, "shop"), member(2, namespace)]);
-        assert_eq!(
-            healthy_addresses(&results, "a.test").map(|all| all.len()),
-            count
-        );
-        assert!(!is_unserved(&results, "a.test") && is_unserved(&results, "b.test"));
+            ..Health::default()
+        }
+    }
+
+    /// The results of a healthy member and of another one.
+    fn results(other: Result<Health, String>) -> Results {
+        let [eu, us] = [1, 2].map(|last| SocketAddr::from(([192, 0, 2, last], 443)));
+        Results::from([(eu, Some(Ok(serving("shop")))), (us, Some(other))])
+    }
+
+    #[test]
+    fn a_contested_name_keeps_its_records() {
+        for (namespace, count) in [("shop", Some(2)), ("blog", None)] {
+            let results = results(Ok(serving(namespace)));
+            let view = View::of(&results, "a.test");
+            assert_eq!(view.map(|view| view.healthy.len()), count);
+            assert!(!is_unserved(&results, "a.test") && is_unserved(&results, "b.test"));
+        }
+    }
+
+    #[test]
+    fn the_loss_of_an_unhealthy_member_rewrites_the_records() {
+        let [before, after] = [Ok(Health::default()), Err(String::new())]
+            .map(|other| View::of(&results(other), "a.test").unwrap());
+        assert_eq!(before.healthy, after.healthy);
+        assert_ne!(before, after);
     }
 }
