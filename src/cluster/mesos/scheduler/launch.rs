@@ -10,7 +10,6 @@ use orc_marathon::input::{Invalid, decode, ensure};
 use orc_marathon::limits::check_lists;
 use orc_swarm::extras::Extras;
 use orc_swarm::keys::EXTRAS;
-use serde_json::json;
 
 use crate::scheduler::framework::{Offer, name_prefix};
 use crate::scheduler::resources::{NAMES, Scalars};
@@ -74,7 +73,7 @@ pub(super) fn pod(
         ports,
         update: None,
     };
-    let mut annotations = BTreeMap::from([(TASK.to_owned(), json!(record).to_string())]);
+    let mut annotations = BTreeMap::from([(TASK.into(), TASK.encode(&record))]);
     annotations.extend(extras.map(|extras| (EXTRAS.to_owned(), Extras::KEY.encode(&extras))));
     let metadata = ObjectMeta {
         generate_name: Some(name_prefix(&task.name)),
