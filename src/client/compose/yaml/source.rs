@@ -12,6 +12,7 @@ use crate::load::remote::Origin;
 const MAX_WIDTH: usize = 160;
 /// Number of characters shown before the token when a long line is truncated.
 const LEADING_CONTEXT: usize = 20;
+const SECRET_SUFFIXES: [&str; 4] = ["password", "token", "_secret", "_key"];
 
 pub(crate) struct Source {
     /// The name shown in messages.
@@ -62,7 +63,7 @@ impl Source {
             true => start.saturating_sub(LEADING_CONTEXT),
             false => 0,
         };
-        let shown: String = text
+        let shown: String = mask_secrets(text)
             .chars()
             .skip(skip)
             .take(MAX_WIDTH)
@@ -86,6 +87,29 @@ impl Source {
         let line = self.text[start..].lines().next()?;
         Some(line)
     }
+}
+
+/// Hides the literal values of keys and variables that are named like secrets, because errors end up in the
+/// logs of CI. Every character keeps its column.
+fn mask_secrets(line: &str) -> String {
+    let (mut shown, mut rest) = (String::new(), line);
+    while let Some(separator) = rest.find([':', '=']) {
+        let name = rest[..separator]
+            .trim_end_matches(['"', '\''])
+            .to_lowercase();
+        let value = rest[separator + 1..].trim_start();
+        shown.push_str(&rest[..rest.len() - value.len()]);
+        let is_literal = !name.contains("${")
+            && !value.starts_with(['[', '{'])
+            && !value.trim_start_matches('"').starts_with("${");
+        rest = value;
+        if is_literal && SECRET_SUFFIXES.iter().any(|end| name.ends_with(end)) {
+            let width = token_width(&value[..byte_offset(value, MAX_WIDTH)]);
+            shown.push_str(&"*".repeat(width));
+            rest = &value[byte_offset(value, width)..];
+        }
+    }
+    shown + rest
 }
 
 /// The width in characters of the first token of `text`: a quoted string, a bracket or a plain scalar.
@@ -197,5 +221,20 @@ mod tests {
         let text = source.excerpt(1, 5_006);
         assert!(text.len() < 400 && !text.contains('\u{1b}'), "{text}");
         assert!(text.contains("[2J bad") && text.ends_with("^^^"));
+    }
+}
+
+#[test]
+fn an_excerpt_hides_literal_secrets() {
+    for (line, expected) in [
+        ("x: {password: aü, b: c}", "x: {password: **, b: c}"),
+        ("- API_TOKEN=a=b", "- API_TOKEN=***"),
+        ("'S3_KEY': 'a, b' # c", "'S3_KEY': ****** # c"),
+        ("PASSWORD: ${PASSWORD:?a}", "PASSWORD: ${PASSWORD:?a}"),
+        ("password: {file: a}", "password: {file: a}"),
+        ("password_file: a", "password_file: a"),
+        ("password:", "password:"),
+    ] {
+        assert_eq!(mask_secrets(line), expected);
     }
 }
