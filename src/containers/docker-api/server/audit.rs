@@ -54,12 +54,16 @@ tokio::task_local! {
     static NAME: RefCell<String>;
 }
 
-pub(crate) fn uri(path: &str, query: &Query) -> String {
-    // An image's name may hold a login, which is not recognized once it is encoded.
-    let mut uri = match url::decode(path) {
+/// An image's name may hold a login, which is not recognized once it is encoded.
+pub(crate) fn redacted_path(path: &str) -> String {
+    match url::decode(path) {
         Ok(plain) if logins(&plain) != plain => logins(plain),
         _ => path.to_owned(),
-    };
+    }
+}
+
+pub(crate) fn uri(path: &str, query: &Query) -> String {
+    let mut uri = redacted_path(path);
     for name in LOGGED_PARAMETERS {
         for value in query.all(name) {
             url::append_parameter(&mut uri, name, &logins(value));

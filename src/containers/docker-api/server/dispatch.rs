@@ -58,8 +58,8 @@ pub(crate) async fn handle(
     request: Request<Incoming>,
 ) -> Reply {
     let is_head = request.method() == "HEAD";
-    let span =
-        tracing::info_span!("request", method = %request.method(), path = request.uri().path());
+    let path = audit::redacted_path(request.uri().path());
+    let span = tracing::info_span!("request", method = %request.method(), path);
     let mut reply = match route(shared, peer, request).instrument(span.clone()).await {
         Ok(reply) => reply,
         Err(error) => reply::error(&error),
