@@ -34,6 +34,18 @@ pub fn namespaces_of(name: &str) -> Vec<String> {
     }
 }
 
+/// Whether a Namespace enforces Pod Security. Any other's pods may read a node's disk anyway.
+pub fn is_confined(namespace: &Object) -> bool {
+    let level = namespace.label("pod-security.kubernetes.io/enforce");
+    level.is_some_and(|level| level != "privileged")
+}
+
+/// Whether a name fits this namespace and another.
+pub fn is_ambiguous(namespace: &str, name: &str) -> bool {
+    let candidates = namespaces_of(name);
+    candidates.len() > 1 && candidates.iter().any(|other| other == namespace)
+}
+
 /// Whether a volume only seems to be the namespace's: `shop_test_db` fits the projects `shop` and `shop_test`.
 /// `project` is from its labels, which a volume loses when it is set aside.
 pub fn is_foreign_volume(namespace: &str, volume: &str, project: Option<&str>) -> bool {

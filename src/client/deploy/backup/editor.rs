@@ -100,6 +100,15 @@ pub(super) fn disarm(definition: &mut ProjectDefinition) -> Result<Vec<String>> 
                 });
             }
         }
+        // A name without a registry's digest could be another project's build.
+        if let Some(Value::Array(mounts)) = service.get_mut("volumes") {
+            mounts.retain(|mount| {
+                let source = mount["source"].as_str().unwrap_or_default();
+                let is_kept = mount["type"] != "image" || source.contains('@');
+                dropped.extend((!is_kept).then(|| format!("volumes (image {source})")));
+                is_kept
+            });
+        }
         // The restore tags the image, and must not take a name that others use.
         service["image"] = format!("{}-{name}", definition.name).into();
         if !dropped.is_empty() {
@@ -185,4 +194,22 @@ pub(super) async fn start(
         release.images.contains_key(service)
     })
     .await
+}
+
+#[test]
+fn a_clone_mounts_no_local_image_that_an_editor_named() {
+    use serde_json::json;
+
+    let mounts = ["bank-web", "sha256:72", "app@sha256:34"]
+        .map(|source| json!({ "type": "image", "source": source }));
+    let mut definition = ProjectDefinition {
+        author: Some("ci".into()),
+        compose: json!({ "services": { "web": { "volumes": mounts } } }),
+        ..ProjectDefinition::default()
+    };
+    assert_eq!(disarm(&mut definition).unwrap().len(), 1);
+    assert_eq!(
+        definition.compose["services"]["web"]["volumes"],
+        json!([mounts[2]])
+    );
 }

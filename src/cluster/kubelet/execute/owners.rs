@@ -11,7 +11,7 @@ use orc_host::swarm::STACK;
 use orc_host::volume::project_files::{FILES_IMAGE, required_images};
 use orc_kube::Target;
 use orc_kube::kinds::NAMESPACE;
-use orc_swarm::ownership::{is_foreign_volume, namespaces_of};
+use orc_swarm::ownership::{self, is_ambiguous, is_foreign_volume};
 
 use crate::config::AgentDeps;
 use crate::images::pull::peer_images;
@@ -59,8 +59,7 @@ async fn check_image(deps: &AgentDeps, namespace: &str, name: &str) -> Result<()
 
 async fn check_volume(deps: &AgentDeps, namespace: &str, name: &str) -> Result<()> {
     // Admission decides, unless the name fits another namespace too.
-    let candidates = namespaces_of(name);
-    if candidates.len() < 2 || candidates.iter().all(|other| other != namespace) {
+    if !is_ambiguous(namespace, name) {
         return Ok(());
     }
     let labels = match deps.host.inspect_volume(name).await {
@@ -78,10 +77,8 @@ async fn check_volume(deps: &AgentDeps, namespace: &str, name: &str) -> Result<(
     Ok(())
 }
 
-/// Any other namespace's pods may read the node's disk anyway.
 async fn is_confined(deps: &AgentDeps, namespace: &str) -> Result<bool> {
     let target = Target::new(&NAMESPACE, "", namespace);
     let namespace = deps.objects.get(&target, "").await?;
-    let level = namespace.label("pod-security.kubernetes.io/enforce");
-    Ok(level.is_some_and(|level| level != "privileged"))
+    Ok(ownership::is_confined(&namespace))
 }

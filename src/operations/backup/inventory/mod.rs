@@ -4,5 +4,6 @@ pub(crate) mod coverage;
 mod gaps;
 pub(crate) mod guards;
 pub(crate) mod namespace;
+mod owners;
 pub(crate) mod project;
 mod volumes;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Context, Error, Kind, Result};
+use orc_compose::record::Record;
 use orc_compose::record::data::Inventory;
 use orc_compose::stack::volumes::{cluster_replicas, host_replicas};
 use orc_compose::state::deployed::Deployed;
@@ -21,6 +22,7 @@ use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_vol
 use orc_host::volume::snapshot::Source;
 
 use crate::daemon::Daemon;
+use crate::inventory::owners::{Boundary, NamedBy, released_image};
 use crate::inventory::volumes;
 
 pub(crate) struct ProjectState<'a> {
@@ -33,6 +35,7 @@ pub(crate) struct ProjectState<'a> {
     pub(super) replicas: Replicas,
     /// Filled by [`Self::describe`].
     pub(super) data: Inventory,
+    boundary: Boundary,
     /// Only one of these two is filled.
     pub(super) host_volumes: BTreeMap<String, Volume>,
     pub(super) cluster_volumes: Vec<ClusterVolume>,
@@ -47,6 +50,7 @@ impl<'a> ProjectState<'a> {
             specs: BTreeMap::new(),
             replicas: Replicas::new(),
             data: Inventory::default(),
+            boundary: Boundary::default(),
             host_volumes: BTreeMap::new(),
             cluster_volumes: Vec::new(),
         };
@@ -99,16 +103,21 @@ impl<'a> ProjectState<'a> {
     }
 
     pub(crate) async fn describe(&mut self, manifest: &mut Manifest) -> Result<()> {
+        self.boundary = Boundary::new(&manifest.objects);
+        self.cluster_volumes
+            .retain(|copy| !self.boundary.refuses_volume(copy));
+        let mut record = Record::default();
         match self
             .daemon
             .project_record(&self.project.name, self.project.cluster)
             .await
         {
-            Ok(record) => self.data = record.data,
+            Ok(found) => record = found,
             Err(error) => manifest.missing.push(format!(
                 "cannot check that all of the project's data is copied: {error}"
             )),
         }
+        self.data = std::mem::take(&mut record.data);
         // An anonymous volume outlives a container that was removed.
         for service in self.project.compose["services"]
             .as_object()
@@ -136,7 +145,7 @@ impl<'a> ProjectState<'a> {
         }
         manifest.items.extend(self.paths().await?);
         manifest.replicas = serde_json::to_value(&self.replicas)?;
-        self.add_images(manifest).await
+        self.add_images(manifest, &record).await
     }
 
     pub(super) async fn path_kind(&self, node: &str, path: &Path) -> Result<PathKind> {
@@ -265,11 +274,14 @@ impl<'a> ProjectState<'a> {
                 return Ok(in_volume(name, subpath.clone()));
             }
             Some(Mount::Image { image, subpath, .. }) => {
-                let node = self
-                    .find_image(image)
-                    .await?
-                    .map(|(node, _)| node)
-                    .unwrap_or_default();
+                let node = match self.find_image(image).await? {
+                    Some((_, found))
+                        if self.boundary.refuses_image(image, NamedBy::Service, &found) =>
+                    {
+                        return Ok(None);
+                    }
+                    found => found.map(|(node, _)| node).unwrap_or_default(),
+                };
                 return Ok(Some((
                     node,
                     Source::Image {
@@ -320,7 +332,7 @@ impl<'a> ProjectState<'a> {
         result.context(|| format!("look up image {name}"))
     }
 
-    async fn add_images(&self, manifest: &mut Manifest) -> Result<()> {
+    async fn add_images(&self, manifest: &mut Manifest, record: &Record) -> Result<()> {
         // A service of a profile keeps running after an `up` without that profile.
         let mut images = self.project.images.clone();
         for container in self
@@ -344,13 +356,36 @@ impl<'a> ProjectState<'a> {
         }
         let mut local: BTreeMap<String, (String, BTreeSet<String>)> = BTreeMap::new();
         for (service, name) in &images {
-            let name = self.specs.get(service).map_or(name, |spec| &spec.image);
+            let first = match self.specs.get(service) {
+                Some(spec) => (&spec.image, NamedBy::Service),
+                None if self.project.images.contains_key(service) => {
+                    (name, NamedBy::author(self.project.author.as_deref()))
+                }
+                None => (name, NamedBy::Editor),
+            };
             let is_built = !self.project.compose["services"][service]["build"].is_null();
-            // The digest of a pulled image is all that a backup needs, so no node has to answer.
-            let found = if name.contains('@') && !is_built {
-                None
-            } else {
-                self.find_image(name).await?
+            let mut chosen = None;
+            for candidate in [Some(first), released_image(record, service)] {
+                let Some((name, by)) = candidate else { break };
+                // The digest of a pulled image is all that a backup needs, so no node has to answer.
+                let found = if name.contains('@') && !is_built {
+                    None
+                } else {
+                    self.find_image(name).await?
+                };
+                if found
+                    .as_ref()
+                    .is_none_or(|(_, image)| !self.boundary.refuses_image(name, by, image))
+                {
+                    chosen = Some((name, found));
+                    break;
+                }
+            }
+            let Some((name, found)) = chosen else {
+                manifest.missing.push(format!(
+        "service {service}: its image is not copied, because it belongs to another project"
+    ));
+                continue;
             };
             match found {
                 Some((node, image)) if is_built || image.digests.is_empty() => {
