@@ -4,12 +4,14 @@
 //! earlier release.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use orc_host::image_owner;
 use orc_host::network::Network;
 use orc_kube::kinds::{
-    CONFIG_MAP, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, SERVICE,
+    CONFIG_MAP, DAEMON_SET, DEPLOYMENT, JOB, NAMESPACE, NODE, PERSISTENT_VOLUME, REPLICA_SET,
+    SERVICE, STATEFUL_SET,
 };
 use orc_kube::node_keys::OVERLAY_SELECTOR;
 use orc_kube::pki::identity::ADMIN_GROUP;
@@ -26,6 +28,9 @@ use crate::local::admission::references::{self, PortKind, Reference};
 use crate::local::admission::request::{Plugin, Request};
 
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
+const IMAGE_ID_DIGITS: usize = 64;
+/// How often, and at what interval, an image ID is looked up again. A node reports a new image with a delay.
+const REPORT_ATTEMPTS: (u32, Duration) = (20, Duration::from_millis(500));
 
 pub(super) struct NamespaceBoundary;
 
@@ -129,6 +134,18 @@ async fn is_administrator(request: &Request<'_>) -> Result<bool> {
         Some(webhook) => webhook.allows(user, &attributes).await,
         None => false,
     })
+}
+
+/// All names that nodes report for the image with this one.
+fn reported_names(nodes: &[Object], name: &str) -> Vec<String> {
+    nodes
+        .iter()
+        .flat_map(|node| node.list(&["status", "images"]))
+        .filter_map(|image| image["names"].as_array())
+        .filter(|names| names.iter().any(|other| other.as_str() == Some(name)))
+        .flatten()
+        .filter_map(|other| other.as_str().map(str::to_owned))
+        .collect()
 }
 
 fn split_list(list: &str) -> impl Iterator<Item = &str> {
@@ -249,15 +266,53 @@ impl OwnershipChecker<'_> {
                 .cluster
                 .list_stored(&NODE, "", Consistency::Latest)
         };
-        let nodes = self.nodes.get_or_try_init(read).await?;
-        let reported = nodes
-            .iter()
-            .flat_map(|node| node.list(&["status", "images"]))
-            .filter_map(|image| image["names"].as_array())
-            .filter(|names| names.iter().any(|other| other.as_str() == Some(name)));
-        let mut names = vec![name];
-        names.extend(reported.flatten().filter_map(serde_json::Value::as_str));
+        let mut names = reported_names(self.nodes.get_or_try_init(read).await?, name);
+        if names.is_empty() && self.needs_report(name).await? {
+            let (attempts, interval) = REPORT_ATTEMPTS;
+            for _ in 0..attempts {
+                names = reported_names(&read().await?, name);
+                if !names.is_empty() {
+                    break;
+                }
+                tokio::time::sleep(interval).await;
+            }
+            if names.is_empty() {
+                return Ok(Some(format!(
+                    "no node reports image {name:?}, so its owner is unknown: load it first, or name it by its tag or digest"
+                )));
+            }
+        }
+        names.push(name.to_owned());
         Ok(image_owner::is_foreign(&names, self.namespace).then(|| image_owner::refusal(name)))
+    }
+
+    /// Nodes trust a full ID, so its owner must be known now, unless the namespace has that ID already.
+    async fn needs_report(&self, name: &str) -> Result<bool> {
+        let is_id = name
+            .strip_prefix("sha256:")
+            .is_some_and(|digits| digits.len() == IMAGE_ID_DIGITS);
+        let is_confined = self
+            .namespaces
+            .iter()
+            .any(|item| item.name() == self.namespace && ownership::is_confined(item));
+        if !is_id || !is_confined || is_administrator(self.request).await? {
+            return Ok(false);
+        }
+        let reference = Reference::Image(name.to_owned());
+        for kind in [&DEPLOYMENT, &REPLICA_SET, &DAEMON_SET, &STATEFUL_SET, &JOB] {
+            let all = self
+                .request
+                .cluster
+                .list_stored(kind, self.namespace, Consistency::Latest)
+                .await?;
+            if all
+                .iter()
+                .any(|item| references::collect(item).contains_key(&reference))
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     async fn check_network(&self, requested: &str, as_internal: bool) -> Result<Option<String>> {
@@ -343,5 +398,70 @@ impl OwnershipChecker<'_> {
             Ok(ids)
         };
         self.foreign_service_ids.get_or_try_init(read).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use orc_base::clock::FakeClock;
+    use orc_kube::user::User;
+    use orc_kube::{Objects as _, Patch, Subresource, Target, WriteOptions};
+    use orc_store::{Limits, MemoryStore};
+    use serde_json::json;
+
+    use super::*;
+    use crate::local::{LocalObjects, Settings};
+
+    #[tokio::test(start_paused = true)]
+    async fn an_image_id_needs_a_known_owner() {
+        let store = Arc::new(MemoryStore::new(Limits::default()));
+        let objects = LocalObjects::new(store, Arc::new(FakeClock::default()), Settings::default());
+        let system = WriteOptions::by("test");
+        let editor = WriteOptions {
+            user: Some(User::new("ci", &[])),
+            ..system.clone()
+        };
+        let mut namespace = Object::new("v1", "Namespace", "", "blog");
+        namespace.set(
+            &["metadata", "labels"],
+            json!({ "pod-security.kubernetes.io/enforce": "baseline" }),
+        );
+        for (kind, object) in [
+            (&NAMESPACE, namespace),
+            (&NODE, Object::new("v1", "Node", "", "n1")),
+        ] {
+            objects
+                .create(&Scope::all(kind), object, &system)
+                .await
+                .unwrap();
+        }
+        let node = Target::new(&NODE, "", "n1").with_subresource(Subresource::Status);
+        let scope = Scope::namespaced(&JOB, "blog");
+        let id = |digit: &str| format!("sha256:{}", digit.repeat(IMAGE_ID_DIGITS));
+        for (name, wanted, reported, owner, expected) in [
+            ("unknown", "1", "0", "blog", "no node reports"),
+            ("foreign", "2", "2", "shop", "another project"),
+            ("own", "3", "3", "blog", "admitted"),
+            ("other", "4", "4", "blog", "admitted"),
+            ("rollback", "3", "4", "blog", "admitted"),
+        ] {
+            let mut job = Object::new("batch/v1", "Job", "blog", name);
+            let containers = json!([{ "name": "a", "image": id(wanted) }]);
+            job.set(
+                &["spec", "template", "spec"],
+                json!({ "restartPolicy": "Never", "containers": containers }),
+            );
+            let report = async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                let names = [id(reported), format!("namespace={owner}")];
+                let patch = Patch::Merge(json!({ "status": { "images": [{ "names": names }] } }));
+                objects.patch(&node, &patch, &system).await.unwrap();
+            };
+            let (created, ()) = tokio::join!(objects.create(&scope, job, &editor), report);
+            let found = created.map_or_else(|status| format!("{status:?}"), |_| "admitted".into());
+            assert!(found.contains(expected), "{name}: {found}");
+        }
     }
 }
