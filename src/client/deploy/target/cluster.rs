@@ -48,12 +48,18 @@ impl Target for ClusterTarget {
     /// Of the daemon's own objects, only the images belong to a project on the cluster.
     async fn observe(&self, context: &ProjectContext<'_>) -> Result<Observed> {
         if context.connection.is_scoped() {
-            let mut observed = Observed::new(
-                Vec::new(),
-                Vec::new(),
-                Vec::new(),
-                context.host.list_images().await?,
-            );
+            let mut images = context.host.list_images().await?;
+            // A session lists only the deployed images, and no pull will find these.
+            for service in context.project.services.values() {
+                let name = service.image_name(&context.project.name);
+                if service.pull_policy.as_deref() == Some("never")
+                    && let Ok(image) = context.host.inspect_image(&name).await
+                    && images.iter().all(|other| other.id != image.id)
+                {
+                    images.push(image);
+                }
+            }
+            let mut observed = Observed::new(Vec::new(), Vec::new(), Vec::new(), images);
             observed.observed_at = context.connection.now();
             return Ok(observed);
         }
