@@ -67,6 +67,7 @@ impl Grant<'_> {
         let pem = BASE64_STANDARD.decode(&certificate).unwrap_or_default();
         let issued = Peer::from_pem(&String::from_utf8_lossy(&pem))?;
         credential.expires = Some(issued.not_after);
+        credential.issuer = credentials::issuer_of(&pem);
         credentials::register(objects, &credential).await?;
         if let Err(error) = credentials::prune(objects, issued.not_before).await {
             out::warning(&format!("cannot remove expired credentials: {error}"));

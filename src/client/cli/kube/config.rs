@@ -148,7 +148,7 @@ fn report_revocability(admin: &serde_json::Value) -> Result<()> {
             Some((_, id)) if orc_terminal::terminal::stderr_is_terminal() => note_revocation(id),
             Some(_) => {}
             None => out::warning(
-                "this certificate is not recorded, so only `orc swarm ca --rotate` revokes it: recording needs orc 0.4.0 and a quorum; see the daemon's log",
+                "this certificate is not recorded, so only `orc kube credential revoke --user orc-admin` revokes it: recording needs orc 0.4.0 and a quorum; see the daemon's log",
             ),
         }
     }

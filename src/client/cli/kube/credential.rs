@@ -4,6 +4,7 @@ use clap::Subcommand;
 use orc_base::{Context as _, Error, Result};
 use orc_commands::exit::{OK, Outcome};
 use orc_kube::credentials::{self, Credential, State};
+use orc_kube::user::User;
 use orc_terminal::format::{Column, Format, Row};
 use orc_terminal::out;
 
@@ -41,23 +42,29 @@ pub(super) enum Credentials {
     /// Revoke credentials permanently
     Revoke {
         /// Credential IDs
-        #[arg(required = true, value_name = "ID")]
+        #[arg(required_unless_present = "user", value_name = "ID")]
         ids: Vec<String>,
+        /// Revoke all files of this user, including those that are not listed
+        #[arg(long, value_name = "NAME", conflicts_with = "ids")]
+        user: Option<String>,
     },
 }
 
 impl Credentials {
     pub(super) async fn run(&self, session: &Session, flags: &ClusterFlags) -> Outcome {
         let objects = flags.require(session).await?.objects;
-        let all = credentials::list(&*objects, session.now()).await?;
+        let mut all = credentials::list(&*objects, session.now()).await?;
         let ids = match self {
             Self::Ls { quiet: true, .. } => return print(&all, &Format::parse_lenient("{{.ID}}")?),
             Self::Ls { format, .. } => return print(&all, &format.parse()?),
-            Self::Resume { ids } | Self::Revoke { ids } => ids,
+            Self::Revoke {
+                user: Some(user), ..
+            } => select_user(&mut all, user)?,
+            Self::Resume { ids } | Self::Revoke { ids, .. } => ids.clone(),
         };
         let mut results = Vec::new();
         // One at a time, because they may share a role binding.
-        for id in ids {
+        for id in &ids {
             let result: Result<()> = match all.iter().find(|(credential, _)| credential.id == *id) {
                 None => Err(Error::not_found("not found: see `orc kube credential ls`")),
                 Some((credential, state)) if matches!(self, Self::Resume { .. }) => {
@@ -75,6 +82,23 @@ impl Credentials {
         }
         report(results)
     }
+}
+
+/// Leaves only the user's credentials in `all`, with the legacy one even if it was not listed. Returns their IDs.
+fn select_user(all: &mut Vec<(Credential, State)>, user: &str) -> Result<Vec<String>> {
+    if user.is_empty() || User::split_credential(user).is_some() {
+        return Err(Error::invalid("--user needs a user's name, without `#ID`"));
+    }
+    all.retain(|(credential, _)| credential.user == user);
+    if all.is_empty() {
+        out::warning(&format!(
+            "no credential of {user:?} is listed: revoking any files from before orc 0.4.0"
+        ));
+    }
+    if !all.iter().any(|(credential, _)| credential.is_legacy()) {
+        all.insert(0, (Credential::legacy(user), State::Unbound));
+    }
+    Ok(all.iter().map(|(file, _)| file.id.clone()).collect())
 }
 
 fn print(all: &[(Credential, State)], format: &Format) -> Outcome {
@@ -106,6 +130,6 @@ fn print(all: &[(Credential, State)], format: &Format) -> Outcome {
 /// Follows a restore of the cluster's state.
 pub(crate) fn note_suspension() {
     out::note(
-        "Any credentials from `orc kube config` are suspended, because the backup lacks later revocations: see `orc kube credential ls`, then `resume` or `revoke` each",
+        "Any credentials from `orc kube config` are suspended, because the backup lacks later revocations: see `orc kube credential ls`, then `resume` or `revoke` each. A file from before orc 0.4.0 whose user is in no role binding needs `revoke --user NAME`",
     );
 }

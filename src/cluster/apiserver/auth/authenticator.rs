@@ -143,10 +143,11 @@ impl Authenticator {
     }
 }
 
-/// When the certificate was issued, if it can belong to a credential. The one that orc's commands get from the
-/// socket has a group but no ID, so no record can lock them out.
+/// When the certificate was issued, if it can belong to a credential.
 pub(crate) fn revocable_since(peer: &Peer) -> Option<Time> {
-    let is_revocable = peer.organizations.is_empty() || admin_credential(peer).is_some();
+    let is_admin_file =
+        peer.organizations == [ADMIN_GROUP] && peer.common_name != credentials::SOCKET_SUBJECT;
+    let is_revocable = peer.organizations.is_empty() || is_admin_file;
     (peer.node.is_none() && is_revocable).then(|| peer.not_before.plus(BACKDATE))
 }
 
@@ -170,8 +171,10 @@ pub(crate) fn certificate_user(peer: &Peer) -> User {
             // RBAC need not tell these files apart, and admission policies may name the administrator.
             if let Some((name, id)) = admin_credential(peer) {
                 user.name = name.to_owned();
-                user.extra
-                    .insert(CREDENTIAL_ID.to_owned(), vec![id.to_owned()]);
+                if peer.common_name != credentials::SOCKET_SUBJECT {
+                    user.extra
+                        .insert(CREDENTIAL_ID.to_owned(), vec![id.to_owned()]);
+                }
             }
             user
         }

@@ -7,7 +7,7 @@ use orc_base::clock::FakeClock;
 use orc_base::{Kind, Time};
 use orc_kube::credentials::{self, Credential, Role, State};
 use orc_kube::kinds::{self, CLUSTER_ROLE, ROLE_BINDING};
-use orc_kube::pki::ca::BACKDATE;
+use orc_kube::pki::ca::{BACKDATE, CertificateAuthority};
 use orc_kube::pki::peer::Peer;
 use orc_kube::pki::trust::allow_all_peers;
 use orc_kube::{DeleteOptions, Object, Objects as _, Scope, Target, WriteOptions};
@@ -167,7 +167,23 @@ async fn files_of_earlier_releases_work_until_revoked() {
     assert_eq!(cluster.access("ci").await, "shop");
     assert_eq!(cluster.access(&bank.subject()).await, "bank");
     cluster.revoke(&legacy).await;
-    assert_eq!(cluster.list(day(0)).await.len(), 2);
+    assert_eq!(
+        cluster.list(day(0)).await[0],
+        (Credential::legacy("ci"), State::Revoked)
+    );
+    cluster
+        .create(Object::new("v1", "Namespace", "", "blog"))
+        .await;
+    cluster.bind("blog", "ci").await;
+    let states = cluster
+        .list(day(0))
+        .await
+        .into_iter()
+        .map(|(_, state)| state);
+    assert_eq!(
+        Vec::from_iter(states),
+        [State::Revoked, State::Active, State::Active]
+    );
     assert_eq!(cluster.access("ci").await, "refused");
     assert_eq!(cluster.access(&shop.subject()).await, "shop");
     credentials::check(&*cluster.objects, "ci", day(1))
@@ -180,18 +196,25 @@ async fn a_restored_store_admits_only_resumed_files() {
     let cluster = Cluster::start().await;
     cluster.bind("shop", "ci").await;
     cluster.issue("shop").await;
+    // This binding is not named after its user.
+    cluster.bind("bank", "bob").await;
     let revoked = cluster.issue("shop").await;
     cluster.revoke(&revoked).await;
     credentials::suspend_all(&*cluster.objects, day(1))
         .await
         .unwrap();
     let all = cluster.list(day(1)).await;
-    assert_eq!(all.len(), 3);
+    assert_eq!(all.len(), 5);
     for (file, state) in all {
         assert_eq!(cluster.access(&file.subject()).await, "refused");
         let resumed = credentials::resume(&*cluster.objects, &file, state).await;
         assert_eq!(resumed.is_err(), file == revoked);
-        let expected = if file == revoked { "refused" } else { "shop" };
+        let expected = match file.user.as_str() {
+            _ if file == revoked => "refused",
+            "ci" => "shop",
+            "bob" => "bank",
+            _ => "",
+        };
         assert_eq!(cluster.access(&file.subject()).await, expected);
     }
 }
@@ -244,14 +267,45 @@ async fn revoking_an_administrator_does_not_lock_the_socket_out() {
     assert_eq!(name(&file.subject()).await, "orc-admin");
     cluster.revoke(&file).await;
     assert_eq!(name(&file.subject()).await, "refused");
-    // A user of an earlier release with the same name.
-    cluster
-        .revoke(&Credential {
-            id: "644145b56faf".into(),
-            expires: None,
-            ..file
-        })
-        .await;
-    assert_eq!(cluster.access("orc-admin").await, "refused");
+    // A file of an earlier release.
     assert_eq!(name("orc-admin").await, "orc-admin");
+    cluster.revoke(&Credential::legacy("orc-admin")).await;
+    assert_eq!(name("orc-admin").await, "refused");
+    assert_eq!(name(credentials::SOCKET_SUBJECT).await, "orc-admin");
+    assert_eq!(cluster.access(credentials::SOCKET_SUBJECT).await, "refused");
+}
+
+#[tokio::test]
+async fn a_file_of_a_rotated_root_is_untrusted() {
+    let cluster = Cluster::start().await;
+    let stored = include_str!("../../../../tests/fixtures/optional-members/credential-issuer.json");
+    for record in serde_json::from_str::<Vec<Value>>(stored).unwrap() {
+        cluster.create(Object::from_value(record).unwrap()).await;
+    }
+    let roots = ["a", "b"].map(|name| {
+        CertificateAuthority::create(name, day(0))
+            .unwrap()
+            .certificate()
+    });
+    let config = crate::server::kubeconfig::cluster("", "", &roots.concat());
+    let mut info = Object::new("v1", "ConfigMap", "kube-public", "cluster-info");
+    info.set(&["data", "kubeconfig"], config.to_string());
+    cluster
+        .create(Object::new("v1", "Namespace", "", "kube-public"))
+        .await;
+    cluster.create(info).await;
+    let mut new = Credential::new("orc-admin", None, day(90));
+    new.issuer = Some(credentials::issuer_of(roots[1].as_bytes()).unwrap());
+    credentials::register(&*cluster.objects, &new)
+        .await
+        .unwrap();
+    let states = cluster
+        .list(day(0))
+        .await
+        .into_iter()
+        .map(|(_, state)| state);
+    assert_eq!(
+        Vec::from_iter(states),
+        [State::Revoked, State::Untrusted, State::Active]
+    );
 }

@@ -22,8 +22,8 @@ fn target(user: &str, role: &Role) -> Target {
     Target::new(kind, &role.namespace, &format!("orc:{user}:{}", role.name))
 }
 
-/// The subjects of all such bindings, each with its role.
-pub(super) async fn subjects(objects: &dyn Objects) -> Result<Vec<(String, Role)>> {
+/// The users in all role bindings, each with its role if the binding is such a one.
+pub(super) async fn subjects(objects: &dyn Objects) -> Result<Vec<(String, Option<Role>)>> {
     let mut found = Vec::new();
     for kind in [&CLUSTER_ROLE_BINDING, &ROLE_BINDING] {
         let bindings = objects
@@ -37,13 +37,22 @@ pub(super) async fn subjects(objects: &dyn Objects) -> Result<Vec<(String, Role)
             for subject in binding.list(&["subjects"]) {
                 let name = subject["name"].as_str().unwrap_or_default();
                 let user = User::split_credential(name).map_or(name, |(user, _)| user);
-                if subject["kind"] == "User" && binding.name() == target(user, &role).name {
-                    found.push((name.to_owned(), role.clone()));
+                if subject["kind"] == "User" {
+                    let is_own = binding.name() == target(user, &role).name;
+                    found.push((name.to_owned(), is_own.then(|| role.clone())));
                 }
             }
         }
     }
     Ok(found)
+}
+
+/// Whether any other binding names `user`.
+pub async fn is_bound_by_hand(objects: &dyn Objects, user: &str) -> Result<bool> {
+    let all = subjects(objects).await?;
+    Ok(all
+        .iter()
+        .any(|(name, role)| name == user && role.is_none()))
 }
 
 /// Adds the credential to the binding of `role`, or removes it. A binding without subjects is deleted.

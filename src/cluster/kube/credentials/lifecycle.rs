@@ -1,18 +1,18 @@
 //! Registers, lists, revokes and suspends credentials. The record always changes before the binding, so an
 //! interrupted command leaves no access that the records do not show.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Result, Time};
 use serde_json::{Value, json};
 
 use crate::annotation::{Key, or_warn};
-use crate::credentials::binding;
 use crate::credentials::record::{
-    CREDENTIAL, Credential, FIELD_MANAGER, NAME_PREFIX, REVOKED, Role, SUSPENDED, State,
-    empty_object, legacy_id, target,
+    ADMIN_USER, CREDENTIAL, Credential, FIELD_MANAGER, NAME_PREFIX, REVOKED, Role, SUSPENDED,
+    State, empty_object, target,
 };
+use crate::credentials::{binding, issuer};
 use crate::kinds::CLUSTER_ROLE;
 use crate::object::Object;
 use crate::objects::{DeleteOptions, ListOptions, Objects, Patch, Scope, WriteOptions};
@@ -37,22 +37,42 @@ pub async fn register(objects: &dyn Objects, credential: &Credential) -> Result<
     Ok(())
 }
 
-/// All credentials, by user and expiry. A legacy one is listed only while it has a binding.
+/// The credentials whose user name is `USER#ID`, unless they are revoked.
+pub async fn issued(objects: &dyn Objects) -> Result<Vec<Credential>> {
+    let records = records(objects).await?.into_values();
+    Ok(records
+        .filter(|record| !REVOKED.is_set(record))
+        .filter_map(|record| or_warn(CREDENTIAL.get(&record)))
+        .filter(|credential| !credential.is_legacy() && !credential.is_admin())
+        .collect())
+}
+
+/// All credentials, by user and expiry. A legacy one is listed if it has a record or a binding `orc:USER:ROLE`.
 pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, State)>> {
     let records = records(objects).await?;
     let bound = binding::subjects(objects).await?;
+    let roots = issuer::trusted(objects).await;
     let mut all = legacy(&bound);
-    for record in records.values() {
-        all.extend(CREDENTIAL.get(record)?);
+    // The name in another binding may be that of a token.
+    all.retain(|id, credential| !credential.roles.is_empty() || records.contains_key(id));
+    for (id, record) in &records {
+        if let Some(credential) = CREDENTIAL.get(record)? {
+            all.entry(id.clone()).or_insert(credential);
+        }
     }
+    let mut all = Vec::from_iter(all.into_values());
     all.sort_by_key(|credential| (credential.user.clone(), credential.expires));
     let with_state = |credential: Credential| {
         let (record, subject) = (records.get(&credential.id), credential.subject());
         let has = |key: &Key<Time>| record.is_some_and(|record| key.is_set(record));
-        let state = if has(&REVOKED) && !credential.is_legacy() {
+        let state = if has(&REVOKED) {
             State::Revoked
         } else if credential.expires.is_some_and(|end| end <= now) {
             State::Expired
+        } else if let (Some(roots), Some(issuer)) = (&roots, &credential.issuer)
+            && !roots.contains(issuer)
+        {
+            State::Untrusted
         } else if has(&SUSPENDED) {
             State::Suspended
         } else if credential.is_admin() || bound.iter().any(|(name, _)| *name == subject) {
@@ -67,7 +87,7 @@ pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, S
 
 /// Idempotent. Managers of earlier releases know only the binding, so the subject is removed there too.
 pub async fn revoke(objects: &dyn Objects, credential: &Credential, now: Time) -> Result<()> {
-    mark(objects, &credential.id, REVOKED.name, now).await?;
+    mark(objects, credential, &REVOKED, now).await?;
     unbind(objects, credential)
         .await
         .context(|| "it is revoked, but still in its role binding")
@@ -75,14 +95,13 @@ pub async fn revoke(objects: &dyn Objects, credential: &Credential, now: Time) -
 
 /// For a store that comes from a backup, which cannot know what was revoked later.
 pub async fn suspend_all(objects: &dyn Objects, now: Time) -> Result<()> {
-    let mut ids = BTreeSet::from_iter(records(objects).await?.into_keys());
-    for credential in legacy(&binding::subjects(objects).await?) {
-        ids.insert(credential.id);
+    for id in records(objects).await?.into_keys() {
+        annotate(objects, &id, SUSPENDED.name, now.to_string().into()).await?;
     }
-    for id in ids {
-        mark(objects, &id, SUSPENDED.name, now).await?;
+    for credential in legacy(&binding::subjects(objects).await?).into_values() {
+        mark(objects, &credential, &SUSPENDED, now).await?;
     }
-    Ok(())
+    mark(objects, &Credential::legacy(ADMIN_USER), &SUSPENDED, now).await
 }
 
 /// Ends a suspension. `state` is from [`list`].
@@ -90,9 +109,11 @@ pub async fn resume(objects: &dyn Objects, credential: &Credential, state: State
     match state {
         State::Active => Ok(()),
         State::Suspended => annotate(objects, &credential.id, SUSPENDED.name, Value::Null).await,
-        State::Unbound | State::Expired | State::Revoked => Err(Error::conflict(format!(
-            "it is {state}: issue a new one with `orc kube config`"
-        ))),
+        State::Unbound | State::Untrusted | State::Expired | State::Revoked => {
+            Err(Error::conflict(format!(
+                "it is {state}: issue a new one with `orc kube config`"
+            )))
+        }
     }
 }
 
@@ -113,19 +134,17 @@ pub async fn prune(objects: &dyn Objects, now: Time) -> Result<()> {
     Ok(())
 }
 
-fn legacy(bound: &[(String, Role)]) -> Vec<Credential> {
-    let mut users = BTreeMap::<&str, Vec<Role>>::new();
+/// One for each plain name that a certificate can have, by ID.
+fn legacy(bound: &[(String, Option<Role>)]) -> BTreeMap<String, Credential> {
+    let mut all = BTreeMap::<String, Credential>::new();
     for (subject, role) in bound {
-        if User::split_credential(subject).is_none() {
-            users.entry(subject).or_default().push(role.clone());
+        if User::split_credential(subject).is_none() && !subject.starts_with("system:") {
+            let new = Credential::legacy(subject);
+            let credential = all.entry(new.id.clone()).or_insert(new);
+            credential.roles.extend(role.clone());
         }
     }
-    Vec::from_iter(users.into_iter().map(|(user, roles)| Credential {
-        id: legacy_id(user),
-        user: user.to_owned(),
-        roles,
-        expires: None,
-    }))
+    all
 }
 
 async fn unbind(objects: &dyn Objects, credential: &Credential) -> Result<()> {
@@ -150,16 +169,28 @@ async fn create(objects: &dyn Objects, record: Object) -> Result<Object> {
 }
 
 /// Sets `key` to the current time, in a new record if necessary.
-async fn mark(objects: &dyn Objects, id: &str, key: &str, now: Time) -> Result<()> {
+async fn mark(
+    objects: &dyn Objects,
+    credential: &Credential,
+    key: &Key<Time>,
+    now: Time,
+) -> Result<()> {
+    let id = &credential.id;
     let record = match objects.get(&target(id), "").await {
         Err(status) if status.reason() == Reason::NotFound => {
-            create(objects, empty_object(&target(id))).await?
+            let mut record = empty_object(&target(id));
+            key.set(&mut record, &now);
+            if credential.is_legacy() {
+                CREDENTIAL.set(&mut record, &Credential::legacy(&credential.user));
+            }
+            create(objects, record).await?
         }
         found => found?,
     };
     // The client's clock may be behind the one that dated the certificate.
     let time = now.max(record.creation_time().unwrap_or(now));
-    annotate(objects, id, key, time.to_string().into()).await
+    let time = time.max(or_warn(key.get(&record)).unwrap_or(time));
+    annotate(objects, id, key.name, time.to_string().into()).await
 }
 
 async fn annotate(objects: &dyn Objects, id: &str, key: &str, value: Value) -> Result<()> {

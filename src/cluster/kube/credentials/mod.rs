@@ -8,8 +8,13 @@
 //! count as one *legacy* credential, which gets a record when it is revoked or suspended.
 
 mod binding;
+mod issuer;
 mod lifecycle;
 mod record;
 
-pub use lifecycle::{list, prune, register, resume, revoke, suspend_all};
-pub use record::{Credential, FIELD_MANAGER, MAX_LIFETIME, Role, State, check};
+pub use binding::is_bound_by_hand;
+pub use issuer::issuer_of;
+pub use lifecycle::{issued, list, prune, register, resume, revoke, suspend_all};
+pub use record::{
+    ADMIN_USER, Credential, FIELD_MANAGER, MAX_LIFETIME, Role, SOCKET_SUBJECT, State, check,
+};

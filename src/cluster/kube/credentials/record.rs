@@ -17,6 +17,9 @@ use crate::user::{CREDENTIAL_ID_BYTES, User};
 
 /// Also the default for an administrator.
 pub const MAX_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
+pub const ADMIN_USER: &str = "orc-admin";
+/// The administrator's certificate that orc's commands get from the socket. No record applies to it.
+pub const SOCKET_SUBJECT: &str = "orc-admin#000000000000";
 pub const FIELD_MANAGER: &str = "orc-credentials";
 pub(super) const NAME_PREFIX: &str = "orc:credential:";
 pub(super) const CREDENTIAL: Key<Credential> = Key::json("orc.dev/credential");
@@ -32,6 +35,9 @@ pub struct Credential {
     pub roles: Vec<Role>,
     /// `None` for a legacy credential.
     pub expires: Option<Time>,
+    /// The name of the root CA that signed it, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<String>,
 }
 
 /// A ClusterRole, and where it applies.
@@ -45,10 +51,12 @@ pub struct Role {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Active,
-    /// Its role binding was deleted.
+    /// No role binding names it.
     Unbound,
     /// It comes from a backup, and may have been revoked since.
     Suspended,
+    /// Its root CA was rotated.
+    Untrusted,
     Expired,
     Revoked,
 }
@@ -59,6 +67,7 @@ impl fmt::Display for State {
             Self::Active => "active",
             Self::Unbound => "unbound",
             Self::Suspended => "suspended",
+            Self::Untrusted => "untrusted",
             Self::Expired => "expired",
             Self::Revoked => "revoked",
         })
@@ -72,11 +81,23 @@ impl Credential {
             user: user.to_owned(),
             roles: Vec::from_iter(role),
             expires: Some(expires),
+            issuer: None,
+        }
+    }
+
+    /// Stands for all certificates with the plain name.
+    pub fn legacy(user: &str) -> Self {
+        Self {
+            id: legacy_id(user),
+            user: user.to_owned(),
+            roles: Vec::new(),
+            expires: None,
+            issuer: None,
         }
     }
 
     pub fn is_admin(&self) -> bool {
-        self.roles.is_empty()
+        self.roles.is_empty() && self.user == ADMIN_USER
     }
 
     pub fn is_legacy(&self) -> bool {
@@ -93,7 +114,7 @@ impl Credential {
     }
 }
 
-pub(super) fn legacy_id(user: &str) -> String {
+fn legacy_id(user: &str) -> String {
     hex(&digest(&SHA256, user.as_bytes()).as_ref()[..CREDENTIAL_ID_BYTES])
 }
 
