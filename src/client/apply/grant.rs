@@ -72,6 +72,13 @@ impl Grant<'_> {
         if let Err(error) = credentials::prune(objects, issued.not_before).await {
             out::warning(&format!("cannot remove expired credentials: {error}"));
         }
+        if let Ok(true) = credentials::is_bound_by_hand(objects, self.user).await {
+            out::warning(&format!(
+                "the role bindings for {:?} do not apply to this file: add the user {:?} to them",
+                self.user,
+                credential.subject()
+            ));
+        }
         let user = json!({ "client-certificate-data": certificate, "client-key-data": BASE64_STANDARD.encode(key) });
         Ok((user, credential.id))
     }

@@ -117,6 +117,9 @@ impl Config {
                 renamed["users"] = serde_json::json!([{ "name": self.name, "user": credentials }]);
                 renamed["contexts"][0]["context"]["namespace"] =
                     self.scope.as_deref().unwrap_or("default").into();
+                out::note(&format!(
+                    "To grant more roles, bind them to the user \"{user}#{id}\""
+                ));
                 note_revocation(&id);
             }
             out::bytes(document(&renamed)?.as_bytes());

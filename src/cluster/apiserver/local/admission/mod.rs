@@ -24,6 +24,7 @@ mod resize;
 mod routes;
 mod service_account;
 mod storage;
+mod subjects;
 mod warnings;
 mod webhook;
 
@@ -53,6 +54,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &crd_status::CrdStatus,
     &routes::Routes,
     &policy::CelValidation,
+    &subjects::PlainSubjects,
     &warnings::Warnings,
 ];
 
