@@ -145,8 +145,9 @@ impl Authenticator {
 
 /// When the certificate was issued, if it can belong to a credential.
 pub(crate) fn revocable_since(peer: &Peer) -> Option<Time> {
-    let is_admin_file =
-        peer.organizations == [ADMIN_GROUP] && peer.common_name != credentials::SOCKET_SUBJECT;
+    let name = peer.common_name.as_str();
+    let is_admin_file = name != credentials::SOCKET_SUBJECT
+        && (name == credentials::ADMIN_USER || admin_credential(peer).is_some());
     let is_revocable = peer.organizations.is_empty() || is_admin_file;
     (peer.node.is_none() && is_revocable).then(|| peer.not_before.plus(BACKDATE))
 }
