@@ -278,7 +278,7 @@ impl<'a> ProjectState<'a> {
                     Some((_, found))
                         if self.boundary.refuses_image(image, NamedBy::Service, &found) =>
                     {
-                        return Ok(None);
+                        return Err(Error::denied(orc_host::image_owner::refusal(image)));
                     }
                     found => found.map(|(node, _)| node).unwrap_or_default(),
                 };
