@@ -20,6 +20,8 @@ pub struct Manifest {
     pub document: Option<Document>,
     /// From the conversion of a Marathon app.
     pub warnings: Vec<String>,
+    /// On a Marathon app's Deployment: the object that an earlier version of the app may have left.
+    pub(crate) obsolete: Option<Target>,
 }
 
 /// The namespace for objects that specify none.
@@ -38,6 +40,7 @@ impl Manifest {
             object,
             document: None,
             warnings: Vec::new(),
+            obsolete: None,
         })
     }
 
@@ -172,6 +175,10 @@ fn app_manifests(app: Lowered, document: &Document) -> Vec<Manifest> {
         manifest.document = Some(document.clone());
     }
     if let Some(workload) = all.first_mut() {
+        let namespace = workload.object.namespace();
+        workload.obsolete = app
+            .obsolete_service
+            .map(|name| Target::new(&kinds::SERVICE, namespace, &name));
         let name = workload.display_name();
         workload.warnings =
             Vec::from_iter(app.warnings.iter().map(|text| format!("{name}: {text}")));
@@ -232,6 +239,7 @@ fn parse_manifest(
         object,
         document: Some(document),
         warnings: Vec::new(),
+        obsolete: None,
     })
 }
 

@@ -6,8 +6,10 @@ use orc_kube::{
     DeleteOptions, LabelSelector, ListOptions, ObjectKind, Objects, Propagation, Reason, Scope,
     Status, Target,
 };
+use orc_marathon::lower::APP;
 
 use crate::manifest::{Manifest, apply_order, display_name};
+use crate::send;
 
 /// Kind, namespace and name.
 pub type ObjectKey = (String, String, String);
@@ -52,6 +54,29 @@ pub async fn prune(
         }
     }
     Ok(pruned)
+}
+
+/// Deletes the objects that Marathon apps no longer generate, unless `manifests` define them. Returns their
+/// names. The label alone does not identify them, because `kubectl expose` copies it.
+pub async fn remove_obsolete(
+    objects: &dyn Objects,
+    manifests: &[Manifest],
+    is_selected: impl Fn(&Manifest) -> bool,
+    dry_run: bool,
+) -> Result<Vec<String>, Status> {
+    let mut removed = Vec::new();
+    for app in manifests {
+        let Some(target) = app.obsolete.as_ref().filter(|_| is_selected(app)) else {
+            continue;
+        };
+        let found = send::current(objects, target).await?;
+        let is_obsolete = found.is_some_and(|found| found.label(APP) == app.object.label(APP))
+            && manifests.iter().all(|other| other.target() != *target);
+        if is_obsolete && remove(objects, target, dry_run).await? {
+            removed.push(display_name(target.kind, &target.name));
+        }
+    }
+    Ok(removed)
 }
 
 /// Deletes an object with background propagation. Returns whether it existed.

@@ -27,6 +27,8 @@ pub const VERSION: &str = "orc.dev/marathon-version";
 pub struct Lowered {
     /// The Deployment is the first.
     pub objects: Vec<Object>,
+    /// The Service that only other versions of the app have.
+    pub obsolete_service: Option<String>,
     pub warnings: Vec<Invalid>,
 }
 
@@ -71,6 +73,7 @@ pub fn lower(app: &App, namespace: &str, budget: &mut Budget) -> Result<Lowered,
     ];
     objects[0].set(&["metadata", "annotations", APP], definition);
     let published = ports::service_ports(&ports);
+    let obsolete_service = published.is_empty().then(|| published_service_name(&name));
     if !published.is_empty() {
         let spec = ServiceSpec {
             type_: Some("NodePort".into()),
@@ -97,7 +100,11 @@ pub fn lower(app: &App, namespace: &str, budget: &mut Budget) -> Result<Lowered,
                 .map_err(|error| vec![error])?;
         }
     }
-    Ok(Lowered { objects, warnings })
+    Ok(Lowered {
+        objects,
+        obsolete_service,
+        warnings,
+    })
 }
 
 /// The app in JSON, if it is within the limits.

@@ -9,7 +9,7 @@ use orc_apply::manifest::{DefaultNamespace, Manifest, manifests, with_overrides}
 use orc_apply::send::{self, Applied, ApplyOutcome};
 use orc_apply::sets::ApplySet;
 use orc_apply::wait::{WaitTarget, wait_until_ready};
-use orc_apply::{batch, files};
+use orc_apply::{batch, files, prune};
 use orc_base::{Context, Error, Result, units};
 use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::output::render::document;
@@ -205,6 +205,19 @@ impl Apply {
             set.begin(&*cluster.objects, &manifests).await?;
         }
         let applied = self.send(&cluster, &manifests, dry_run).await;
+        // An accepted app's port must close even if another object was rejected.
+        let is_accepted = |app: &Manifest| {
+            applied.iter().any(|Applied { object, .. }| {
+                object.name() == app.object.name()
+                    && object.kind() == app.object.kind()
+                    && object.namespace() == app.object.namespace()
+            })
+        };
+        let removed =
+            prune::remove_obsolete(&*cluster.objects, &manifests, is_accepted, dry_run).await;
+        for title in removed.map_err(Error::from)? {
+            self.print_status(&title, ApplyOutcome::Pruned);
+        }
         if applied.len() < manifests.len() {
             // The errors have been printed. Skip pruning, because the old objects may still be needed.
             return Err(Failure::silent(1));

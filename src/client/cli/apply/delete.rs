@@ -63,6 +63,10 @@ impl Delete {
                 }
             }
         }
+        let removed = prune::remove_obsolete(&*cluster.objects, &manifests, |_| true, false).await;
+        for title in removed.map_err(Error::from)? {
+            out::line(&format!("{title} deleted"));
+        }
         if !self.no_wait {
             wait_until_deleted(&*cluster.objects, &manifests, self.timeout).await?;
         }
