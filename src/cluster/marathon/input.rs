@@ -149,7 +149,8 @@ fn refusal(name: &str) -> &'static str {
     }
 }
 
-fn is_empty(value: &Value) -> bool {
+/// Whether a field asks for nothing.
+pub fn is_empty(value: &Value) -> bool {
     match value {
         Value::Null => true,
         Value::Bool(flag) => !flag,

@@ -87,10 +87,18 @@ fn restriction(app: &App, index: usize) -> Option<&str> {
         let (name, value) = names
             .iter()
             .find_map(|name| app.labels.get_key_value(name))?;
+        let has_group = |group: &str| {
+            value
+                .split(',')
+                .any(|item| item.trim().eq_ignore_ascii_case(group))
+        };
         let restricts = match setting {
             "BIND_ADDR" => !matches!(value.as_str(), "" | "*" | "0.0.0.0" | "::"),
-            "ENABLED" => value.eq_ignore_ascii_case("false"),
-            "GROUP" => value.eq_ignore_ascii_case("internal"),
+            "ENABLED" => !matches!(
+                value.to_ascii_lowercase().as_str(),
+                "true" | "t" | "yes" | "y"
+            ),
+            "GROUP" => has_group("internal") && !has_group("external"),
             _ => !value.is_empty(),
         };
         restricts.then_some(name.as_str())

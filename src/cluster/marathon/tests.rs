@@ -127,6 +127,14 @@ fn restricted_service_ports_stay_closed() {
             json!([81]),
         ),
         (json!({ "HAPROXY_1_BIND_ADDR": "127.0.0.1" }), json!([81])),
+        (json!({ "HAPROXY_GROUP": "admin, internal" }), json!([])),
+        (
+            json!({ "HAPROXY_GROUP": "internal,external" }),
+            json!([81, 82]),
+        ),
+        (json!({ "HAPROXY_0_ENABLED": "no" }), json!([82])),
+        (json!({ "HAPROXY_0_ENABLED": "0" }), json!([82])),
+        (json!({ "HAPROXY_0_ENABLED": "Yes" }), json!([81, 82])),
         (json!({ "HAPROXY_1_ENABLED": "false" }), json!([81])),
     ] {
         let app = convert(

@@ -64,18 +64,24 @@ pub(super) async fn create(context: &Context<'_>) -> Result {
     ))
 }
 
-pub(super) async fn update(context: &Context<'_>, id: &PathId) -> Result {
-    let definition = context.body()?;
-    let names_this_app = |given: &str| {
+/// Refuses the definition of another app or group than the URL's.
+pub(super) fn check_id(definition: &Value, id: &PathId) -> Result<()> {
+    let is_same = |given: &str| {
         [PathId::default(), id.parent()]
             .iter()
             .any(|base| base.join(given).as_ref() == Ok(id))
     };
     ensure(
-        definition["id"].as_str().is_none_or(names_this_app),
+        definition["id"].is_null() || definition["id"].as_str().is_some_and(is_same),
         "id",
         "differs from the ID in the URL",
     )?;
+    Ok(())
+}
+
+pub(super) async fn update(context: &Context<'_>, id: &PathId) -> Result {
+    let definition = context.body()?;
+    check_id(&definition, id)?;
     let code = if context.apps.contains_key(id) {
         200
     } else {
@@ -106,7 +112,7 @@ pub(super) async fn update_several(context: &Context<'_>) -> Result {
 fn change(context: &Context<'_>, id: &PathId, definition: Value) -> Result<Change> {
     let mut fields = definition.as_object().into_iter().flatten();
     if let Some(version) = definition["version"].as_str()
-        && fields.all(|(name, _)| name == "id" || name == "version")
+        && fields.all(|(name, value)| value.is_null() || name == "id" || name == "version")
     {
         return Ok(Change::Restore(revision(context, id, version)?));
     }

@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use orc_kube::json::items;
 use orc_marathon::app::id_of;
 use orc_marathon::group::flatten;
 use orc_marathon::id::PathId;
-use orc_marathon::input::{Invalid, ensure};
+use orc_marathon::input::{Invalid, ensure, is_empty};
 use serde_json::{Value, json};
 
 use crate::marathon::context::{Context, Failure, Result, reply};
-use crate::marathon::plan::Change;
+use crate::marathon::plan::{Change, within};
 use crate::marathon::state::StoredApp;
-use crate::marathon::view;
+use crate::marathon::{apps, view};
+use crate::warnings::with_warnings;
 
 /// The apps of a group and of its subgroups.
 fn members<'a>(context: &'a Context<'_>, id: &PathId) -> Vec<&'a StoredApp> {
@@ -66,7 +68,38 @@ pub(super) async fn create(context: &Context<'_>, parent: &PathId) -> Result {
         .into_iter()
         .map(Change::Set)
         .collect();
-    context.deploy(201, changes).await
+    deploy(context, 201, &id, &definition, changes).await
+}
+
+/// Also warns about the groups' own fields. A group is not stored, so they last only in the listed apps.
+async fn deploy(
+    context: &Context<'_>,
+    code: u16,
+    id: &PathId,
+    definition: &Value,
+    changes: Vec<Change>,
+) -> Result {
+    let changed = BTreeSet::from_iter(changes.iter().map(Change::id));
+    let kept = BTreeSet::from_iter(context.apps.keys().filter(|app| !changed.contains(app)));
+    let listed = BTreeSet::from_iter(changes.iter().filter_map(Change::app).map(|app| &app.id));
+    let (mut warnings, mut groups) = (Vec::new(), vec![(id.clone(), definition)]);
+    while let Some((id, group)) = groups.pop() {
+        if !is_empty(&group["enforceRole"]) {
+            warnings.push(format!("{id}: {}", Invalid::without_effect("enforceRole")));
+        }
+        let reaches_all =
+            within(&kept, &id).next().is_none() && within(&listed, &id).next().is_some();
+        if !reaches_all && !is_empty(&group["dependencies"]) {
+            warnings.push(format!(
+                "{id}: dependencies: apply only to the apps that this request lists"
+            ));
+        }
+        for child in items(group, "groups") {
+            groups.push((id_of(child, &id)?, child));
+        }
+    }
+    let response = context.deploy(code, changes).await?;
+    Ok(with_warnings(response, &warnings))
 }
 
 pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
@@ -75,6 +108,7 @@ pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
     let id = &if *path == PathId::default() && !definition["id"].is_null() {
         id_of(&definition, path)?
     } else {
+        apps::check_id(&definition, path)?;
         path.clone()
     };
     let mut changes = Vec::new();
@@ -99,6 +133,13 @@ pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
         );
         changes.extend(apps.into_iter().map(Change::Set));
     } else {
+        for (name, value) in definition.as_object().into_iter().flatten() {
+            ensure(
+                name == "id" || name == "scaleBy" || is_empty(value),
+                name,
+                "cannot be combined with scaleBy",
+            )?;
+        }
         let factor = definition["scaleBy"]
             .as_f64()
             .filter(|factor| *factor >= 0.0);
@@ -110,7 +151,7 @@ pub(super) async fn update(context: &Context<'_>, path: &PathId) -> Result {
             ));
         }
     }
-    context.deploy(200, changes).await
+    deploy(context, 200, id, &definition, changes).await
 }
 
 /// Those of a group's apps that belong in a list which the definition has. A missing list leaves its members

@@ -180,7 +180,10 @@ impl Planner<'_> {
 }
 
 /// Those of `ids` that are `path` or below it. They sort directly after it.
-fn within<'a>(ids: &BTreeSet<&'a PathId>, path: &'a PathId) -> impl Iterator<Item = &'a PathId> {
+pub(super) fn within<'a>(
+    ids: &BTreeSet<&'a PathId>,
+    path: &'a PathId,
+) -> impl Iterator<Item = &'a PathId> {
     let following = ids.range::<&PathId, _>(path..).copied();
     following.take_while(move |id| path.contains(id))
 }
