@@ -91,14 +91,15 @@ pub(crate) fn is_hop_by_hop(name: &str) -> bool {
 }
 
 /// Whether only the proxy may set this header: those of Traefik's `forwardedheaders`, Envoy's client
-/// certificate, and those from which frameworks read the scheme. CGI-style backends read `_` as `-`.
+/// certificate, and those from which frameworks read the scheme. CGI-style backends read all punctuation alike.
 fn is_reserved(name: &str) -> bool {
+    let is_alias = |c: char| c != '-' && !c.is_ascii_alphanumeric();
     match name {
         "forwarded" | "x-orc-caller" | "x-orc-user" | "x-real-ip" | "x-scheme"
         | NAMESPACE_HEADER => true,
         _ if name.starts_with("ssl-client-") => true,
-        _ if (name.starts_with('x') || name.starts_with("ssl")) && name.contains('_') => {
-            is_reserved(&name.replace('_', "-"))
+        _ if (name.starts_with('x') || name.starts_with("ssl")) && name.contains(is_alias) => {
+            is_reserved(&name.replace(is_alias, "-"))
         }
         _ => matches!(
             name.strip_prefix("x-forwarded-"),
@@ -203,4 +204,15 @@ pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
 pub(crate) fn has_grpc_server_error(headers: &HeaderMap) -> bool {
     let status = headers.get("grpc-status").map(HeaderValue::as_bytes);
     matches!(status, Some(b"2" | b"4" | b"13" | b"14" | b"15"))
+}
+
+#[test]
+fn reserved_headers_have_no_aliases() {
+    // The punctuation of a token: RFC 9110, section 5.6.2.
+    for mark in "!#$%&'*+-.^_`|~".chars().map(String::from) {
+        for name in ["x-orc-user", "ssl-client-verify", "x-forwarded-for"] {
+            assert!(is_reserved(&name.replace('-', &mark)), "{name} {mark}");
+        }
+        assert!(!is_reserved(&format!("x{mark}other")));
+    }
 }
