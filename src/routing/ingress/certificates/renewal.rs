@@ -66,10 +66,14 @@ pub(super) struct Period {
 
 impl Period {
     pub(super) fn from_certificate(pair: &KeyPair) -> Result<Self> {
-        with_leaf(pair, |leaf| Self {
-            start: Time::from_secs(leaf.validity().not_before.timestamp()),
-            end: Time::from_secs(leaf.validity().not_after.timestamp()),
-        })
+        with_leaf(pair, Self::from_x509)
+    }
+
+    pub(super) fn from_x509(certificate: &X509Certificate<'_>) -> Self {
+        Self {
+            start: Time::from_secs(certificate.validity().not_before.timestamp()),
+            end: Time::from_secs(certificate.validity().not_after.timestamp()),
+        }
     }
 
     /// When a certificate with this validity period is due for renewal.

@@ -9,8 +9,11 @@ use std::time::Duration;
 use orc_base::{Error, Result, Time};
 use orc_host::ingress::table::{KeyPair, RouteTable};
 use orc_host::ingress::{CertificateState, RouteReport};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::Pem;
 
-use crate::certificates::renewal::{Period, dns_names, wildcard_of};
+use crate::certificates::renewal::{Period, dns_names, wildcard_of, with_leaf};
 
 const EXPIRY_NOTICE: Duration = Duration::from_secs(21 * 86_400);
 
@@ -37,17 +40,30 @@ fn verify(certificates: &Certificates, pair: &KeyPair, host: &str, now: Time) ->
                 .strip_prefix('*')
                 .is_some_and(|domain| name.ends_with(domain))
     };
-    let has_name = host == "*"
-        || host.parse::<IpAddr>().is_ok()
-        || names
-            .iter()
-            .any(|name| name == host || *name == wildcard_of(host) || is_below(name));
+    let address = host
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .parse::<IpAddr>()
+        .ok();
+    let has_name = match address {
+        Some(address) => with_leaf(pair, |leaf| has_address(leaf, address))?,
+        None => {
+            host == "*"
+                || names
+                    .iter()
+                    .any(|name| name == host || *name == wildcard_of(host) || is_below(name))
+        }
+    };
     let problem = if period.end < now {
         format!("expired at {}", period.end)
     } else if period.start.is_far_ahead_of(now) {
         format!("is not valid before {}", period.start)
+    } else if !with_leaf(pair, is_for_servers)? {
+        "lacks serverAuth in extendedKeyUsage".to_owned()
     } else if has_name {
         return Ok(period);
+    } else if let Some(address) = address {
+        format!("lacks IP:{address} in subjectAltName")
     } else if names.is_empty() {
         "has no DNS name in subjectAltName".to_owned()
     } else {
@@ -56,6 +72,44 @@ fn verify(certificates: &Certificates, pair: &KeyPair, host: &str, now: Time) ->
     Err(Error::invalid(format!(
         "the certificate of {host} {problem}"
     )))
+}
+
+fn has_address(leaf: &X509Certificate<'_>, address: IpAddr) -> bool {
+    let octets = match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    let extension = leaf.subject_alternative_name().ok().flatten();
+    let mut names = extension
+        .iter()
+        .flat_map(|extension| &extension.value.general_names);
+    names.any(|name| matches!(name, GeneralName::IPAddress(found) if *found == octets.as_slice()))
+}
+
+/// Without the extension, a certificate serves any purpose (RFC 5280, section 4.2.1.12).
+fn is_for_servers(leaf: &X509Certificate<'_>) -> bool {
+    let usage = leaf.extended_key_usage().ok().flatten();
+    usage.is_none_or(|usage| usage.value.server_auth)
+}
+
+/// Describes the first CA certificate of the chain that is not valid now, or expires soon and before the leaf.
+/// That is no error, because clients may find another path, as around an expired cross-signed root.
+fn chain_warning(pair: &KeyPair, now: Time) -> Option<String> {
+    let leaf = Period::from_certificate(pair).ok()?;
+    let chain = Pem::iter_from_buffer(pair.chain.as_bytes()).map_while(std::result::Result::ok);
+    chain.skip(1).find_map(|pem| {
+        let member = pem.parse_x509().ok()?;
+        let (Period { start, end }, name) = (Period::from_x509(&member), member.subject());
+        if end < now {
+            Some(format!("{name} expired at {end}"))
+        } else if start.is_far_ahead_of(now) {
+            Some(format!("{name} is not valid before {start}"))
+        } else if end < leaf.end && end.since(now) < EXPIRY_NOTICE {
+            Some(format!("{name} expires at {end}"))
+        } else {
+            None
+        }
+    })
 }
 
 /// Adds invalid and expiring certificates to the status of their routes. `is_renewed` says whether another
@@ -77,6 +131,12 @@ pub fn report_certificates(
             let Some(pair) = served(&table.certificates, host) else {
                 continue;
             };
+            if *state == CertificateState::Secret
+                && let Some(problem) = chain_warning(pair, now)
+            {
+                let warning = format!("in the certificate chain of {host}, {problem}: {hint}");
+                route.certificate_warnings.push(warning);
+            }
             match verify(&table.certificates, pair, host, now) {
                 Ok(_) if *state == CertificateState::Acme => {}
                 Ok(Period { start, end }) => {
@@ -130,6 +190,10 @@ mod tests {
             ("*.a.test", "a.test", 10, false, "only for *.a.test", false),
             ("*.a.test", "c.b.a.test", 10, false, "only for", false),
             ("b.a.test", "*.a.test", 10, false, "only for", false),
+            ("192.0.2.1", "192.0.2.1", 10, false, "", false),
+            ("2001:db8::1", "[2001:db8::1]", 10, false, "", false),
+            ("192.0.2.2", "192.0.2.1", 10, false, "lacks IP:", false),
+            ("a.test", "192.0.2.1", 10, false, "lacks IP:", false),
             ("192.0.2.1", "a.test", 10, false, "no DNS name", false),
             ("a.test", "a.test", 0, false, "not valid before", false),
             ("a.test", "a.test", 26, false, "", true),
@@ -153,6 +217,43 @@ mod tests {
             assert_eq!(route.errors.is_empty(), error.is_empty(), "{route:?}");
             assert!(route.errors.concat().contains(error), "{route:?}");
             assert_eq!(route.notes.len(), usize::from(warns), "{route:?}");
+        }
+    }
+
+    #[test]
+    fn the_dates_of_the_whole_chain_count() {
+        let mut pair = crate::fixture::certificate("a.test", 90);
+        pair.chain
+            .push_str(&crate::fixture::certificate("ca.test", 40).chain);
+        let on = |day| chain_warning(&pair, crate::fixture::day(day));
+        assert!(on(0).unwrap().contains("not valid before"));
+        assert_eq!(on(10), None);
+        assert!(on(30).unwrap().contains("expires at"));
+        assert!(on(41).unwrap().contains("expired at"));
+    }
+
+    #[test]
+    fn a_client_certificate_is_invalid() {
+        use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+        for (usages, is_valid) in [
+            (vec![ClientAuth], false),
+            (vec![ClientAuth, ServerAuth], true),
+        ] {
+            let key = rcgen::KeyPair::generate().unwrap();
+            let mut params = rcgen::CertificateParams::new(["a.test".to_owned()]).unwrap();
+            params.extended_key_usages = usages;
+            params.not_after = rcgen::date_time_ymd(2000, 1, 1);
+            let pair = KeyPair {
+                chain: params.self_signed(&key).unwrap().pem(),
+                key: key.serialize_pem(),
+            };
+            let result = verify(
+                &Certificates::new(),
+                &pair,
+                "a.test",
+                crate::fixture::day(5000),
+            );
+            assert_eq!(result.is_ok(), is_valid);
         }
     }
 }
