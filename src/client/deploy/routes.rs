@@ -38,7 +38,7 @@ pub struct ServiceRoutes {
     pub problems: BTreeSet<String>,
     /// Whether the service is scaled to zero until the next request.
     pub is_idle: bool,
-    /// Whether a port or a certificate may just need more time.
+    /// Whether a port, a certificate or an authentication service may just need more time.
     is_pending: bool,
     certificate_errors: BTreeSet<String>,
     pub(crate) certificate_warnings: BTreeSet<String>,
@@ -60,7 +60,7 @@ impl ServiceRoutes {
         self.certificate_warnings
             .extend(route.certificate_warnings.clone());
         self.is_idle |= is_idle(route);
-        self.is_pending |= !route.refused_ports.is_empty();
+        self.is_pending |= !route.refused_ports.is_empty() || !route.auth_errors.is_empty();
     }
 }
 

@@ -162,6 +162,9 @@ pub struct RouteStatus {
     /// The `notes` about a certificate that expires soon.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub certificate_warnings: Vec<String>,
+    /// The `errors` about an authentication service that is not available, possibly because it is starting.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub auth_errors: Vec<String>,
 }
 
 /// Explains one of [`RouteStatus::refused_ports`].

@@ -112,12 +112,18 @@ impl Ingress for HostIngress {
                 .extend(rejections.map(|(_, reason)| reason.clone()));
         }
         let endpoints = ports::endpoints(&state.proxy);
+        let authorizers = state
+            .proxy
+            .table()
+            .map(ports::authorizers)
+            .unwrap_or_default();
         drop(state);
         let mut port_check = self.ports.lock().await;
         port_check.refresh(endpoints, self.clock.now()).await;
         let listening = self.system.ports();
         for route in &mut report.routes {
             port_check.annotate(route);
+            port_check.annotate_auth(route, &authorizers);
             route
                 .urls
                 .iter_mut()

@@ -1,4 +1,4 @@
-//! Detects ready replicas that refuse connections on their route's port.
+//! Detects ready replicas that refuse connections on their route's port, and unavailable authentication services.
 //!
 //! An endpoint is probed until it accepts once, and after that only when its upstream reports new errors. A
 //! working service therefore sees a single connection without a request.
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use orc_base::{Time, bridge_net};
+use orc_host::ingress::table::{RouteTable, Upstream};
 use orc_host::ingress::{RouteStatus, refused_port_message};
 
 use crate::local::proxy::Proxy;
@@ -49,6 +50,23 @@ pub(super) fn endpoints(proxy: &Proxy) -> BTreeMap<Endpoint, u64> {
                 .iter()
                 .map(|address| ((name.clone(), *address), errors)),
         );
+    }
+    all
+}
+
+/// By route name, the upstreams of its `forward_auth`.
+pub(super) type Authorizers = BTreeMap<String, BTreeMap<String, Upstream>>;
+
+pub(super) fn authorizers(table: &RouteTable) -> Authorizers {
+    let mut all = Authorizers::new();
+    for route in &table.routes {
+        if let Some(auth) = &route.access.forward_auth
+            && let Some(upstream) = table.upstreams.get(&auth.upstream)
+        {
+            all.entry(route.name.clone())
+                .or_default()
+                .insert(auth.upstream.clone(), upstream.clone());
+        }
     }
     all
 }
@@ -99,9 +117,60 @@ impl PortCheck {
         }
         route.ready = route.ready.saturating_sub(replicas.len());
     }
+
+    /// Adds an error for each authentication service that is down. Requests wait for one that is idle or starting.
+    pub(super) fn annotate_auth(&self, route: &mut RouteStatus, authorizers: &Authorizers) {
+        for (name, upstream) in authorizers.get(&route.name).into_iter().flatten() {
+            let refused = upstream.endpoints.iter().find(|address| {
+                let port_state = self.0.get(&(name.clone(), **address));
+                matches!(port_state, Some(PortState::Refused { .. }))
+            });
+            let problem = match refused.map(SocketAddr::port) {
+                Some(port) => format!(
+                    "refuses connections: it must listen on 0.0.0.0:{port}, or the route must name another port"
+                ),
+                None if upstream.endpoints.is_empty() && upstream.wait.is_zero() => {
+                    "has no ready replica, so requests get 503".to_owned()
+                }
+                None => continue,
+            };
+            let service = name.split('+').next().unwrap_or_default();
+            route
+                .auth_errors
+                .push(format!("authentication service {service} {problem}"));
+        }
+        route.errors.extend_from_slice(&route.auth_errors);
+    }
 }
 
 async fn is_refused(address: SocketAddr) -> bool {
     let result = tokio::time::timeout(CONNECT_TIMEOUT, bridge_net::connect(address)).await;
     matches!(result, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+}
+
+#[test]
+fn an_unavailable_authentication_service_is_an_error() {
+    let [open, closed] = [80_u16, 81].map(|port| SocketAddr::from(([192, 0, 2, 1], port)));
+    let refused = PortState::Refused {
+        since: Time::EPOCH,
+        is_logged: false,
+    };
+    let check = PortCheck([(("auth".to_owned(), closed), refused)].into());
+    for (endpoints, wait, error) in [
+        (vec![open], 0, ""),
+        (vec![closed], 0, "refuses connections"),
+        (vec![], 0, "no ready replica"),
+        (vec![], 60, ""),
+    ] {
+        let upstream = Upstream {
+            endpoints,
+            wait: Duration::from_secs(wait),
+            ..Upstream::default()
+        };
+        let upstreams = BTreeMap::from([("auth".to_owned(), upstream)]);
+        let mut route = RouteStatus::default();
+        check.annotate_auth(&mut route, &Authorizers::from([(String::new(), upstreams)]));
+        assert_eq!(route.errors.is_empty(), error.is_empty(), "{route:?}");
+        assert!(route.errors.concat().contains(error), "{route:?}");
+    }
 }
