@@ -27,7 +27,7 @@ use orc_kube::Objects;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::events::EventQueue;
 use orc_reconcile::informer::{self, CacheUpdate, Informers, WatchSpec};
-use orc_reconcile::operation::{Action, EventSpec, Operation};
+use orc_reconcile::operation::{Action, EventSpec, Operation, PatchSubresource};
 use orc_reconcile::reference::{Kind, Ref};
 use orc_scheduler::SCHEDULER_NAME;
 use serde_json::Value;
@@ -303,7 +303,7 @@ impl Driver {
         let SupervisedController {
             controller, duty, ..
         } = &mut self.controllers[index];
-        let Ok(decision) = duty.call(|| controller.decide(&self.cache, object_ref, now)) else {
+        let Ok(mut decision) = duty.call(|| controller.decide(&self.cache, object_ref, now)) else {
             self.back_off(key, now);
             return;
         };
@@ -313,12 +313,20 @@ impl Driver {
         if decision.operations.is_empty() {
             return self.record_success(&key);
         }
-        self.execute(
-            self.controllers[index].name(),
-            Some(key),
-            decision.operations,
-        )
-        .await;
+        let name = self.controllers[index].name();
+        // A refused creation aborts the rest of the decision. The status of these kinds only describes the
+        // pods that exist, so it can go first. That of a CronJob, for example, records the creation.
+        if matches!(object_ref.kind.name, "DaemonSet" | "StatefulSet" | "Job")
+            && self
+                .cache
+                .create_errors
+                .contains_key(&(name, object_ref.clone()))
+            && decision.operations.iter().any(is_creation)
+            && decision.operations.last().is_some_and(is_status_patch)
+        {
+            decision.operations.rotate_right(1);
+        }
+        self.execute(name, Some(key), decision.operations).await;
     }
 
     async fn execute(
@@ -327,8 +335,7 @@ impl Driver {
         key: Option<Key>,
         operations: Vec<Operation>,
     ) {
-        let mut actions = operations.iter().flat_map(|operation| &operation.actions);
-        let creates = actions.any(|action| matches!(action, Action::Create { .. }));
+        let creates = operations.iter().any(is_creation);
         let (objects, write_key) = (self.objects.clone(), key.clone());
         let writes = async move {
             let executor = Executor::new(&*objects, manager);
@@ -583,6 +590,23 @@ fn store_object(
 fn backoff(failures: u32) -> Duration {
     let doubled = 1_u64 << failures.saturating_sub(1).min(16);
     Duration::from_millis(10 * doubled).min(Duration::from_secs(30))
+}
+
+fn is_creation(operation: &Operation) -> bool {
+    operation
+        .actions
+        .iter()
+        .any(|action| matches!(action, Action::Create { .. }))
+}
+
+fn is_status_patch(operation: &Operation) -> bool {
+    matches!(
+        &operation.actions[..],
+        [Action::Patch {
+            subresource: PatchSubresource::Status,
+            ..
+        }]
+    )
 }
 
 fn controllers(settings: &Settings) -> Vec<Box<dyn Controller>> {
