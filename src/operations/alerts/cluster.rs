@@ -5,7 +5,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use orc_base::Time;
 use orc_docker_api::health::Problem;
@@ -16,29 +15,18 @@ use orc_swarm::keys::UNHEALTHY;
 use orc_swarm::restarts::crash_loop;
 use serde_json::Value;
 
-use crate::problem;
-
-/// How long a running container may be unready. It equals the default progress deadline of a rollout.
-const MAX_UNREADY: Duration = Duration::from_secs(600);
-
-fn conditions(object: &Object) -> &[Value] {
-    object.list(&["status", "conditions"])
-}
-
-fn condition<'a>(object: &'a Object, kind: &str, status: &str) -> Option<&'a Value> {
-    conditions(object)
-        .iter()
-        .find(|entry| entry["type"] == kind && entry["status"] == status)
-}
+use crate::conditions::{condition, conditions};
+use crate::{problem, stalled};
 
 fn not_ready_condition(node: &Object) -> Option<&Value> {
     condition(node, "Ready", "Unknown").or_else(|| condition(node, "Ready", "False"))
 }
 
-/// `objects` are nodes, pods, Deployments, StatefulSets, DaemonSets and Jobs.
+/// `objects` are nodes, pods, workloads and `FailedCreate` Events.
 pub(crate) fn problems(objects: &[Object], now: Time) -> Vec<Problem> {
     let (mut problems, mut down_nodes, mut workloads) = (Vec::new(), BTreeSet::new(), Vec::new());
     let mut pods = BTreeMap::<_, Vec<&Object>>::new();
+    let refusals = stalled::refusals(objects, now);
     for object in objects {
         match object.kind() {
             "Node" => {
@@ -54,6 +42,9 @@ pub(crate) fn problems(objects: &[Object], now: Time) -> Vec<Problem> {
                 .entry((object.namespace(), owner(object)))
                 .or_default()
                 .push(object),
+            "Event" => {}
+            // Its Deployment reports for it.
+            "ReplicaSet" if owner(object).0 == "Deployment" => {}
             _ => workloads.push(object),
         }
     }
@@ -77,6 +68,10 @@ pub(crate) fn problems(objects: &[Object], now: Time) -> Vec<Problem> {
         if kind == "CronJob" && has_finished && !finished.insert((namespace, name)) {
             continue;
         }
+        let refusal = refusals
+            .get(workload.uid())
+            .copied()
+            .filter(|_| !has_finished && stalled::lacks_pods(workload, &pods));
         let current = current_pods(workload, pods);
         problems.extend(
             current
@@ -92,15 +87,13 @@ pub(crate) fn problems(objects: &[Object], now: Time) -> Vec<Problem> {
         let failure = failures
             .iter()
             .find_map(|(kind, status)| condition(workload, kind, status));
-        problems.extend(failure.map(|entry| {
-            problem::new(
-                "service",
-                namespace,
-                name,
-                text(entry, "reason"),
-                text(entry, "message"),
-            )
-        }));
+        let failure = failure
+            .map(|entry| (text(entry, "reason"), text(entry, "message")))
+            .or(refusal.map(|event| (stalled::FAILED_CREATE, event.text(&["message"]))));
+        problems.extend(
+            failure
+                .map(|(status, reason)| problem::new("service", namespace, name, status, reason)),
+        );
     }
     let unowned = pods.into_values().flatten();
     problems
@@ -141,7 +134,7 @@ fn current_pods<'a>(workload: &Object, mut pods: Vec<&'a Object>) -> Vec<&'a Obj
     if workload.annotation(SCHEDULE_LABEL).is_some() {
         pods.truncate(desired);
     } else if ready >= desired || condition(workload, "Complete", "True").is_some() {
-        pods.retain(|pod| pod.text(&["status", "phase"]) != "Failed");
+        pods.retain(|pod| pod.is_being_deleted() || pod.text(&["status", "phase"]) != "Failed");
     }
     pods
 }
@@ -169,7 +162,10 @@ fn pod_failure<'a>(
         pod.text(&["status", "phase"]),
         pod.text(&["spec", "nodeName"]),
     );
-    if phase == "Succeeded" || pod.is_being_deleted() {
+    if pod.is_being_deleted() {
+        return Some(("Terminating", stalled::terminating(pod, now)?));
+    }
+    if phase == "Succeeded" {
         return None;
     }
     if phase != "Failed" && down_nodes.contains(node) {
@@ -193,20 +189,8 @@ fn pod_failure<'a>(
             UNHEALTHY => Some((UNHEALTHY, "its health check fails".to_owned())),
             _ => None,
         })
-        .or_else(|| Some(("NotReady", unready_reason(pod, now)?)))
-}
-
-fn unready_reason(pod: &Object, now: Time) -> Option<String> {
-    let is_old = |time: &str| {
-        time.parse::<Time>()
-            .is_ok_and(|time| now.since(time) >= MAX_UNREADY)
-    };
-    let since = text(condition(pod, "Ready", "False")?, "lastTransitionTime");
-    let mut containers = pod.list(&["status", "containerStatuses"]).iter();
-    let unready = containers.find(|status| {
-        status["ready"] == false && is_old(text(&status["state"]["running"], "startedAt"))
-    })?;
-    is_old(since).then(|| format!("{} has not been ready since {since}", text(unready, "name")))
+        .or_else(|| Some(("Pending", stalled::pending(pod, now)?)))
+        .or_else(|| Some(("NotReady", stalled::unready(pod, now)?)))
 }
 
 fn container_failure(status: &Value, now: Time) -> Option<(&str, String)> {
@@ -327,5 +311,62 @@ mod tests {
             ])
             .is_empty()
         );
+    }
+
+    #[test]
+    fn every_waiting_state_of_a_pod_has_a_bound() {
+        let start = Time::EPOCH.to_string();
+        let creating = |message: &str| json!([{ "state": { "waiting": { "reason": "ContainerCreating", "message": message } } }]);
+        let running = json!([{ "ready": false, "state": { "running": { "startedAt": start } } }]);
+        let gates = json!([{ "conditionType": "a" }]);
+        let containers = ["status", "containerStatuses"];
+        let init = ["status", "initContainerStatuses"];
+        let deletion = ["metadata", "deletionTimestamp"];
+        for (phase, path, value, seconds, expected) in [
+            ("Pending", containers, creating("no secret"), 60, "Pending"),
+            ("Running", containers, creating("no secret"), 60, "Pending"),
+            ("Pending", containers, creating(""), 600, "Pending"),
+            ("Pending", containers, json!([]), 600, "Pending"),
+            ("Pending", init, running.clone(), 600, "Pending"),
+            ("Running", init, running, 600, "NotReady"),
+            (
+                "Running",
+                ["spec", "readinessGates"],
+                gates,
+                600,
+                "NotReady",
+            ),
+            ("Running", deletion, json!(start), 300, "Terminating"),
+            ("Succeeded", deletion, json!(start), 300, "Terminating"),
+        ] {
+            let ready = json!({ "type": "Ready", "status": "False", "lastTransitionTime": start });
+            let status = json!({ "phase": phase, "conditions": [ready] });
+            let mut pods = [object("Pod", "web", ("", ""), 1, status)];
+            pods[0].set(&path, value);
+            let at = |seconds| super::problems(&pods, Time::from_secs(seconds));
+            assert!(at(seconds - 1).is_empty(), "{pods:?}");
+            assert_eq!(at(seconds)[0].status, expected, "{pods:?}");
+        }
+    }
+
+    #[test]
+    fn every_workload_reports_refused_pods() {
+        let mut event = Object::new("v1", "Event", "shop", "web.1");
+        event.set(&["involvedObject", "uid"], "1");
+        event.set(&["lastTimestamp"], Time::EPOCH.to_string());
+        event.set(&["message"], "exceeded quota");
+        for kind in "Deployment ReplicaSet StatefulSet DaemonSet Job CronJob".split(' ') {
+            let mut objects = vec![object(kind, "web", ("", ""), 1, json!({})), event.clone()];
+            objects[0].set(&["metadata", "uid"], "1");
+            assert_eq!(
+                problems(&objects)[0].detail(),
+                "FailedCreate: exceeded quota"
+            );
+            assert!(super::problems(&objects, Time::from_secs(120)).is_empty());
+            let status = json!({ "active": [{}], "updatedNumberScheduled": 1 });
+            objects[0].set(&["status"], status);
+            objects.push(object("Pod", "web-a", (kind, "web"), 1, json!({})));
+            assert!(problems(&objects).is_empty(), "{kind}");
+        }
     }
 }

@@ -11,6 +11,7 @@
 //! ```
 
 mod cluster;
+mod conditions;
 mod data;
 mod duties;
 mod failover;
@@ -25,6 +26,7 @@ mod problem;
 pub mod redact;
 mod routes;
 mod sources;
+mod stalled;
 mod webhook;
 
 pub use listeners::Listeners;

@@ -11,11 +11,14 @@ use orc_host::backup::Backups;
 use orc_host::container::ContainerFilter;
 use orc_host::ingress::LocalIngress;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
-use orc_kube::kinds::{DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD, STATEFUL_SET};
-use orc_kube::{ListOptions, Objects, Scope, Target};
+use orc_kube::kinds::{
+    CORE_EVENT, CRON_JOB, DAEMON_SET, DEPLOYMENT, JOB, NODE, PERSISTENT_VOLUME, POD, REPLICA_SET,
+    REPLICATION_CONTROLLER, STATEFUL_SET,
+};
+use orc_kube::{FieldSelector, ListOptions, Objects, Scope, Target};
 
 use crate::listeners::Listeners;
-use crate::{cluster, data, failover, host, problem};
+use crate::{cluster, data, failover, host, problem, stalled};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -98,9 +101,22 @@ impl Sources {
                 manager = node.is_manager.then_some(node);
             }
         }
-        let report = self.ingress.routes(true).await?;
-        problems.extend(crate::routes::problems(&report));
-        let routes = report.routes;
+        let routes = match self.ingress.routes(true).await {
+            Ok(report) => {
+                problems.extend(crate::routes::problems(&report));
+                report.routes
+            }
+            Err(error) => {
+                // The host and the cluster each have a journal whose alerts must not resolve.
+                for kind in ["route", "certificate"] {
+                    problems.push(problem::unchecked(kind, false, &error));
+                    if manager.is_some() {
+                        problems.push(problem::unchecked(kind, true, &error));
+                    }
+                }
+                Vec::new()
+            }
+        };
         let is_disconnected = problems
             .iter()
             .any(|problem| problem.status == "Disconnected");
@@ -137,6 +153,21 @@ impl Sources {
             all.extend(objects.list(&Scope::all(kind), &options).await?.items);
         }
         let now = self.clock.now();
+        let failed = ListOptions {
+            fields: FieldSelector::equal("reason", stalled::FAILED_CREATE),
+            ..options.clone()
+        };
+        let events = objects.list(&Scope::all(&CORE_EVENT), &failed).await?.items;
+        let refusals = stalled::refusals(&events, now);
+        if !refusals.is_empty() {
+            // Otherwise, their pods and Jobs stand for these.
+            for kind in [&REPLICA_SET, &REPLICATION_CONTROLLER, &CRON_JOB] {
+                let mut found = objects.list(&Scope::all(kind), &options).await?.items;
+                found.retain(|workload| refusals.contains_key(workload.uid()));
+                all.extend(found);
+            }
+        }
+        all.extend(refusals.into_values().cloned());
         let mut problems =
             orc_base::task::blocking(move || Ok(cluster::problems(&all, now))).await?;
         problems.extend(self.backup_problems(true).await);
