@@ -32,6 +32,7 @@ pub(crate) fn decide(
     now: Time,
 ) -> Result<DeleteAction> {
     check_preconditions(kind, object, options)?;
+    orc_kube::credentials::check_removal(kind, object, now)?;
     let finalizers = finalizers(object, options.propagation);
     let marked = object.is_being_deleted();
     let grace_s = (kind.grace_period)(object).map_or(0, |default_s| {

@@ -453,6 +453,7 @@ impl Planner<'_> {
         admission.old = Some(old);
         admission.subresource = target.subresource.map_or("", Subresource::name);
         admission.mutate(&mut new).await?;
+        orc_kube::credentials::keep_revocation(kind, old, &mut new);
         self.strategy.apply_defaults(&mut new);
         self.prepare_for_update(target, old, &mut new);
         allocate::assign(store, settings, kind, &mut new, Some(old)).await?;
@@ -471,6 +472,9 @@ impl Planner<'_> {
         }
         let mut plan = self.empty_plan(Some(old), new, warnings);
         plan.removed = delete::is_ready_for_removal(kind, &plan.object);
+        if plan.removed {
+            orc_kube::credentials::check_removal(kind, &plan.object, self.now)?;
+        }
         // A no-op update still migrates a custom object to the current storage version.
         if plan.object == *old && !plan.removed && !kind.custom {
             return Ok(plan);
