@@ -159,6 +159,20 @@ async fn no_binding_brings_a_file_back() {
 }
 
 #[tokio::test]
+async fn a_file_without_its_own_role_is_not_active() {
+    let cluster = Cluster::start().await;
+    let file = cluster.issue("shop").await;
+    cluster.bind("bank", &file.subject()).await;
+    let binding = Target::new(&ROLE_BINDING, "shop", "orc:ci:edit");
+    cluster
+        .objects
+        .delete(&binding, &DeleteOptions::default())
+        .await
+        .unwrap();
+    assert_eq!(cluster.list(day(0)).await, [(file, State::OtherRoles)]);
+}
+
+#[tokio::test]
 async fn files_of_earlier_releases_work_until_revoked() {
     let cluster = Cluster::start().await;
     cluster.bind("shop", "ci").await;
@@ -182,7 +196,7 @@ async fn files_of_earlier_releases_work_until_revoked() {
         .map(|(_, state)| state);
     assert_eq!(
         Vec::from_iter(states),
-        [State::Revoked, State::Active, State::Active]
+        [State::Rebound, State::Active, State::Active]
     );
     assert_eq!(cluster.access("ci").await, "refused");
     assert_eq!(cluster.access(&shop.subject()).await, "shop");

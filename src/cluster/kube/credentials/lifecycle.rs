@@ -56,8 +56,11 @@ pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, S
     // The name in another binding may be that of a token.
     all.retain(|id, credential| !credential.roles.is_empty() || records.contains_key(id));
     for (id, record) in &records {
-        if let Some(credential) = CREDENTIAL.get(record)? {
+        if let Some(credential) = or_warn(CREDENTIAL.get(record)).filter(|found| found.id == *id) {
             all.entry(id.clone()).or_insert(credential);
+        } else if !REVOKED.is_set(record) {
+            all.entry(id.clone())
+                .or_insert_with(|| from_bindings(id, &bound));
         }
     }
     let mut all = Vec::from_iter(all.into_values());
@@ -65,7 +68,13 @@ pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, S
     let with_state = |credential: Credential| {
         let (record, subject) = (records.get(&credential.id), credential.subject());
         let has = |key: &Key<Time>| record.is_some_and(|record| key.is_set(record));
-        let state = if has(&REVOKED) {
+        let admits_new_files = credential.is_legacy() && !credential.roles.is_empty();
+        let holds = |role: &Role| {
+            bound
+                .iter()
+                .any(|(name, own)| *name == subject && own.as_ref() == Some(role))
+        };
+        let state = if has(&REVOKED) && !admits_new_files {
             State::Revoked
         } else if credential.expires.is_some_and(|end| end <= now) {
             State::Expired
@@ -75,10 +84,16 @@ pub async fn list(objects: &dyn Objects, now: Time) -> Result<Vec<(Credential, S
             State::Untrusted
         } else if has(&SUSPENDED) {
             State::Suspended
-        } else if credential.is_admin() || bound.iter().any(|(name, _)| *name == subject) {
+        } else if has(&REVOKED) {
+            State::Rebound
+        } else if credential.expires.is_none() && !credential.is_legacy() {
+            State::Unreadable
+        } else if !credential.is_admin() && !bound.iter().any(|(name, _)| *name == subject) {
+            State::Unbound
+        } else if credential.roles.iter().all(holds) {
             State::Active
         } else {
-            State::Unbound
+            State::OtherRoles
         };
         (credential, state)
     };
@@ -107,7 +122,7 @@ pub async fn suspend_all(objects: &dyn Objects, now: Time) -> Result<()> {
 /// Ends a suspension. `state` is from [`list`].
 pub async fn resume(objects: &dyn Objects, credential: &Credential, state: State) -> Result<()> {
     match state {
-        State::Active => Ok(()),
+        State::Active | State::OtherRoles | State::Rebound | State::Unreadable => Ok(()),
         State::Suspended => annotate(objects, &credential.id, SUSPENDED.name, Value::Null).await,
         State::Unbound | State::Untrusted | State::Expired | State::Revoked => {
             Err(Error::conflict(format!(
@@ -145,6 +160,23 @@ fn legacy(bound: &[(String, Option<Role>)]) -> BTreeMap<String, Credential> {
         }
     }
     all
+}
+
+/// Stands in for an unreadable record, so that it can be revoked.
+fn from_bindings(id: &str, bound: &[(String, Option<Role>)]) -> Credential {
+    let mut credential = Credential {
+        id: id.to_owned(),
+        ..Credential::legacy("")
+    };
+    for (subject, role) in bound {
+        if let Some((user, _)) = User::split_credential(subject).filter(|(_, own)| *own == id)
+            && role.is_some()
+        {
+            credential.user = user.to_owned();
+            credential.roles.extend(role.clone());
+        }
+    }
+    credential
 }
 
 async fn unbind(objects: &dyn Objects, credential: &Credential) -> Result<()> {

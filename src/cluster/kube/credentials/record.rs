@@ -33,7 +33,7 @@ pub struct Credential {
     pub user: String,
     /// Only a legacy credential has more than one. An administrator's has none: its certificate names a group.
     pub roles: Vec<Role>,
-    /// `None` for a legacy credential.
+    /// `None` for a legacy credential, and if the record is unreadable.
     pub expires: Option<Time>,
     /// The name of the root CA that signed it, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,6 +51,12 @@ pub struct Role {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum State {
     Active,
+    /// It has lost the role that it was issued with, but another binding names it.
+    OtherRoles,
+    /// A revoked legacy credential with a binding `orc:USER:ROLE`. Only files that were issued later work.
+    Rebound,
+    /// Its record is damaged, which does not stop the file from working.
+    Unreadable,
     /// No role binding names it.
     Unbound,
     /// It comes from a backup, and may have been revoked since.
@@ -65,6 +71,9 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Active => "active",
+            Self::OtherRoles => "other-roles",
+            Self::Rebound => "rebound",
+            Self::Unreadable => "unreadable",
             Self::Unbound => "unbound",
             Self::Suspended => "suspended",
             Self::Untrusted => "untrusted",
@@ -101,7 +110,7 @@ impl Credential {
     }
 
     pub fn is_legacy(&self) -> bool {
-        self.expires.is_none()
+        self.expires.is_none() && self.id == legacy_id(&self.user)
     }
 
     /// The certificate's common name, and the user in role bindings.
