@@ -1,9 +1,12 @@
 //! `orc kube credential`: the credentials that `orc kube config` has issued.
 
 use clap::Subcommand;
+use orc_apply::connect::no_cluster_error;
+use orc_apply::kubeconfig::{self, Identity};
 use orc_base::{Context as _, Error, Result};
 use orc_commands::exit::{OK, Outcome};
 use orc_kube::credentials::{self, Credential, State};
+use orc_kube::pki::peer::Peer;
 use orc_kube::user::User;
 use orc_terminal::format::{Column, Format, Row};
 use orc_terminal::out;
@@ -52,9 +55,13 @@ pub(super) enum Credentials {
 
 impl Credentials {
     pub(super) async fn run(&self, session: &Session, flags: &ClusterFlags) -> Outcome {
-        let objects = flags.require(session).await?.objects;
+        let source = flags
+            .find_reachable(session)
+            .await?
+            .ok_or_else(no_cluster_error)?;
+        let objects = flags.open(session, &source).await?.objects;
         let mut all = credentials::list(&*objects, session.now()).await?;
-        let ids = match self {
+        let mut ids = match self {
             Self::Ls { quiet: true, .. } => return print(&all, &Format::parse_lenient("{{.ID}}")?),
             Self::Ls { format, .. } => return print(&all, &format.parse()?),
             Self::Revoke {
@@ -62,6 +69,15 @@ impl Credentials {
             } => select_user(&mut all, user)?,
             Self::Resume { ids } | Self::Revoke { ids, .. } => ids.clone(),
         };
+        let own = match kubeconfig::access(&source.config, flags.context.as_deref())?.identity {
+            Identity::Certificate(pem, _) => {
+                Some(credentials::id_of(&Peer::from_pem(&pem)?.common_name))
+            }
+            Identity::Token(_) => None,
+        };
+        // No request succeeds after the caller's own credential is revoked.
+        ids.sort_by_key(|id| own.as_ref() == Some(id));
+        ids.dedup();
         let mut results = Vec::new();
         // One at a time, because they may share a role binding.
         for id in &ids {
@@ -69,6 +85,9 @@ impl Credentials {
                 None => Err(Error::not_found("not found: see `orc kube credential ls`")),
                 Some((credential, state)) if matches!(self, Self::Resume { .. }) => {
                     credentials::resume(&*objects, credential, *state).await
+                }
+                Some((credential, _)) if own.as_ref() == Some(id) => {
+                    credentials::revoke_own(&*objects, credential, session.now()).await
                 }
                 Some((credential, _)) => {
                     credentials::revoke(&*objects, credential, session.now()).await

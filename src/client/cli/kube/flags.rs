@@ -97,7 +97,7 @@ impl ClusterFlags {
         }
     }
 
-    async fn open(&self, session: &Session, source: &LoadedConfig) -> Result<Cluster> {
+    pub(super) async fn open(&self, session: &Session, source: &LoadedConfig) -> Result<Cluster> {
         let access = kubeconfig::access(&source.config, self.context.as_deref())?;
         if !source.is_local && self.kubeconfig.is_none() && session.endpoint.kubeconfig().is_none()
         {

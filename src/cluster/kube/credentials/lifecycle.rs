@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orc_base::{Context as _, Error, Result, Time};
+use orc_base::{Context as _, Error, Kind, Result, Time};
 use serde_json::{Value, json};
 
 use crate::annotation::{Key, or_warn};
@@ -108,6 +108,15 @@ pub async fn revoke(objects: &dyn Objects, credential: &Credential, now: Time) -
         .context(|| "it is revoked, but still in its role binding")
 }
 
+/// Revokes the credential that `objects` uses. A manager that honours this refuses the unbinding.
+pub async fn revoke_own(objects: &dyn Objects, credential: &Credential, now: Time) -> Result<()> {
+    mark(objects, credential, &REVOKED, now).await?;
+    match unbind(objects, credential).await {
+        Err(error) if error.kind() == Kind::Denied => Ok(()),
+        result => result,
+    }
+}
+
 /// For a store that comes from a backup, which cannot know what was revoked later.
 pub async fn suspend_all(objects: &dyn Objects, now: Time) -> Result<()> {
     for id in records(objects).await?.into_keys() {
@@ -200,7 +209,8 @@ async fn create(objects: &dyn Objects, record: Object) -> Result<Object> {
     Ok(objects.create(&scope, record, &options).await?.object)
 }
 
-/// Sets `key` to the current time, in a new record if necessary.
+/// Sets `key` to the current time, in a new record if necessary. Only the last write sets it, because that may
+/// end the caller's own access.
 async fn mark(
     objects: &dyn Objects,
     credential: &Credential,
@@ -211,7 +221,6 @@ async fn mark(
     let record = match objects.get(&target(id), "").await {
         Err(status) if status.reason() == Reason::NotFound => {
             let mut record = empty_object(&target(id));
-            key.set(&mut record, &now);
             if credential.is_legacy() {
                 CREDENTIAL.set(&mut record, &Credential::legacy(&credential.user));
             }

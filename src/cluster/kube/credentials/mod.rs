@@ -15,8 +15,8 @@ mod record;
 
 pub use binding::is_bound_by_hand;
 pub use issuer::issuer_of;
-pub use lifecycle::{issued, list, prune, register, resume, revoke, suspend_all};
+pub use lifecycle::{issued, list, prune, register, resume, revoke, revoke_own, suspend_all};
 pub use permanence::{check_removal, keep_revocation};
 pub use record::{
-    ADMIN_USER, Credential, FIELD_MANAGER, MAX_LIFETIME, Role, SOCKET_SUBJECT, State, check,
+    ADMIN_USER, Credential, FIELD_MANAGER, MAX_LIFETIME, Role, SOCKET_SUBJECT, State, check, id_of,
 };

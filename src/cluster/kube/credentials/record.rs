@@ -123,6 +123,11 @@ impl Credential {
     }
 }
 
+/// The ID of the credential that a certificate's common name belongs to.
+pub fn id_of(subject: &str) -> String {
+    User::split_credential(subject).map_or_else(|| legacy_id(subject), |(_, id)| id.to_owned())
+}
+
 fn legacy_id(user: &str) -> String {
     hex(&digest(&SHA256, user.as_bytes()).as_ref()[..CREDENTIAL_ID_BYTES])
 }
@@ -135,7 +140,7 @@ pub(super) fn target(id: &str) -> Target {
 /// manager's replica, as RBAC does.
 pub async fn check(objects: &dyn Objects, subject: &str, issued: Time) -> Result<()> {
     let own_id = User::split_credential(subject).map(|(_, id)| id);
-    let id = own_id.map_or_else(|| legacy_id(subject), str::to_owned);
+    let id = id_of(subject);
     let deny = |state: State| {
         Err(Error::denied(format!(
             "credential {id} of {subject:?} is {state}"
