@@ -27,19 +27,26 @@ fn day(number: u64) -> Time {
     start.plus(Duration::from_secs(number * 86_400))
 }
 
-struct Cluster {
-    objects: Arc<LocalObjects>,
+pub(super) struct Cluster {
+    pub(super) clock: Arc<FakeClock>,
+    pub(super) objects: Arc<LocalObjects>,
     authenticator: Authenticator,
 }
 
 impl Cluster {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let clock = Arc::new(FakeClock::at(day(0)));
         let store = Arc::new(MemoryStore::new(Limits::default()));
         let objects = Arc::new(LocalObjects::new(store, clock.clone(), Settings::default()));
         let keys = Keys::load([Keys::generate().unwrap().as_slice()]).unwrap();
         let cluster = Self {
-            authenticator: Authenticator::new(objects.clone(), keys, allow_all_peers(), clock),
+            authenticator: Authenticator::new(
+                objects.clone(),
+                keys,
+                allow_all_peers(),
+                clock.clone(),
+            ),
+            clock,
             objects,
         };
         for name in NAMESPACES {
@@ -91,19 +98,23 @@ impl Cluster {
             .unwrap();
     }
 
-    async fn list(&self, now: Time) -> Vec<(Credential, State)> {
+    pub(super) async fn list(&self, now: Time) -> Vec<(Credential, State)> {
         credentials::list(&*self.objects, now).await.unwrap()
     }
 
     /// The namespaces in which a certificate of day 0 has rights.
     async fn access(&self, subject: &str) -> String {
+        self.access_of(subject, day(0), day(30)).await
+    }
+
+    pub(super) async fn access_of(&self, subject: &str, issued: Time, expires: Time) -> String {
         let certificate = authenticator::Credential::Certificate(Box::new(Peer {
             common_name: subject.into(),
             organizations: Vec::new(),
             node: None,
             serial: "01".into(),
-            not_before: Time::from_secs(day(0).secs() - BACKDATE.as_secs() as i64),
-            not_after: day(30),
+            not_before: Time::from_secs(issued.secs() - BACKDATE.as_secs() as i64),
+            not_after: expires,
         }));
         let user = match self.authenticator.authenticate(&certificate).await {
             Err(error) if error.kind() == Kind::Denied => return "refused".into(),

@@ -21,6 +21,8 @@ pub(crate) mod static_tokens;
 pub(crate) mod webhook;
 
 #[cfg(test)]
+mod credential_sequence_tests;
+#[cfg(test)]
 mod credential_tests;
 mod jws;
 mod oidc_keys;
