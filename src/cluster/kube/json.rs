@@ -8,7 +8,19 @@ use serde_json::{Map, Value};
 /// Parses one YAML document with Kubernetes' YAML 1.1 scalars. Errors never quote values, because the text
 /// may be a Secret.
 pub fn from_yaml(text: &str) -> Result<Value, String> {
-    let options = serde_saphyr::options! { legacy_octal_numbers: true };
+    parse_yaml(text, Some(serde_saphyr::Budget::default()))
+}
+
+/// Like [`from_yaml`], but the size of the text bounds that of the result.
+pub fn from_yaml_without_anchors(text: &str) -> Result<Value, String> {
+    parse_yaml(
+        text,
+        serde_saphyr::budget! { max_anchors: 0, max_aliases: 0 },
+    )
+}
+
+fn parse_yaml(text: &str, budget: Option<serde_saphyr::Budget>) -> Result<Value, String> {
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, budget: budget };
     serde_saphyr::from_str_with_options(text, options).map_err(|error| {
         if let serde_saphyr::Error::DuplicateMappingKey {
             key: Some(key),

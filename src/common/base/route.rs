@@ -101,25 +101,35 @@ impl Route {
     /// Counts the items of a UTF-8 body without allocating. Its size does not bound the memory that parsing
     /// takes: the two bytes `{}` can become a struct of kilobytes.
     pub fn check_items(&self, json: &[u8]) -> Result<()> {
-        let (max_objects, max_values) = self.max_items();
-        let (mut objects, mut values, mut in_string) = (0, 0, false);
-        let mut bytes = json.iter();
-        while let Some(byte) = bytes.next() {
-            match (in_string, *byte) {
-                (true, b'\\') => _ = bytes.next(),
-                (_, b'"') => in_string = !in_string,
-                (false, b'{') => (objects, values) = (objects + 1, values + 1),
-                (false, b'[' | b',') => values += 1,
-                _ => {}
-            }
-        }
-        if objects > max_objects || values > max_values {
-            return Err(Error::invalid(format!(
-                "the request body has too many items: the limit is {max_objects} JSON objects and {max_values} values"
-            )));
-        }
-        Ok(())
+        check_items(json, self.max_items())
     }
+}
+
+/// Like [`Route::check_items`], with other limits.
+pub fn check_items(json: &[u8], (max_objects, max_values): (usize, usize)) -> Result<()> {
+    let (objects, values) = count_items(json);
+    if objects > max_objects || values > max_values {
+        return Err(Error::invalid(format!(
+            "the request body has too many items: the limit is {max_objects} JSON objects and {max_values} values"
+        )));
+    }
+    Ok(())
+}
+
+/// The number of objects, and that of array elements and object members.
+pub fn count_items(json: &[u8]) -> (usize, usize) {
+    let (mut objects, mut values, mut in_string) = (0, 0, false);
+    let mut bytes = json.iter();
+    while let Some(byte) = bytes.next() {
+        match (in_string, *byte) {
+            (true, b'\\') => _ = bytes.next(),
+            (_, b'"') => in_string = !in_string,
+            (false, b'{') => (objects, values) = (objects + 1, values + 1),
+            (false, b'[' | b',') => values += 1,
+            _ => {}
+        }
+    }
+    (objects, values)
 }
 
 #[cfg(test)]

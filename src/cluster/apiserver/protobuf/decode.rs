@@ -188,14 +188,19 @@ impl Decoder {
         Ok((key, value))
     }
 
-    /// Returns `None` for an unset time.
-    fn decode_value(&mut self, typ: Type, raw: WireValue<'_>) -> Result<Option<Value>> {
-        self.values += 1;
+    fn reserve(&mut self, values: usize) -> Result<()> {
+        self.values += values;
         if self.values > MAX_VALUES {
             return Err(Error::invalid(format!(
                 "protobuf: message has more than {MAX_VALUES} values"
             )));
         }
+        Ok(())
+    }
+
+    /// Returns `None` for an unset time.
+    fn decode_value(&mut self, typ: Type, raw: WireValue<'_>) -> Result<Option<Value>> {
+        self.reserve(1)?;
         let value = match (typ, raw) {
             (Type::Integer, WireValue::Varint(value)) => scalar::integer(value).into(),
             (Type::Boolean, WireValue::Varint(value)) => (value != 0).into(),
@@ -212,9 +217,14 @@ impl Decoder {
             }
             (Type::Quantity, WireValue::Bytes(bytes)) => scalar::quantity(bytes)?.into(),
             (Type::IntOrString, WireValue::Bytes(bytes)) => scalar::int_or_string(bytes)?,
-            (Type::Raw, WireValue::Bytes(bytes)) => scalar::raw(bytes)?,
-
-            (Type::StringList, WireValue::Bytes(bytes)) => scalar::string_list(bytes)?,
+            (Type::Raw, WireValue::Bytes(bytes)) => {
+                scalar::raw(bytes, |values| self.reserve(values))?
+            }
+            (Type::StringList, WireValue::Bytes(bytes)) => {
+                // An item takes at least two bytes.
+                self.reserve(bytes.len() / 2)?;
+                scalar::string_list(bytes)?
+            }
             (Type::Message(inner), WireValue::Bytes(bytes)) => {
                 let mut object = Map::new();
                 self.decode_fields(&mut object, known_message(inner), bytes)?;
@@ -341,6 +351,14 @@ mod tests {
             error.to_string(),
             "Pod: spec: volumes: protobuf: message has more than 300000 values"
         );
+    }
+
+    #[test]
+    fn counts_the_values_of_embedded_json() {
+        let json = format!("[{}0]", "0,".repeat(MAX_VALUES));
+        let data = bytes(2, &bytes(1, json.as_bytes()));
+        let error = object(&body("apps/v1", "ControllerRevision", &data)).unwrap_err();
+        assert!(error.to_string().ends_with("300000 values"), "{error}");
     }
 
     #[test]

@@ -10,10 +10,14 @@ use crate::protobuf::wire::{FieldReader, WireValue};
 const GO_ZERO: i64 = -62_135_596_800;
 
 /// Nesting of the JSON inside `raw` is bounded by serde_json (128).
-pub(super) fn raw(bytes: &[u8]) -> Result<Value> {
+/// `reserve` may refuse its number of values before they are parsed.
+pub(super) fn raw(bytes: &[u8], reserve: impl FnOnce(usize) -> Result<()>) -> Result<Value> {
     match field_bytes(bytes, 1)? {
         None | Some([]) => Ok(Value::Null),
-        Some(json) => Ok(serde_json::from_slice(json)?),
+        Some(json) => {
+            reserve(orc_base::route::count_items(json).1)?;
+            Ok(serde_json::from_slice(json)?)
+        }
     }
 }
 

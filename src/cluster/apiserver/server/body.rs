@@ -6,14 +6,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Body;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::protobuf;
 use orc_kube::MAX_BYTES;
 use orc_kube::Patch;
+use orc_kube::json::{from_yaml, from_yaml_without_anchors};
 use orc_kube::{Reason, Result, Status};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// JSON objects and values. A schema of 3 MiB without descriptions has about 100,000 objects. The YAML and
+/// protobuf decoders have their own bounds.
+const MAX_ITEMS: (usize, usize) = (150_000, 600_000);
+
+/// Every user may review their own access. The other reviews carry a token or a user's groups.
+pub(super) fn review_limit(kind: &str) -> usize {
+    if kind.starts_with("SelfSubject") {
+        32 << 10
+    } else {
+        256 << 10
+    }
+}
 
 /// Reads the whole body. Fails with 413 if it is too large, and with 504, in place of 408, on a timeout.
 pub(super) async fn read<B>(body: B) -> Result<Bytes>
@@ -48,7 +62,7 @@ where
 pub(super) fn object(content_type: &str, body: &[u8]) -> Result<Value> {
     match media_type(content_type) {
         "" | "application/json" => json(body),
-        "application/yaml" => yaml(body),
+        "application/yaml" => yaml(body, from_yaml),
         "application/vnd.kubernetes.protobuf" => Ok(protobuf::decode::object(body)?),
         other => Err(unsupported(
             other,
@@ -61,13 +75,21 @@ pub(super) fn object(content_type: &str, body: &[u8]) -> Result<Value> {
     }
 }
 
+/// Like [`object`], without YAML aliases, which would expand beyond [`review_limit`].
+pub(super) fn review(content_type: &str, body: &[u8]) -> Result<Value> {
+    match media_type(content_type) {
+        "application/yaml" => yaml(body, from_yaml_without_anchors),
+        _ => object(content_type, body),
+    }
+}
+
 /// Decodes the patch in a body. The content type selects the patch type.
 pub(super) fn patch(content_type: &str, body: &[u8]) -> Result<Patch> {
     match media_type(content_type) {
         "application/json-patch+json" => Ok(Patch::Json(json(body)?)),
         "application/merge-patch+json" => Ok(Patch::Merge(json(body)?)),
         "application/strategic-merge-patch+json" => Ok(Patch::Strategic(json(body)?)),
-        "application/apply-patch+yaml" => Ok(Patch::Apply(yaml(body)?)),
+        "application/apply-patch+yaml" => Ok(Patch::Apply(yaml(body, from_yaml)?)),
         other => Err(unsupported(
             other,
             &[
@@ -96,6 +118,7 @@ fn unsupported(media: &str, supported: &[&str]) -> Status {
 
 /// serde_json bounds the nesting at 128.
 fn json(body: &[u8]) -> Result<Value> {
+    orc_base::route::check_items(body, MAX_ITEMS)?;
     serde_json::from_slice(body).map_err(|error| {
         // Report only the position, because the text could be a secret.
         Status::bad_request(format!(
@@ -107,14 +130,13 @@ fn json(body: &[u8]) -> Result<Value> {
 }
 
 /// Clients often send JSON as YAML, so JSON is tried first: it parses a hundred times faster.
-fn yaml(body: &[u8]) -> Result<Value> {
-    if let Ok(value) = serde_json::from_slice(body) {
-        return Ok(value);
+fn yaml(body: &[u8], parse: fn(&str) -> std::result::Result<Value, String>) -> Result<Value> {
+    if serde_json::from_slice::<IgnoredAny>(body).is_ok() {
+        return json(body);
     }
     let text = std::str::from_utf8(body)
         .map_err(|_| Status::bad_request("the request body is not valid UTF-8"))?;
-    orc_kube::json::from_yaml(text)
-        .map_err(|reason| Status::bad_request(format!("the request body is {reason}")))
+    parse(text).map_err(|reason| Status::bad_request(format!("the request body is {reason}")))
 }
 
 #[cfg(test)]
@@ -172,6 +194,19 @@ mod tests {
                 assert_eq!(object(media, text.as_bytes()).unwrap_err().code(), 400);
             }
         }
+    }
+
+    #[test]
+    fn bounds_what_a_body_expands_to() {
+        let many = format!("[{}0]", "{},".repeat(MAX_ITEMS.0 + 1));
+        for media in ["application/json", "application/yaml"] {
+            let error = object(media, many.as_bytes()).unwrap_err();
+            assert!(error.message().contains("too many items"), "{error}");
+        }
+        let aliased = b"a: &a [1]\nb: *a";
+        assert!(object("application/yaml", aliased).is_ok());
+        assert!(review("application/yaml", aliased).is_err());
+        assert!(review("application/yaml", b"a: [1]").is_ok());
     }
 
     #[tokio::test]

@@ -52,7 +52,7 @@ pub(super) async fn handle(
     if matches!(call.format, ResponseFormat::Table { .. }) && !call.accepts_json {
         return Err(not_acceptable());
     }
-    let mut object = Object::from_value(body::object(&call.content_type, body)?)?;
+    let mut object = Object::from_value(body::review(&call.content_type, body)?)?;
     object.set(&["apiVersion"], format!("{}/v1", review.group));
     object.set(&["kind"], review.kind);
     object.set_default(&["metadata"], json!({}));

@@ -291,7 +291,7 @@ impl Service {
             return usage::handle(&self.state, &call).await;
         }
         if let Some(review) = reviews::find(&call) {
-            let body = body::read(body).await?;
+            let body = body::read_up_to(body, body::review_limit(review.kind)).await?;
             return reviews::handle(&self.state, &call, review, &body).await;
         }
         let kind = verbs::resolve_kind(&self.state, &mut call).await?;
