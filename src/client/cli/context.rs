@@ -113,10 +113,14 @@ impl Contexts {
         let current = selected.context_name();
         match self {
             Self::Show => out::line(&current),
-            Self::Create { from, settings } => {
+            Self::Create { from, mut settings } => {
                 if selected.contexts()?.get(&settings.name).is_ok() {
                     let text = format!("context `{}` already exists", settings.name);
                     return Err(Error::conflict(text).into());
+                }
+                if from.is_none() && !settings.has_endpoint() && settings.members.is_empty() {
+                    // The global flag overrides the current context.
+                    settings.kubeconfig = selected.client.kubeconfig().cloned();
                 }
                 let source = (!settings.has_endpoint() && settings.members.is_empty())
                     .then(|| from.unwrap_or(current));
