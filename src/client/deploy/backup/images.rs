@@ -7,6 +7,7 @@ use orc_base::{Context, Result};
 use orc_compose::model::Project;
 use orc_host::Host;
 use orc_host::backup::ItemKind;
+use orc_notation::reference::Reference;
 use orc_terminal::{escape, out};
 
 use crate::backup::session::Session;
@@ -84,11 +85,38 @@ pub(super) async fn assign(
         if current.as_ref() == Some(&id) {
             continue;
         }
-        if may_tag && (current.is_none() || is_own) && !name.contains('@') {
+        if may_tag && (current.is_none() || is_own) && fits(image, &name) {
             host.tag_image(&id, &name).await?;
         } else {
             service.image = Some(image.clone());
         }
     }
     Ok(())
+}
+
+/// Whether an ID or digest reference may get the tag `name`. A namespace's editor may have chosen the digest.
+fn fits(image: &str, name: &str) -> bool {
+    let repository = |text: &str| Reference::parse(text).ok().map(|parsed| parsed.name());
+    !name.contains('@') && (!image.contains('@') || repository(image) == repository(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_digest_is_tagged_only_in_its_own_repository() {
+        let id = format!("sha256:{}", "a".repeat(64));
+        let digest = format!("docker.io/library/redis@{id}");
+        assert!(fits(&id, "shop-web"));
+        assert!(fits(&digest, "redis:7"));
+        for name in [
+            "postgres:17",
+            "example.com/library/redis",
+            "shop-web",
+            digest.as_str(),
+        ] {
+            assert!(!fits(&digest, name), "{name}");
+        }
+    }
 }
