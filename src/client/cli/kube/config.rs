@@ -12,6 +12,8 @@ use orc_apply::{kubeconfig, kubeconfig_file};
 use orc_base::{Error, Kind, Result, units};
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::output::render::document;
+use orc_deploy::connection::Connection;
+use orc_deploy::scoped::leftovers;
 use orc_kube::credentials::MAX_LIFETIME;
 use orc_kube::pki::peer::Peer;
 use orc_kube::user::User;
@@ -112,8 +114,12 @@ impl Config {
                     namespace: self.scope.as_deref(),
                     lifetime: self.expires.unwrap_or(DEFAULT_USER_VALIDITY),
                 };
-                let (credentials, id) =
-                    grant.issue(&*flags.require(session).await?.objects).await?;
+                let objects = flags.require(session).await?.objects;
+                if let Some(namespace) = &self.scope {
+                    let manager = source.is_local.then_some(session as &dyn Connection);
+                    leftovers::warn(&*objects, manager, namespace).await;
+                }
+                let (credentials, id) = grant.issue(&*objects).await?;
                 renamed["users"] = serde_json::json!([{ "name": self.name, "user": credentials }]);
                 renamed["contexts"][0]["context"]["namespace"] =
                     self.scope.as_deref().unwrap_or("default").into();

@@ -3,4 +3,5 @@
 pub(crate) mod check;
 pub(crate) mod confined;
 pub mod dial;
+pub mod leftovers;
 pub(crate) mod refusal;
