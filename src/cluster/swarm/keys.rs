@@ -14,6 +14,8 @@ pub use orc_kube::swarm_keys::{APPLIED, EXTRAS, PART_OF, PREVIOUS};
 
 use crate::depends_on::Dependency;
 
+/// The annotation with the route that an Ingress was generated from.
+pub const MADE_FROM: &str = "orc.dev/made-from";
 /// The Docker service name, as a label on the workload, its Services and its pods. See `names::service_label`.
 pub const SERVICE: &str = "com.docker.swarm.service.name";
 /// The prefix of the labels that Docker puts on task containers.

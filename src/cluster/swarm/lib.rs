@@ -23,4 +23,5 @@ pub mod node_labels;
 pub mod ownership;
 pub mod references;
 pub mod restarts;
+pub mod route_digest;
 pub mod source;

@@ -10,7 +10,7 @@ use crate::gateway::{self, Gateway, ROUTE_KINDS};
 use crate::hosts::{Hosts, OwnershipRecord};
 use crate::ingresses::{self, Ingresses};
 use crate::parents::Parents;
-use crate::source::route_name;
+use crate::source::{digests, route_name};
 use crate::view::View;
 use crate::{backend_tls, class, internal, workloads};
 
@@ -87,6 +87,9 @@ pub(super) fn compile<'a>(
         .map(|ip| json!({ "ip": ip }))
         .collect();
     for object in sources {
+        for digest in digests(object) {
+            builder.add_digest(&route_name(object), digest);
+        }
         match object.kind() {
             "Ingress" => {
                 let is_served =

@@ -1,10 +1,11 @@
 //! Names and annotations common to all objects that declare routes. Performs no I/O.
 
 use orc_base::{Context as _, Error, Result};
-use orc_host::ingress::settings::{CANARY, IDLE_TIMEOUT, ROUTE, RouteSettings, Tls};
+use orc_host::ingress::settings::{CANARY, IDLE_TIMEOUT, ROUTE, RouteSettings, Tls, entries};
 use orc_kube::Object;
 use orc_kube::json::from_yaml;
-use orc_swarm::names;
+use orc_swarm::keys::MADE_FROM;
+use orc_swarm::{names, route_digest};
 use serde_json::Value;
 
 use crate::foreign;
@@ -65,6 +66,20 @@ pub(super) fn service_routes(service: &Object) -> Result<Vec<RouteSettings>> {
             .map_or(Ok(Vec::new()), RouteSettings::parse_all)
     });
     routes.context(|| format!("annotation {ROUTE}"))
+}
+
+/// The digests of a Service's internal routes, or of the route that an Ingress was generated from.
+pub(super) fn digests(object: &Object) -> Vec<String> {
+    let is_service = object.kind() == "Service";
+    let text = object.annotation(if is_service { ROUTE } else { MADE_FROM });
+    let Some(Ok(routes)) = text.map(from_yaml) else {
+        return Vec::new();
+    };
+    entries(&routes)
+        .iter()
+        .filter(|route| !is_service || route["host"].is_null())
+        .map(|route| route_digest::of_route(route, object.namespace()))
+        .collect()
 }
 
 /// Whether an annotation of any ingress controller restricts access, or might.

@@ -151,6 +151,11 @@ impl<'a> Builder<'a> {
         push_unique(&mut self.status(name).errors, message.to_string());
     }
 
+    /// Adds to [`RouteStatus::digests`].
+    pub fn add_digest(&mut self, name: &str, digest: String) {
+        self.status(name).digests.insert(digest);
+    }
+
     /// Adds a note to the status of a route.
     pub fn note(&mut self, name: &str, message: &str) {
         push_unique(&mut self.status(name).notes, message.to_owned());

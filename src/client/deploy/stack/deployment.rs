@@ -92,7 +92,7 @@ pub async fn deploy_stack(
     display.finish();
     result?;
     routes::check_updates(&*services, &stack.services, &before.services).await?;
-    routes::wait(&*context.host, &stack.services).await?;
+    routes::wait(&*context.host, &stack.services, wait).await?;
     orc_commands::ufw::warn(&*context.host, None).await;
     Ok(())
 }

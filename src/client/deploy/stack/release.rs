@@ -421,6 +421,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> 
         routes::wait(
             &*context.host,
             &Vec::from_iter(specs().map(|item| item.spec.clone())),
+            up.wait,
         )
         .await?;
         orc_commands::ufw::warn(&*context.host, None).await;

@@ -1,5 +1,6 @@
 //! Waits until the cluster serves the routes of a stack, and reports those that it cannot.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orc_base::{Error, Result};
@@ -8,6 +9,7 @@ use orc_host::ingress::settings::ROUTE;
 use orc_host::ingress::{CertificateState, RouteStatus};
 use orc_host::swarm::{Service, ServiceSpec, Services, UpdateState};
 use orc_swarm::names::NamespacedName;
+use orc_swarm::route_digest;
 use orc_terminal::out;
 use tokio::time::Instant;
 
@@ -15,6 +17,8 @@ use crate::routes::{belongs_to, object_name};
 
 /// An error that persists this long is not just left over from the previous route table.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long `--wait` waits for the new route table. It allows for an election on overloaded managers.
+const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Fails if the update of a routed service has been rolled back since `before`, as it does on one host.
@@ -44,7 +48,12 @@ pub(super) async fn check_updates(
     Ok(())
 }
 
-pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()> {
+/// Settings that are not served in time are an error if `is_required`, and otherwise a warning.
+pub(super) async fn wait(
+    host: &dyn Host,
+    services: &[ServiceSpec],
+    is_required: bool,
+) -> Result<()> {
     let routed = services
         .iter()
         .filter(|spec| spec.labels.contains_key(ROUTE));
@@ -52,7 +61,10 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
         return Ok(());
     };
     let is_compose = services.iter().any(ServiceSpec::is_compose);
-    let deadline = Instant::now() + TIMEOUT;
+    let digests = routed.clone().map(route_digest::of_service);
+    let digests: Vec<BTreeSet<String>> = digests.collect::<Result<_>>()?;
+    let serve_deadline = Instant::now() + if is_required { SERVE_TIMEOUT } else { TIMEOUT };
+    let mut error_deadline = None;
     loop {
         let mut report = ingress.routes(false).await?;
         let names = routed
@@ -62,9 +74,17 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
         report
             .routes
             .retain(|route| names.iter().any(|name| belongs_to(route, name)));
-        let is_served = names
+        let pending: Vec<&str> = names
             .iter()
-            .all(|name| report.routes.iter().any(|route| belongs_to(route, name)));
+            .zip(&digests)
+            .filter(|(name, wanted)| !is_served(&report.routes, name, wanted))
+            .map(|(name, _)| name.name.as_str())
+            .collect();
+        let deadline = if pending.is_empty() {
+            *error_deadline.get_or_insert_with(|| Instant::now() + TIMEOUT)
+        } else {
+            serve_deadline
+        };
         let error = |route: &RouteStatus| {
             // As on a host, a bad certificate or a failed order does not fail the release: `up` reports it at
             // the end.
@@ -81,13 +101,52 @@ pub(super) async fn wait(host: &dyn Host, services: &[ServiceSpec]) -> Result<()
             Some(Error::conflict(error).within(format!("route {}", route.name)))
         };
         let result = Error::all(report.routes.iter().filter_map(error));
-        if is_served && result.is_ok() || Instant::now() >= deadline {
+        if pending.is_empty() && result.is_ok() || Instant::now() >= deadline {
             out::warnings(&report.warnings);
-            if !is_served {
-                out::warning("the routes are not served yet: see `orc route ls`");
+            if !pending.is_empty() {
+                let message = format!(
+                    "the deployed route settings of {} are not served yet, so earlier ones may still apply: see `orc doctor`",
+                    pending.join(", ")
+                );
+                if is_required && result.is_ok() {
+                    return Err(Error::unavailable(message));
+                }
+                out::warning(&message);
             }
             return result;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Managers before 0.4.0 report no digests, so any route of the service counts there.
+fn is_served(routes: &[RouteStatus], name: &NamespacedName, wanted: &BTreeSet<String>) -> bool {
+    let own = || routes.iter().filter(|route| belongs_to(route, name));
+    let served: BTreeSet<String> = own().flat_map(|route| route.digests.clone()).collect();
+    served == *wanted || served.is_empty() && own().next().is_some()
+}
+
+#[test]
+fn exactly_the_deployed_settings_must_be_served() {
+    let stored = include_str!("../../../../tests/fixtures/optional-members/route-digests.json");
+    let routes: Vec<RouteStatus> = serde_json::from_str(stored).unwrap();
+    for (service, digests, expected) in [
+        ("web", "a b", true),
+        ("web", "a changed", false),
+        ("web", "a b added", false),
+        ("web", "a", false),
+        ("new", "a", false),
+        ("of-older-leader", "a", true),
+    ] {
+        let name = NamespacedName {
+            namespace: "shop".into(),
+            name: service.into(),
+        };
+        let wanted: BTreeSet<String> = digests.split(' ').map(str::to_owned).collect();
+        assert_eq!(
+            is_served(&routes, &name, &wanted),
+            expected,
+            "{service} {digests}"
+        );
     }
 }

@@ -9,15 +9,12 @@ use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision};
 use orc_reconcile::reference::{Kind, Ref};
-use orc_swarm::keys::INGRESS_CLASS;
+use orc_swarm::keys::{INGRESS_CLASS, MADE_FROM};
 use serde_json::{Value, json};
 
 use crate::control::Controller;
 use crate::control::ownership::controller_reference;
 use crate::control::replica_set::owners_of;
-
-/// The annotation with the route that an Ingress was generated from.
-const SOURCE_ANNOTATION: &str = "orc.dev/made-from";
 
 /// Creates, updates and deletes the generated Ingresses.
 #[derive(Debug, Default)]
@@ -93,7 +90,7 @@ impl Controller for RouteAnnotationController {
                 }
                 Some(old)
                     if old.is_controlled_by(owner.uid())
-                        && old.annotations().get(SOURCE_ANNOTATION) != Some(&entry.to_string()) =>
+                        && old.annotations().get(MADE_FROM) != Some(&entry.to_string()) =>
                 {
                     decision.push(
                         Action::patch(target.clone(), &**old, object),
@@ -108,9 +105,10 @@ impl Controller for RouteAnnotationController {
             .dependents(owner.uid())
             .filter(|target| !targets.contains(target))
         {
-            if let Some(old) = cache.metadata(target).filter(|old| {
-                old.annotations().contains_key(SOURCE_ANNOTATION) && !old.is_terminating()
-            }) {
+            if let Some(old) = cache
+                .metadata(target)
+                .filter(|old| old.annotations().contains_key(MADE_FROM) && !old.is_terminating())
+            {
                 decision.push(
                     Action::delete(target.clone(), &**old),
                     "the route was removed",
@@ -136,7 +134,7 @@ fn ingress(service: &str, route: &RouteSettings, entry: &Value) -> Value {
     let backend = json!({ "service": { "name": service, "port": { "number": route.port.unwrap_or_default().0 } } });
     let path = json!({ "path": route.path.as_deref().unwrap_or("/"), "pathType": "Prefix", "backend": backend });
     json!({
-        "metadata": { "annotations": { SOURCE_ANNOTATION: entry.to_string(), ROUTE: Value::from(rest).to_string() } },
+        "metadata": { "annotations": { MADE_FROM: entry.to_string(), ROUTE: Value::from(rest).to_string() } },
         "spec": {
             "ingressClassName": INGRESS_CLASS,
             "rules": [{ "host": route.host, "http": { "paths": [path] } }],
