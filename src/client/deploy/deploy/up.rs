@@ -11,6 +11,7 @@ use orc_host::journal::Entry;
 use orc_terminal::out;
 
 use crate::data::journal;
+use crate::deploy::crash_loops;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::check_member;
 use crate::deploy::state::RecordedState;
@@ -27,7 +28,14 @@ pub(crate) async fn run_interruptible(
 ) -> Outcome {
     let (starts, waits) = (options.start, options.wait);
     let outcome = or_interrupted(async {
-        run_detached(context, options, observed).await?;
+        let began = context.connection.now();
+        run_detached(context, options.clone(), observed).await?;
+        if waits
+            && !context.options.dry_run
+            && let Err(error) = crash_loops::warn(context, &options, began).await
+        {
+            out::warning(&format!("cannot check for crash loops: {error}"));
+        }
         if starts {
             routes::conclude(context, waits).await?;
         }
