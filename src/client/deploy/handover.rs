@@ -10,6 +10,7 @@
 
 mod certificates;
 pub(crate) mod replicas;
+mod shared_auth;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +62,7 @@ pub(crate) async fn hand_over(
         Ok(checked) => checked,
         Err(error) => return Err(state.reject(from, &up, "up", error).await.into()),
     };
+    shared_auth::warn(from).await;
     if to.options.dry_run {
         let removal = from
             .with_project(&whole_project(from.project))

@@ -90,7 +90,7 @@ impl Builder<'_> {
         let (service, user) = (&target.service, owner.scope);
         let Some(scope) = self.services.auth_scope(project, service, user) else {
             return Err(orc_base::Error::denied(format!(
-                "forward_auth: service {project}/{service} does not exist or is not shared: deploy it with `share_auth: [{user}]` in its route"
+                "forward_auth: service {project}/{service} does not exist or is not shared: both projects must run on the same host or both on the cluster, and its route needs `share_auth: [{user}]`"
             )));
         };
         let owner = Owner {

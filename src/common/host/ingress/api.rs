@@ -165,6 +165,9 @@ pub struct RouteStatus {
     /// The `errors` about an authentication service that is not available, possibly because it is starting.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub auth_errors: Vec<String>,
+    /// The upstream names of the route's authentication services.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub auth_upstreams: BTreeSet<String>,
     /// A digest of each entry of a Service's route annotation that this was compiled from.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub digests: BTreeSet<String>,

@@ -121,6 +121,8 @@ impl PortCheck {
     /// Adds an error for each authentication service that is down. Requests wait for one that is idle or starting.
     pub(super) fn annotate_auth(&self, route: &mut RouteStatus, authorizers: &Authorizers) {
         for (name, upstream) in authorizers.get(&route.name).into_iter().flatten() {
+            let service = name.split('+').next().unwrap_or_default();
+            route.auth_upstreams.insert(service.to_owned());
             let refused = upstream.endpoints.iter().find(|address| {
                 let port_state = self.0.get(&(name.clone(), **address));
                 matches!(port_state, Some(PortState::Refused { .. }))
@@ -134,7 +136,6 @@ impl PortCheck {
                 }
                 None => continue,
             };
-            let service = name.split('+').next().unwrap_or_default();
             route
                 .auth_errors
                 .push(format!("authentication service {service} {problem}"));
