@@ -28,8 +28,30 @@ pub(super) async fn copy(to: &ProjectContext<'_>) -> Result<()> {
             ));
             Ok(())
         }
-        result => result,
+        result => result.map(|keys| note_adopted(&keys, to_cluster)),
     }
+}
+
+/// A rollback keeps the settings, because another project may depend on them by then.
+fn note_adopted(keys: &[String], to_cluster: bool) {
+    if keys.is_empty() {
+        return;
+    }
+    let (target, remedy) = if to_cluster {
+        (
+            "cluster",
+            "delete the Secret kube-system/orc-ingress-adopted-settings and restart the leader",
+        )
+    } else {
+        (
+            "host",
+            "remove ingress/adopted-settings from the data root and restart the daemon",
+        )
+    };
+    out::note(&format!(
+        "The {target} has adopted these settings for all its routes, even if the move fails: {}. To drop them, {remedy}",
+        keys.join(", ")
+    ));
 }
 
 fn automatic_hosts(project: &Project) -> BTreeSet<String> {

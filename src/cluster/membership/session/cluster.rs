@@ -156,7 +156,7 @@ restricted! {
     Ingress deny {
         project_routes(&str) -> BTreeMap<String, RoutedService>;
         set_routes(&str, &RouteChanges) -> ();
-        copy_certificates(&str, &CertificateHandover) -> ();
+        copy_certificates(&str, &CertificateHandover) -> Vec<String>;
         sync(&SyncRequest) -> SyncReply;
     }
 

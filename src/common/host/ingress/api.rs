@@ -24,8 +24,13 @@ pub trait Ingress: Send + Sync {
     /// set.
     async fn routes(&self, local: bool) -> Result<RouteReport>;
 
-    /// Prepares the move of a project between this manager's host and its cluster.
-    async fn copy_certificates(&self, project: &str, request: &CertificateHandover) -> Result<()>;
+    /// Prepares the move of a project between this manager's host and its cluster. Returns the names of the
+    /// settings that the destination has newly adopted.
+    async fn copy_certificates(
+        &self,
+        project: &str,
+        request: &CertificateHandover,
+    ) -> Result<Vec<String>>;
 
     /// Receives the cluster's routes from the leader. If there are no new routes, long-polls for about a
     /// second for a request to an idle service.

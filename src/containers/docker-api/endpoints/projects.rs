@@ -79,7 +79,7 @@ endpoints! {
     fn set_routes([name] project: &str, [&json] services: &RouteChanges) -> () as empty;
 
     POST "/orc/v1/compose/{}/certificates" (Admin, Json)
-    fn copy_certificates([name] project: &str, [&json] request: &CertificateHandover) -> () as empty;
+    fn copy_certificates([name] project: &str, [&json] request: &CertificateHandover) -> Vec<String> as json;
 
     GET "/orc/v1/routes" (Can("list", "services"), Empty)
     fn routes([flag "local"] local: bool) -> RouteReport as json by ingress::list;

@@ -37,15 +37,18 @@ pub(crate) struct Handover<'a> {
 }
 
 impl Handover<'_> {
-    pub(crate) async fn run(&self) -> Result<()> {
+    /// Returns the names of the settings that the destination has newly adopted.
+    pub(crate) async fn run(&self) -> Result<Vec<String>> {
         let source = adopted::effective(&*self.from.vault, &self.from.config).await?;
         let hosts = &self.request.hosts;
-        if hosts
+        let changed = if hosts
             .iter()
             .any(|host| source.local_domain(host) != Some("localhost"))
         {
-            self.copy_settings(&source).await?;
-        }
+            self.copy_settings(&source).await?
+        } else {
+            Vec::new()
+        };
         for host in hosts {
             if let Some(domain) = source.local_domain(host) {
                 self.copy_if_missing(&local_ca::vault_name(domain)).await?;
@@ -59,10 +62,10 @@ impl Handover<'_> {
                 self.copy_certificate(&source, &wildcard, host).await?;
             }
         }
-        Ok(())
+        Ok(changed)
     }
 
-    async fn copy_settings(&self, source: &Config) -> Result<()> {
+    async fn copy_settings(&self, source: &Config) -> Result<Vec<String>> {
         let CertificateStore { vault, config: own } = self.to;
         let mut keys = adopted::remainder(&own.certificate_keys, self.needed_settings(source));
         let mut entries = Vec::new();
@@ -85,6 +88,11 @@ impl Handover<'_> {
         }
         let before = adopted::load(&**vault).await?;
         let after = adopted::merge(&keys, before.clone());
+        let changed: Vec<String> = after
+            .keys()
+            .filter(|key| after.get(*key) != before.get(*key))
+            .cloned()
+            .collect();
         if after != before {
             entries.push((adopted::NAME.to_owned(), serde_json::to_string(&after)?));
         }
@@ -96,7 +104,7 @@ impl Handover<'_> {
         for (name, text) in entries {
             vault.save(&name, &text).await?;
         }
-        Ok(())
+        Ok(changed)
     }
 
     /// The source's settings, without the zones that the project does not use.
@@ -148,12 +156,19 @@ impl Handover<'_> {
     /// Refuses to change how a name gets its certificate, unless the destination's own settings ask for it.
     fn check(&self, source: &Config, before: &Config, after: &Config) -> Result<()> {
         let (own, moved) = (&self.to.config.certificate_keys, &self.request.hosts);
-        let is_chosen = [DIRECTORY, "local-domains", "acme-challenge"]
-            .iter()
-            .any(|key| own.contains_key(*key));
+        let is_chosen = |host: &str| {
+            if source.local_domain(host) != after.local_domain(host) {
+                // The default of `local-domains` depends on the server.
+                own.contains_key("local-domains") || own.contains_key(DIRECTORY)
+            } else if source.acme_directory == after.acme_directory {
+                own.contains_key("acme-challenge") || self.to.config.dns_zone(host).is_some()
+            } else {
+                own.contains_key(DIRECTORY)
+            }
+        };
         let arriving = moved
             .iter()
-            .filter(|_| !is_chosen)
+            .filter(|host| !is_chosen(host))
             .map(|host| (host, source));
         let staying = self.present.difference(moved).map(|host| (host, before));
         for (host, config) in arriving.chain(staying) {

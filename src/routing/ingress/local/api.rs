@@ -132,7 +132,11 @@ impl Ingress for HostIngress {
         Ok(report)
     }
 
-    async fn copy_certificates(&self, project: &str, request: &CertificateHandover) -> Result<()> {
+    async fn copy_certificates(
+        &self,
+        project: &str,
+        request: &CertificateHandover,
+    ) -> Result<Vec<String>> {
         self.hand_over(request)
             .await
             .context(|| format!("move the certificates of project {project}"))

@@ -10,7 +10,7 @@ use crate::local::controller::HostIngress;
 use crate::local::store::{hook_directory, host_vault};
 
 impl HostIngress {
-    pub(super) async fn hand_over(&self, request: &CertificateHandover) -> Result<()> {
+    pub(super) async fn hand_over(&self, request: &CertificateHandover) -> Result<Vec<String>> {
         let cluster = self.system.cluster_certificates().await?;
         let host = CertificateStore {
             vault: host_vault(&self.store.dirs),

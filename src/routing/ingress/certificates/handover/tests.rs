@@ -93,3 +93,17 @@ async fn a_move_that_would_break_renewals_is_refused() {
         assert_eq!(to.vault.load(adopted::NAME).await.unwrap(), None);
     }
 }
+
+#[tokio::test]
+async fn an_unrelated_setting_does_not_choose_another_ca() {
+    for own in [
+        json!({ "acme-challenge": "tls-alpn-01" }),
+        json!({ "local-domains": ["lan"] }),
+    ] {
+        let ((from, _from), (to, _to)) = (store(&json!({})), store(&own));
+        let earlier = json!({ "acme-directory": SERVER }).to_string();
+        to.vault.save(adopted::NAME, &earlier).await.unwrap();
+        let error = hand_over(&from, &to, "a.localhost").await.unwrap_err();
+        assert!(error.to_string().contains(SERVER), "{error}");
+    }
+}
