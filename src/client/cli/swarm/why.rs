@@ -34,6 +34,7 @@ pub(crate) struct Why {
 impl Why {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let mut report = Report::default();
+        let mut is_on_host = false;
         // A user of a kubeconfig may have no access to a daemon.
         if self.namespace.is_none()
             && self.cluster.kubeconfig.is_none()
@@ -49,25 +50,35 @@ impl Why {
                 &self.name,
             )
             .await?;
+            is_on_host = report.cluster_service.is_none()
+                && project.is_some_and(|loaded| {
+                    report
+                        .related
+                        .projects
+                        .contains(loaded.project.name.as_str())
+                });
         }
         report
             .findings
             .iter()
             .for_each(|text| out::line(&escape::text(text)));
-        match self
-            .placement(
-                session,
-                report.cluster_service.as_ref().unwrap_or(&self.name),
-            )
-            .await
-        {
-            Err(_) if !report.findings.is_empty() => {}
-            placement => {
-                let placement = placement?;
-                placement.texts.iter().for_each(|text| out::line(text));
-                report.related.projects.extend(placement.namespaces);
-                report.related.workloads = placement.workloads;
-                report.related.nodes = placement.nodes;
+        // Whatever has that name in the cluster belongs to another project.
+        if !is_on_host {
+            match self
+                .placement(
+                    session,
+                    report.cluster_service.as_ref().unwrap_or(&self.name),
+                )
+                .await
+            {
+                Err(_) if !report.findings.is_empty() => {}
+                placement => {
+                    let placement = placement?;
+                    placement.texts.iter().for_each(|text| out::line(text));
+                    report.related.projects.extend(placement.namespaces);
+                    report.related.workloads = placement.workloads;
+                    report.related.nodes = placement.nodes;
+                }
             }
         }
         if self.cluster.kubeconfig.is_none() && !Connection::is_scoped(session) {
