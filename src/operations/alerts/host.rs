@@ -34,7 +34,11 @@ pub(crate) fn container_problem(
         _ if diagnosis.is_crash_loop => problem::CRASH_LOOP.to_owned(),
         _ => "Unhealthy".to_owned(),
     };
-    Some(instance_problem(container, &status, &diagnosis.status))
+    let reason = match container.details.restarts {
+        Some(restarts) if diagnosis.is_crash_loop => restarts.to_string(),
+        _ => diagnosis.status,
+    };
+    Some(instance_problem(container, &status, &reason))
 }
 
 /// `socket` is on a loopback address, and the only listener on a published port.
