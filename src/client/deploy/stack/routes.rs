@@ -87,16 +87,16 @@ pub(super) async fn wait(
         };
         let error = |route: &RouteStatus| {
             // As on a host, a bad certificate or a failed order does not fail the release: `up` reports it at
-            // the end.
+            // the end. Nor does an authentication service that is down.
             let is_certificate_error = |error: &String| {
-                route.certificate_errors.contains(error) ||
-                route.certificates.values().any(
-                    |state| matches!(state, CertificateState::Failed(message) if message == error),
-                )
+                let failed = CertificateState::Failed(error.clone());
+                route.certificate_errors.contains(error)
+                    || route.certificates.values().any(|state| *state == failed)
             };
             let error = route
                 .errors
                 .iter()
+                .filter(|error| !route.auth_errors.contains(error))
                 .find(|error| !(is_compose && is_certificate_error(error)))?;
             Some(Error::conflict(error).within(format!("route {}", route.name)))
         };
