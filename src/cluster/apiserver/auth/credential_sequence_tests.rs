@@ -187,6 +187,12 @@ async fn revoked_files_stay_refused_and_working_ones_are_listed() {
                         && !matches!(state, State::Revoked | State::Expired | State::Unbound)
                 });
                 assert!(!file.is_revoked || access == "refused", "{seed}: {trace:?}");
+                let can_be_revoked = rows.iter().any(|(row, _)| row.id == file.credential.id);
+                let is_valid = file.credential.expires > Some(cluster.clock.now());
+                assert!(
+                    can_be_revoked || file.is_revoked || !is_valid,
+                    "{seed}: {trace:?}"
+                );
                 assert!(is_listed || access != "shop", "{seed}: {trace:?}");
             }
         }
