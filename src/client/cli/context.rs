@@ -126,7 +126,16 @@ impl Contexts {
                     .then(|| from.unwrap_or(current));
                 settings.save(selected, source.as_deref())?;
             }
-            Self::Update(settings) => settings.save(selected, Some(settings.name.as_str()))?,
+            Self::Update(settings) => {
+                let is_empty = !settings.has_endpoint()
+                    && settings.members.is_empty()
+                    && settings.description.is_none();
+                if is_empty && selected.client.kubeconfig().is_some() {
+                    let text = "nothing to update: to replace the kubeconfig, run `orc context update NAME --kubeconfig FILE`";
+                    return Err(Error::invalid(text).into());
+                }
+                settings.save(selected, Some(settings.name.as_str()))?;
+            }
             Self::Use { name } => {
                 selected.contexts()?.set_current(&name)?;
                 out::line(&name);
