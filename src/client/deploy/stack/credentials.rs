@@ -35,7 +35,7 @@ pub async fn for_nodes(
             Ok(false) => return None,
             Err(error) => {
                 out::warning(&format!(
-                    "cannot tell whether {image} is private, so your registry credentials are not stored: {error}; deploy again if nodes cannot pull it"
+                    "cannot confirm that {image} needs and accepts your registry credentials, so they are not stored: {error}; deploy again if nodes cannot pull it"
                 ));
                 return None;
             }
@@ -54,7 +54,11 @@ where
 {
     match check(Credentials::default()).await {
         Ok(()) => Ok(false),
-        Err(error) if error.kind() == Kind::Denied => Ok(true),
+        Err(error) if error.kind() == Kind::Denied => match check(login.clone()).await {
+            // A wrong login must not replace the one that the service has.
+            Err(error) if error.kind() == Kind::Denied => Err(error),
+            _ => Ok(true),
+        },
         // Some registries hide a private repository.
         Err(error) if error.kind() == Kind::NotFound => check(login.clone()).await.map(|()| true),
         Err(error) => Err(error),
@@ -73,6 +77,8 @@ mod tests {
         for (anonymous, logged_in, expected) in [
             (None, None, Some(false)),
             (Some(Kind::Denied), None, Some(true)),
+            (Some(Kind::Denied), Some(Kind::Denied), None),
+            (Some(Kind::Denied), Some(Kind::Timeout), Some(true)),
             (Some(Kind::NotFound), None, Some(true)),
             (Some(Kind::NotFound), Some(Kind::NotFound), None),
             (Some(Kind::Unavailable), None, None),
