@@ -89,6 +89,15 @@ pub(crate) fn workload<'w>(
     })
 }
 
+/// The workload of the Swarm service with that name.
+pub(crate) fn service<'w>(cache: &'w Cache, name: &str) -> Option<&'w Ref> {
+    let found = cache.all().find(|(target, metadata)| {
+        matches!(target.kind.name, "Deployment" | "DaemonSet" | "Job")
+            && orc_swarm::names::service_of(metadata.meta()) == Some(name)
+    });
+    found.map(|(target, _)| target)
+}
+
 fn matches_query(cache: &Cache, pod: &Pod, query: &NameQuery<'_>) -> bool {
     has_owner(cache, pod, query) || query.kind.is_none() && is_task(pod, query.name)
 }

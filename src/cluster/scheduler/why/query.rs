@@ -15,7 +15,7 @@ use orc_reconcile::object::ResourceExt;
 use orc_reconcile::pods::{is_active, node};
 
 use crate::why::explain::{explain_pods, without_pods};
-use crate::why::find::{NameQuery, find, owners, workload};
+use crate::why::find::{NameQuery, find, owners, service, workload};
 
 /// The kinds that affect scheduling. Kinds that contain secrets are not read.
 const KINDS_TO_READ: [&ObjectKind; 15] = [
@@ -65,8 +65,8 @@ pub async fn explain_placement(
         pods = find(&cache, &query, None);
     }
     if pods.is_empty() {
-        let found = workload(&cache, &query, namespace);
-        let found = found
+        let found = workload(&cache, &query, namespace)
+            .or_else(|| service(&cache, name).filter(|_| !namespace_only))
             .ok_or_else(|| Error::not_found(format!("no such pod, workload or service: {name}")))?;
         let events = events(objects, &found.namespace).await?;
         return Ok(Placement {
