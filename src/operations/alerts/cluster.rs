@@ -22,11 +22,27 @@ fn not_ready_condition(node: &Object) -> Option<&Value> {
     condition(node, "Ready", "Unknown").or_else(|| condition(node, "Ready", "False"))
 }
 
+/// A Service whose Ingress or EndpointSlice cannot be created, as under a quota.
+fn refused_route(event: &Object) -> Option<Problem> {
+    let [kind, name] = ["kind", "name"].map(|key| event.text(&["involvedObject", key]));
+    let reason = event.text(&["message"]);
+    (kind == "Service").then(|| {
+        problem::new(
+            "service",
+            event.namespace(),
+            name,
+            stalled::FAILED_CREATE,
+            reason,
+        )
+    })
+}
+
 /// `objects` are nodes, pods, workloads and `FailedCreate` Events.
 pub(crate) fn problems(objects: &[Object], now: Time) -> Vec<Problem> {
     let (mut problems, mut down_nodes, mut workloads) = (Vec::new(), BTreeSet::new(), Vec::new());
     let mut pods = BTreeMap::<_, Vec<&Object>>::new();
     let refusals = stalled::refusals(objects, now);
+    problems.extend(refusals.values().filter_map(|event| refused_route(event)));
     for object in objects {
         match object.kind() {
             "Node" => {
