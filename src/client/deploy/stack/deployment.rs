@@ -92,7 +92,11 @@ pub async fn deploy_stack(
     display.finish();
     result?;
     routes::check_updates(&*services, &stack.services, &before.services).await?;
-    routes::wait(&*context.host, &stack.services, wait).await?;
+    let routed = Vec::from_iter(stack.services.iter().filter(|spec| {
+        let mut old = before.services.iter().map(|old| &old.spec);
+        routes::is_affected(spec, old.find(|old| old.name == spec.name))
+    }));
+    routes::wait(&*context.host, &routed, wait).await?;
     orc_commands::ufw::warn(&*context.host, None).await;
     Ok(())
 }

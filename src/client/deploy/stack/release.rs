@@ -418,12 +418,11 @@ pub(crate) async fn finish(context: &ProjectContext<'_>, up: &Up) -> Result<()> 
                 ));
             }
         }
-        routes::wait(
-            &*context.host,
-            &Vec::from_iter(specs().map(|item| item.spec.clone())),
-            up.wait,
-        )
-        .await?;
+        let routed: Vec<&ServiceSpec> = specs()
+            .filter(|item| routes::is_affected(&item.spec, item.previous.as_ref()))
+            .map(|item| &item.spec)
+            .collect();
+        routes::wait(&*context.host, &routed, up.wait).await?;
         orc_commands::ufw::warn(&*context.host, None).await;
     }
     Ok(())

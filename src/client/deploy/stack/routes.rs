@@ -48,19 +48,25 @@ pub(super) async fn check_updates(
     Ok(())
 }
 
+/// Whether a service has routes, or has just lost its last one.
+pub(super) fn is_affected(spec: &ServiceSpec, previous: Option<&ServiceSpec>) -> bool {
+    [spec]
+        .into_iter()
+        .chain(previous)
+        .any(|spec| spec.labels.contains_key(ROUTE))
+}
+
 /// Settings that are not served in time are an error if `is_required`, and otherwise a warning.
 pub(super) async fn wait(
     host: &dyn Host,
-    services: &[ServiceSpec],
+    affected: &[&ServiceSpec],
     is_required: bool,
 ) -> Result<()> {
-    let routed = services
-        .iter()
-        .filter(|spec| spec.labels.contains_key(ROUTE));
-    let Some(ingress) = host.ingress().filter(|_| routed.clone().next().is_some()) else {
+    let routed = affected.iter().copied();
+    let Some(ingress) = host.ingress().filter(|_| !affected.is_empty()) else {
         return Ok(());
     };
-    let is_compose = services.iter().any(ServiceSpec::is_compose);
+    let is_compose = routed.clone().any(ServiceSpec::is_compose);
     let digests = routed.clone().map(route_digest::of_service);
     let digests: Vec<BTreeSet<String>> = digests.collect::<Result<_>>()?;
     let serve_deadline = Instant::now() + if is_required { SERVE_TIMEOUT } else { TIMEOUT };
@@ -135,6 +141,8 @@ fn exactly_the_deployed_settings_must_be_served() {
         ("web", "a changed", false),
         ("web", "a b added", false),
         ("web", "a", false),
+        ("web", "", false),
+        ("gone", "", true),
         ("new", "a", false),
         ("of-older-leader", "a", true),
     ] {
@@ -142,7 +150,7 @@ fn exactly_the_deployed_settings_must_be_served() {
             namespace: "shop".into(),
             name: service.into(),
         };
-        let wanted: BTreeSet<String> = digests.split(' ').map(str::to_owned).collect();
+        let wanted: BTreeSet<String> = digests.split_whitespace().map(str::to_owned).collect();
         assert_eq!(
             is_served(&routes, &name, &wanted),
             expected,
