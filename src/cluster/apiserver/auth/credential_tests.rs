@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orc_base::clock::FakeClock;
-use orc_base::{Kind, Time};
+use orc_base::{Clock as _, Kind, Time};
 use orc_kube::credentials::{self, Credential, Role, State};
 use orc_kube::kinds::{self, CLUSTER_ROLE, ROLE_BINDING};
 use orc_kube::pki::ca::{BACKDATE, CertificateAuthority};
@@ -256,6 +256,7 @@ async fn stored_records_are_read_and_pruned() {
         (40, Some(State::Expired)),
         (70, None),
     ] {
+        cluster.clock.advance(day(now).since(cluster.clock.now()));
         credentials::prune(&*cluster.objects, day(now))
             .await
             .unwrap();
@@ -263,8 +264,9 @@ async fn stored_records_are_read_and_pruned() {
             cluster.list(day(now)).await.pop().map(|(_, state)| state),
             state
         );
-        assert_eq!(cluster.access("ci#3f9c2a71b0de").await, "refused");
-        assert_eq!(cluster.access("ann").await, "refused");
+        for subject in ["ci#3f9c2a71b0de", "ann"] {
+            assert_eq!(cluster.access_of(subject, day(0), day(99)).await, "refused");
+        }
     }
 }
 
