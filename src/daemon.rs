@@ -176,6 +176,13 @@ fn block_on(work: impl Future<Output = Result<()>>) -> Result<()> {
         .build()
         .context(|| "start the daemon's threads")?;
     let result = runtime.block_on(work);
+    // Tokio cancels a thread that still waits for a timer, such as a backup's, with a panic that is no bug.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.to_string().contains("it is being shutdown") {
+            report(panic);
+        }
+    }));
     runtime.shutdown_background();
     result
 }
