@@ -40,12 +40,22 @@ impl<'a> Stored<'a> {
 
     pub(super) async fn read_cluster(&mut self, daemon: &Daemon, deployed: Deployed) -> Result<()> {
         let (objects, namespace) = ((daemon.objects)().await?, names::label(&self.supplied.name));
+        self.services = deployed.services;
         for kind in [SourceKind::Secret, SourceKind::Config] {
             let scope = Scope::namespaced(source::object_kind(kind), &namespace);
             for object in objects.list(&scope, &ListOptions::default()).await?.items {
                 self.sources.extend(
                     source::data(&object).map(|data| ((kind, source::name_of(&object)), data)),
                 );
+                // A service that kubectl has edited names the object, as `shop_key-v2` for `shop_key.v2`.
+                let alias = format!("{namespace}_{}", object.name());
+                let mounts = self.services.iter_mut().flat_map(|service| match kind {
+                    SourceKind::Secret => &mut service.spec.task.secrets,
+                    SourceKind::Config => &mut service.spec.task.configs,
+                });
+                for mount in mounts.filter(|mount| mount.source == alias) {
+                    mount.source = source::name_of(&object);
+                }
             }
         }
         let copies = daemon.membership.volume_copies().await?.into_iter();
@@ -53,7 +63,6 @@ impl<'a> Stored<'a> {
             .filter(|copy| copy.project == self.supplied.name)
             .map(|copy| copy.name)
             .collect();
-        self.services = deployed.services;
         Ok(())
     }
 
