@@ -92,6 +92,9 @@ pub(crate) async fn hand_over(
     let moved = or_interrupted(async {
         tear_down(from, &up).await?;
         has_left = true;
+        if source == Location::Cluster && !is_on_both {
+            routes::wait_for_withdrawal(from).await?;
+        }
         volumes::fetch(to, lenient).await?;
         // The data has arrived, so that is where the next `up` continues.
         let mut arrived = RecordedState::open(to, to.observe().await?).await?;
@@ -124,6 +127,9 @@ pub(crate) async fn hand_over(
     let returned = or_interrupted(async {
         if has_left {
             tear_down(to, &up).await?;
+            if source == Location::Host {
+                routes::wait_for_withdrawal(to).await?;
+            }
             volumes::fetch(from, lenient).await?;
         }
         restore(&from.with_project(&previous), &containers).await?;

@@ -229,6 +229,12 @@ pub(crate) async fn conclude(context: &ProjectContext<'_>, waits: bool) -> Resul
     Ok(())
 }
 
+/// A cluster withdraws routes after their services are gone, and the host refuses their names until then.
+pub(crate) async fn wait_for_withdrawal(context: &ProjectContext<'_>) -> Result<()> {
+    const TIMEOUT: Duration = Duration::from_secs(20);
+    settled_routes(context, TIMEOUT, |_| true).await.map(drop)
+}
+
 /// The project's routes, once none is pending or `timeout` has passed.
 async fn settled_routes(
     context: &ProjectContext<'_>,
