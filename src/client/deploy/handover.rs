@@ -93,7 +93,7 @@ pub(crate) async fn hand_over(
         tear_down(from, &up).await?;
         has_left = true;
         if source == Location::Cluster && !is_on_both {
-            routes::wait_for_withdrawal(from).await?;
+            routes::wait_for_withdrawal(from).await;
         }
         volumes::fetch(to, lenient).await?;
         // The data has arrived, so that is where the next `up` continues.
@@ -128,7 +128,7 @@ pub(crate) async fn hand_over(
         if has_left {
             tear_down(to, &up).await?;
             if source == Location::Host {
-                routes::wait_for_withdrawal(to).await?;
+                routes::wait_for_withdrawal(to).await;
             }
             volumes::fetch(from, lenient).await?;
         }

@@ -230,9 +230,11 @@ pub(crate) async fn conclude(context: &ProjectContext<'_>, waits: bool) -> Resul
 }
 
 /// A cluster withdraws routes after their services are gone, and the host refuses their names until then.
-pub(crate) async fn wait_for_withdrawal(context: &ProjectContext<'_>) -> Result<()> {
+pub(crate) async fn wait_for_withdrawal(context: &ProjectContext<'_>) {
     const TIMEOUT: Duration = Duration::from_secs(20);
-    settled_routes(context, TIMEOUT, |_| true).await.map(drop)
+    if let Err(error) = settled_routes(context, TIMEOUT, |_| true).await {
+        out::warning(&format!("cannot list the project's routes: {error}"));
+    }
 }
 
 /// The project's routes, once none is pending or `timeout` has passed.
