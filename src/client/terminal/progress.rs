@@ -305,7 +305,8 @@ fn transfer_json(subject: &str, progress: &image::Progress) -> serde_json::Value
 }
 
 impl Observer for Progress {
-    fn event(&self, event: OperationEvent) {
+    fn event(&self, mut event: OperationEvent) {
+        event.subject = orc_base::redact::logins(event.subject);
         self.show_build(&event);
         match (self.mode, &event.phase) {
             (Mode::Tty, _) => self.show_live(event),

@@ -167,7 +167,7 @@ impl Shared {
             uid: pod.uid().to_owned(),
             warning,
             reason: reason.to_owned(),
-            message: message.into(),
+            message: orc_base::redact::logins(message),
         };
         let _ = self.events.try_send((event, self.now()));
     }

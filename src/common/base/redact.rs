@@ -58,8 +58,10 @@ fn login(text: &str) -> Option<&str> {
     }
     // What is no port starts a password with a slash, as the keys of AWS have.
     let (_, port) = authority.split_once(':')?;
-    let (login, _) = url.rsplit_once('@')?;
-    port.parse::<u16>().is_err().then_some(login)
+    let (login, rest) = url.rsplit_once('@')?;
+    // Digits may start one too, if a second address with a path follows.
+    let has_address = !login.ends_with('/') && rest.contains('/');
+    (port.parse::<u16>().is_err() || has_address).then_some(login)
 }
 
 #[cfg(test)]
@@ -81,6 +83,7 @@ mod tests {
                 assert_eq!(logins(text(login)), text("xxxxx"));
             }
         }
+        assert_eq!(logins("s3:http://a:12/b@h/p"), "s3:http://xxxxx@h/p");
         assert_eq!(logins("https://token@h/a@b"), "https://xxxxx@h/a@b");
         for login in ["a:b", "a:b@c", "a@b:c"] {
             let text = |login: &str| format!("pull {login}@h/a:1, `{login}@h:1/a@sha256:1f`");
@@ -98,6 +101,7 @@ mod tests {
             "/images/app:1@sha256:1f/json",
             "http[s]://[user:password@]host",
             "https://h:8443/@scope/name",
+            "https://h:8443/app@v1",
             "oci://h:5000/app:1@sha256:12",
             "docker-image://alpine:3@sha256:12",
             "http://h: ask ops@example.com",
