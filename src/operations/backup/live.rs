@@ -19,6 +19,7 @@ use crate::inventory::project::ProjectState;
 use crate::inventory::{coverage, guards, namespace};
 use crate::progress::Reporter;
 use crate::release;
+use crate::release::editor::restrict_hooks;
 
 pub(crate) const FORMAT: Format = Format {
     name: "backup",
@@ -60,11 +61,12 @@ impl LiveData {
         };
         let mut containers = Vec::new();
         match scope {
-            Scope::Project(project) => {
-                let (project, missing) = release::definition(daemon, project).await?;
+            Scope::Project(supplied) => {
+                let (mut project, mut missing) = release::definition(daemon, supplied).await?;
+                manifest.objects = guards::list(daemon, &project).await?;
+                missing.extend(restrict_hooks(&mut project, supplied, &manifest.objects));
                 (manifest.scope, manifest.missing) =
                     (Scope::Project(project.clone().into()), missing);
-                manifest.objects = guards::list(daemon, &project).await?;
                 let mut state = ProjectState::read(daemon, &project).await?;
                 state.describe(&mut manifest).await?;
                 coverage::complete(&state, &mut manifest, host_paths, reporter).await?;

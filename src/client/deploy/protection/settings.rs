@@ -5,7 +5,7 @@ use std::path::Path;
 
 use orc_base::{Context, Error, Result, fs, os, text};
 use orc_compose::model::Project;
-use orc_compose::model::protection::{BACKUP, BackupSettings, STANDBY};
+use orc_compose::model::protection::{BACKUP, BackupSettings, STANDBY, is_backed_up};
 use orc_compose::output::render::{self, Format};
 use orc_compose::record::Revision;
 use orc_compose::record::definition::PRIVATE_DIR;
@@ -291,6 +291,13 @@ async fn check_unchanged(context: &ProjectContext<'_>) -> Result<()> {
         stored => stored?,
     };
     if let Some(Scope::Project(stored)) = stored.map(|policy| policy.scope) {
+        for (key, volume) in &context.project.volumes {
+            if !is_backed_up(&render::value(context.project, &["volumes", key, BACKUP]))?
+                && !stored.excluded_volumes.contains(&volume.name)
+            {
+                require_socket(connection, &format!("excluding volume {key} from backups"))?;
+            }
+        }
         // These depend on the checkout.
         let in_force = &stored.compose[BACKUP];
         if BackupSettings::parse(&own)?.is_some_and(

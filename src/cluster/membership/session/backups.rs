@@ -52,7 +52,8 @@ restricted! {
         let mut policy = policy.filter(|policy| policy.scope.is_on_cluster());
         if let Some(Policy { scope: Scope::Project(project), .. }) = &mut policy {
             let compose = json!({ SETTINGS: project.compose[SETTINGS] });
-            **project = ProjectDefinition { compose, ..ProjectDefinition::default() };
+            let excluded_volumes = std::mem::take(&mut project.excluded_volumes);
+            **project = ProjectDefinition { compose, excluded_volumes, ..ProjectDefinition::default() };
         }
         Ok(policy)
     }

@@ -34,6 +34,7 @@ pub(super) fn restrict(definition: &mut ProjectDefinition, stored: &Stored<'_>) 
         files,
         paths,
         volumes,
+        excluded_volumes,
         ..
     } = definition;
     let (claimed, used) = (std::mem::take(files), used_sources(compose));
@@ -95,8 +96,39 @@ pub(super) fn restrict(definition: &mut ProjectDefinition, stored: &Stored<'_>) 
                 .any(|real| matches!(real, Mount::Volume { name, .. } if name == volume))
             || stored.volumes.contains(volume)
     };
+    // Only an administrator takes a volume out of the backups.
+    volumes.extend(&*excluded_volumes - &supplied.excluded_volumes);
+    excluded_volumes.retain(|volume| supplied.excluded_volumes.contains(volume));
     volumes.retain(|volume| is_own(volume));
     missing
+}
+
+/// The daemon runs the hooks without admission. So under `restricted`, they keep only a `user` that the administrator
+/// has `supplied` for their service. The namespace is the first of the `guards`. Returns what is missing.
+pub(crate) fn restrict_hooks(
+    definition: &mut ProjectDefinition,
+    supplied: &ProjectDefinition,
+    guards: &[Value],
+) -> Vec<String> {
+    let level = guards
+        .first()
+        .map(|namespace| &namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"]);
+    if definition.author.is_none() || level.is_none_or(|level| level != "restricted") {
+        return Vec::new();
+    }
+    let granted = || supplied.hooks.iter().filter(|_| supplied.author.is_none());
+    let mut missing = BTreeSet::new();
+    for hook in &mut definition.hooks {
+        let is_granted = granted()
+            .any(|own| own.service == hook.service && own.process.user == hook.process.user);
+        if let Some(user) = hook.process.user.take_if(|_| !is_granted) {
+            missing.insert(format!(
+                "service {}: its hooks did not run as `{user}`, which only an administrator may set under Pod Security `restricted`",
+                hook.service
+            ));
+        }
+    }
+    Vec::from_iter(missing)
 }
 
 fn used_sources(compose: &Value) -> BTreeSet<String> {
@@ -127,6 +159,7 @@ fn a_forged_release_names_nothing_of_the_administrator() {
         }),
         paths: [("./backup.key".into(), Default::default())].into(),
         volumes: ["bank_db".into()].into(),
+        excluded_volumes: ["bank_db".into()].into(),
         ..ProjectDefinition::default()
     };
     let missing = restrict(&mut forged, &Stored::new(&ProjectDefinition::default()));
@@ -134,5 +167,37 @@ fn a_forged_release_names_nothing_of_the_administrator() {
     let text = serde_json::to_string(&forged).unwrap();
     for name in ["backup.key", "TOKEN", "/etc", "provider", "bank_db"] {
         assert!(!text.contains(name), "{text}");
+    }
+}
+
+#[test]
+fn only_an_administrator_sets_a_restricted_hooks_user() {
+    let release = |author: Option<&str>, user: &str| ProjectDefinition {
+        author: author.map(str::to_owned),
+        hooks: vec![orc_host::backup::Hook {
+            service: "db".into(),
+            after: false,
+            process: orc_host::exec::ExecSpec {
+                user: Some(user.into()),
+                ..Default::default()
+            },
+            timeout: Default::default(),
+        }],
+        ..ProjectDefinition::default()
+    };
+    let ci = Some("ci");
+    for (level, author, supplied, is_kept) in [
+        ("restricted", ci, release(None, "postgres"), false),
+        ("restricted", ci, release(ci, "root"), false),
+        ("restricted", ci, release(None, "root"), true),
+        ("restricted", None, release(None, "postgres"), true),
+        ("baseline", ci, release(None, "postgres"), true),
+    ] {
+        let labels = json!({ "pod-security.kubernetes.io/enforce": level });
+        let guards = [json!({ "metadata": { "labels": labels } })];
+        let mut definition = release(author, "root");
+        let missing = restrict_hooks(&mut definition, &supplied, &guards);
+        assert_eq!(definition.hooks[0].process.user.is_some(), is_kept);
+        assert_eq!(missing.is_empty(), is_kept);
     }
 }

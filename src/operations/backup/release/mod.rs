@@ -1,7 +1,7 @@
 //! Takes the definition in a backup from the project's record, so that it is what ran, whoever deployed it.
 
 mod contents;
-mod editor;
+pub(crate) mod editor;
 mod supplement;
 
 use orc_base::Result;
