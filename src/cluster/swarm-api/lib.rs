@@ -19,7 +19,6 @@ mod platforms;
 mod project_state;
 pub mod projects;
 pub mod read;
-mod registry;
 mod resource;
 pub mod services;
 mod sources;

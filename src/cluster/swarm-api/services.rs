@@ -18,7 +18,7 @@ use orc_swarm::keys::{APPLIED, PREVIOUS, RESOLVES_TO_VIP};
 use orc_swarm::lower::{self, Lowered, strategy};
 use orc_swarm::names::check_name;
 use orc_swarm::references::{References, SourceObject};
-use orc_swarm::source;
+use orc_swarm::{registry, source};
 
 use crate::applied::{Applied, change_count};
 use crate::find::find;
@@ -26,7 +26,7 @@ use crate::plan::{create, delete};
 use crate::read::ignore_reasons;
 use crate::transition::{Transition, set_annotation, with_update_policy};
 use crate::view::ServiceGroup;
-use crate::{admission, namespace, naming, platforms, read, registry};
+use crate::{admission, namespace, naming, platforms, read};
 
 /// A deployment creates services in parallel, so another one may take an object's name first.
 const CREATE_ATTEMPTS: usize = 3;
@@ -337,6 +337,13 @@ impl PreparedService {
         spec: &ServiceSpec,
         identity: &mut Identity,
     ) -> Result<Self> {
+        // It could never be pulled, and every reader of the namespace would see the password.
+        let mut images = spec.containers().map(|task| &task.container.image);
+        if let Some(image) = images.find(|image| orc_base::redact::logins(*image) != **image) {
+            return Err(Error::invalid(format!(
+                "image {image} must not contain credentials: use `orc login`"
+            )));
+        }
         let mut references = read::references(objects).await?;
         let mut actions = copy_sources(objects, spec, identity, &mut references).await?;
         if let Some(credentials) = &spec.task.credentials {

@@ -22,6 +22,7 @@ pub mod node;
 pub mod node_labels;
 pub mod ownership;
 pub mod references;
+pub mod registry;
 pub mod restarts;
 pub mod route_digest;
 pub mod source;

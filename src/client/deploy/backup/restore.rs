@@ -38,6 +38,7 @@ use crate::deploy::{record, up};
 use crate::handover::replicas;
 use crate::protection::settings;
 use crate::providers;
+use crate::scoped::confined::Logins;
 use crate::target::location::{self, Deployment, Location};
 use crate::target::select;
 
@@ -398,6 +399,11 @@ impl Restore {
         self.admit(&context, definition, &images)
             .await
             .context(|| NOT_STARTABLE)?;
+        let logins = if self.start && definition.author.is_some() {
+            editor::logins(&context).await?
+        } else {
+            Logins::new()
+        };
         failpoint("restore", "copied");
 
         self.record(&context, Phase::Replacing).await?;
@@ -438,7 +444,7 @@ impl Restore {
         replaced.await.context(|| INCOMPLETE)?;
         self.record(&context, Phase::Done).await?;
 
-        self.start(&context, definition, &images).await
+        self.start(&context, definition, &images, logins).await
     }
 
     async fn start(
@@ -446,6 +452,7 @@ impl Restore {
         context: &ProjectContext<'_>,
         definition: &ProjectDefinition,
         images: &BTreeMap<String, String>,
+        logins: Logins,
     ) -> Result<()> {
         let mut project = self.load(definition)?;
         images::assign(
@@ -497,7 +504,7 @@ impl Restore {
             ..Up::default()
         };
         let started = match definition.author {
-            Some(_) => Box::pin(editor::start(&context, definition, options)).await,
+            Some(_) => Box::pin(editor::start(&context, definition, options, logins)).await,
             None => up::converge(&context, options, context.observe().await?, "restore").await,
         };
         let started = started.and(settings::after_restore(&context, definition).await);

@@ -1,4 +1,4 @@
-//! Builds the image pull Secret that holds a service's registry credentials. Performs no I/O.
+//! Builds and reads the image pull Secret that holds a service's registry credentials.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -7,8 +7,8 @@ use orc_host::image::Credentials;
 use orc_kube::{Object, kinds};
 use serde_json::{Value, json};
 
-use orc_swarm::identity::Identity;
-use orc_swarm::keys::PART_OF;
+use crate::identity::Identity;
+use crate::keys::PART_OF;
 
 /// The label value and name suffix of these Secrets.
 const REGISTRY: &str = "registry";
@@ -16,15 +16,11 @@ const REGISTRY: &str = "registry";
 const DOCKER_HUB: &str = "https://index.docker.io/v1/";
 
 /// The name of a service's pull Secret.
-pub(crate) fn secret_name(identity: &Identity) -> String {
+pub fn secret_name(identity: &Identity) -> String {
     format!("{}.{REGISTRY}", identity.key.name)
 }
 
-pub(crate) fn pull_secret(
-    identity: &Identity,
-    image: &str,
-    credentials: &Credentials,
-) -> Result<Object> {
+pub fn pull_secret(identity: &Identity, image: &str, credentials: &Credentials) -> Result<Object> {
     let kind = &kinds::SECRET;
     let api = kind.api_version();
     let mut object = Object::new(
@@ -56,6 +52,22 @@ pub(crate) fn pull_secret(
     let data = BASE64_STANDARD.encode(serde_json::to_vec(&docker_config)?);
     object.set(&["data", ".dockerconfigjson"], Value::from(data));
     Ok(object)
+}
+
+/// The registry and the credentials of a Secret that [`pull_secret`] has built.
+pub fn login(secret: &Object) -> Option<(String, Credentials)> {
+    secret.label(PART_OF).filter(|part| *part == REGISTRY)?;
+    let data = BASE64_STANDARD.decode(secret.text(&["data", ".dockerconfigjson"]));
+    let docker_config: Value = serde_json::from_slice(&data.ok()?).ok()?;
+    let (registry, entry) = docker_config["auths"].as_object()?.iter().next()?;
+    let text = |key: &str| entry[key].as_str().unwrap_or_default().to_owned();
+    let credentials = Credentials {
+        username: text("username"),
+        password: text("password"),
+        identity_token: text("identitytoken"),
+        registry_token: text("registrytoken"),
+    };
+    Some((registry.clone(), credentials))
 }
 
 /// The registry of an image reference: its first component, if that looks like a host.
