@@ -78,7 +78,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "registry",
         ],
     ),
-    ("compose", &["base", "host", "identity", "notation"]),
+    ("compose", &["base", "host", "identity", "notation", "tls"]),
     ("store", &["base"]),
     ("kube", &["base", "identity"]),
     ("swarm", &["base", "host", "identity", "kube"]),

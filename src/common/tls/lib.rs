@@ -15,5 +15,5 @@ mod pem;
 mod verifier;
 
 pub use config::{client, system_roots};
-pub use pem::{Certificates, Identity, certificates, read_certificates};
+pub use pem::{Certificates, Identity, certificates, read_certificates, server_key};
 pub use verifier::Trust;

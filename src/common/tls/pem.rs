@@ -4,7 +4,8 @@ use std::path::Path;
 
 use orc_base::{Context as _, Error, Result, fs};
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::pem::PemObject as _;
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
@@ -29,6 +30,36 @@ pub fn read_certificates(file: &Path) -> Result<Certificates> {
         other => other,
     }
     .context(|| format!("read {}", file.display()))
+}
+
+/// Parses a server's chain and key. The key must belong to the first certificate.
+pub fn server_key(chain: &str, key: &str) -> Result<CertifiedKey> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+    // The parser's errors quote the input, which may be a key.
+    let chain = chain.map_err(|_| Error::invalid("the certificate is not valid PEM"))?;
+    if chain.is_empty() {
+        return Err(Error::invalid("no PEM certificate found"));
+    }
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| match error {
+        pem::Error::NoItemsFound => Error::invalid("no unencrypted PEM private key found"),
+        _ => Error::invalid("the private key is not valid PEM"),
+    })?;
+    let key = any_supported_type(&key).map_err(|_| {
+        Error::invalid(
+            "unsupported private key: use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519",
+        )
+    })?;
+    let certified = CertifiedKey::new(chain, key);
+    match certified.keys_match() {
+        Ok(()) => Ok(certified),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(Error::invalid(
+            "the private key does not belong to the first certificate of the chain",
+        )),
+        Err(rustls::Error::InvalidCertificate(reason)) => Err(Error::invalid(format!(
+            "the first certificate of the chain is not a valid X.509 v3 certificate: {reason}"
+        ))),
+        Err(error) => Err(Error::invalid(error.to_string())),
+    }
 }
 
 fn without_bom(pem: &[u8]) -> &[u8] {

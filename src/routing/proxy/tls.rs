@@ -5,9 +5,6 @@ use std::sync::Arc;
 
 use orc_base::{Error, Result};
 use orc_host::ingress::table::KeyPair;
-use rustls::crypto::ring;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 /// Checks that the proxy can serve `pair`: both parts parse, and the key belongs to the first certificate.
@@ -31,32 +28,7 @@ pub(crate) fn parse_roots(pem: &str) -> Result<orc_tls::Certificates> {
 }
 
 fn parse(pair: &KeyPair) -> Result<CertifiedKey> {
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect();
-    // The parser's errors quote the input, which may be a key.
-    let chain = chain.map_err(|_| Error::invalid("the certificate is not valid PEM"))?;
-    if chain.is_empty() {
-        return Err(Error::invalid("no PEM certificate found"));
-    }
-    let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).map_err(|error| match error {
-        pem::Error::NoItemsFound => Error::invalid("no unencrypted PEM private key found"),
-        _ => Error::invalid("the private key is not valid PEM"),
-    })?;
-    let key = ring::sign::any_supported_type(&key).map_err(|_| {
-        Error::invalid(
-            "unsupported private key: use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519",
-        )
-    })?;
-    let certified = CertifiedKey::new(chain, key);
-    match certified.keys_match() {
-        Ok(()) => Ok(certified),
-        Err(rustls::Error::InconsistentKeys(_)) => Err(Error::invalid(
-            "the private key does not belong to the first certificate of the chain",
-        )),
-        Err(rustls::Error::InvalidCertificate(reason)) => Err(Error::invalid(format!(
-            "the first certificate of the chain is not a valid X.509 v3 certificate: {reason}"
-        ))),
-        Err(error) => Err(Error::invalid(error.to_string())),
-    }
+    orc_tls::server_key(&pair.chain, &pair.key)
 }
 
 /// The parsed certificates by server name, each with the PEM that it was parsed from.

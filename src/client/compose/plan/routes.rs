@@ -5,7 +5,7 @@ use orc_host::ingress::settings::{RouteSettings, SecretUse};
 use orc_host::ingress::table::KeyPair;
 use orc_host::ingress::{RouteChanges, ServiceRoutes};
 
-use crate::lower::routes::routes;
+use crate::lower::routes::{check_secret, routes};
 use crate::model::Project;
 use crate::model::service::Service;
 use crate::plan::{Action, Plan};
@@ -88,7 +88,7 @@ fn lower(project: &Project, service: &Service) -> Result<Option<ServiceRoutes>> 
         }
         let bytes = content(project, source).context(|| format!("secret {name}"))?;
         let text = String::from_utf8_lossy(&bytes);
-        purpose.check(&text).context(|| format!("secret {name}"))?;
+        check_secret(name, purpose, &text)?;
         if purpose == SecretUse::Certificate {
             lowered
                 .certificates

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orc_base::{Context as _, Error, Result};
+use orc_base::{Error, Result};
 use orc_host::container::Content;
 use orc_host::network::NetworkSpec;
 use orc_host::network::cluster::OVERLAY;
@@ -169,9 +169,8 @@ fn check_route_secrets(project: &Project, contents: &Contents) -> Result<()> {
     for route in all.flatten() {
         for (_, name, purpose) in route.secrets() {
             if let Some(content) = contents.secrets.get(name) {
-                purpose
-                    .check(&String::from_utf8_lossy(&content.0))
-                    .context(|| format!("secret {name}"))?;
+                let text = String::from_utf8_lossy(&content.0);
+                crate::lower::routes::check_secret(name, purpose, &text)?;
             }
         }
     }
