@@ -8,7 +8,7 @@
 //! killed or the host reboots, there is at most one copy, and the next `up` completes it. After an error
 //! or Ctrl-C, the same steps run in the opposite direction.
 
-mod certificates;
+pub(crate) mod certificates;
 pub(crate) mod replicas;
 mod shared_auth;
 mod volumes;
@@ -88,7 +88,7 @@ pub(crate) async fn hand_over(
         "Moving project {name} from {source} to {}",
         source.other()
     ));
-    let mut has_left = false;
+    let (began, mut has_left) = (to.connection.now(), false);
     let moved = or_interrupted(async {
         tear_down(from, &up).await?;
         has_left = true;
@@ -113,9 +113,7 @@ pub(crate) async fn hand_over(
     });
     let Err(Failure { code, error }) = moved.await else {
         return or_interrupted(async {
-            if up.start {
-                routes::conclude(to, up.wait).await?;
-            }
+            up::conclude(to, &up, began).await?;
             Ok(OK)
         })
         .await;

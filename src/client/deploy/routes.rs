@@ -213,20 +213,15 @@ pub(crate) async fn print(context: &ProjectContext<'_>, waits: bool) {
     }
 }
 
-/// Like [`print()`], but `--wait` fails if clients reject a certificate. The release stays, because the previous
-/// one usually has the same certificate.
-pub(crate) async fn conclude(context: &ProjectContext<'_>, waits: bool) -> Result<()> {
-    if waits && !context.options.dry_run {
-        // A cluster may still report the certificate that was just replaced.
-        let is_invalid = |routes: &ServiceRoutes| !routes.certificate_errors.is_empty();
-        let routes = settled_routes(context, WAIT_TIMEOUT, is_invalid).await?;
-        Error::all(routes.iter().flat_map(|(service, routes)| {
-            let errors = routes.certificate_errors.iter();
-            errors.map(move |error| Error::conflict(format!("route of {service}: {error}")))
-        }))?;
-    }
-    print(context, waits).await;
-    Ok(())
+/// Fails if clients reject a certificate of the project.
+pub(crate) async fn check_certificates(context: &ProjectContext<'_>) -> Result<()> {
+    // A cluster may still report the certificate that was just replaced.
+    let is_invalid = |routes: &ServiceRoutes| !routes.certificate_errors.is_empty();
+    let routes = settled_routes(context, WAIT_TIMEOUT, is_invalid).await?;
+    Error::all(routes.iter().flat_map(|(service, routes)| {
+        let errors = routes.certificate_errors.iter();
+        errors.map(move |error| Error::conflict(format!("route of {service}: {error}")))
+    }))
 }
 
 /// A cluster withdraws routes after their services are gone, and the host refuses their names until then.

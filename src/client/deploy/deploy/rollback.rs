@@ -1,6 +1,6 @@
 //! Restores a project or single services from the revision history.
 
-use orc_base::{Error, Result};
+use orc_base::{Context as _, Error, Result};
 use orc_compose::plan::{Goal, Recreate, Stop, Up};
 use orc_compose::record::Revision;
 use orc_terminal::out;
@@ -11,6 +11,7 @@ use crate::deploy::replay;
 use crate::deploy::state::RecordedState;
 use crate::protection::settings;
 use crate::providers;
+use crate::routes;
 use crate::scoped::confined::ConfinedConnection;
 use crate::target::location::Location;
 
@@ -160,6 +161,11 @@ async fn apply_revision(
     context.finish(&goal).await?;
     if has_definition {
         settings::after_rollback(context).await?;
+    }
+    if up.wait && !context.options.dry_run {
+        routes::check_certificates(context)
+            .await
+            .context(|| format!("revision {} runs again", revision.number))?;
     }
     Ok(())
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use orc_base::Result;
+use orc_base::{Error, Result, Time};
 use orc_commands::exit::{INTERRUPTED, OK, Outcome, or_interrupted};
 use orc_compose::plan::{Goal, Plan, Up};
+use orc_compose::record::Outcome::Failed;
 use orc_compose::record::Revision;
 use orc_compose::state::observe::Observed;
 use orc_host::journal::Entry;
@@ -13,7 +14,7 @@ use orc_terminal::out;
 use crate::data::journal;
 use crate::deploy::crash_loops;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::release::check_member;
+use crate::deploy::release::{check_member, set_outcome};
 use crate::deploy::state::RecordedState;
 use crate::handover::replicas;
 use crate::protection::settings::{self, Protection};
@@ -26,19 +27,16 @@ pub(crate) async fn run_interruptible(
     options: Up,
     observed: Observed,
 ) -> Outcome {
-    let (starts, waits) = (options.start, options.wait);
     let outcome = or_interrupted(async {
         let began = context.connection.now();
         run_detached(context, options.clone(), observed).await?;
-        if waits
+        if options.wait
             && !context.options.dry_run
             && let Err(error) = crash_loops::warn(context, &options, began).await
         {
             out::warning(&format!("cannot check for crash loops: {error}"));
         }
-        if starts {
-            routes::conclude(context, waits).await?;
-        }
+        conclude(context, &options, began).await?;
         Ok(OK)
     })
     .await;
@@ -51,6 +49,38 @@ pub(crate) async fn run_interruptible(
             .await?;
     }
     outcome
+}
+
+/// Prints the project's addresses. With `--wait`, a certificate that clients reject fails the release, which stays.
+pub(crate) async fn conclude(
+    context: &ProjectContext<'_>,
+    options: &Up,
+    began: Time,
+) -> Result<()> {
+    if !options.start {
+        return Ok(());
+    }
+    if options.wait
+        && !context.options.dry_run
+        && let Err(error) = routes::check_certificates(context).await
+    {
+        let is_own = |latest: &Revision| latest.time >= began && !latest.repeats;
+        return Err(match set_outcome(context, is_own, Failed).await {
+            Some(_) => error,
+            // Nothing has changed, so a rollback must not undo the release before.
+            None => Box::pin(reject(context, options, "up", error)).await,
+        });
+    }
+    routes::print(context, options.wait).await;
+    Ok(())
+}
+
+/// Records a command that has failed without changing anything.
+async fn reject(context: &ProjectContext<'_>, options: &Up, verb: &str, error: Error) -> Error {
+    match async { RecordedState::open(context, context.observe().await?).await }.await {
+        Ok(state) => state.reject(context, options, verb, error).await,
+        Err(_) => error,
+    }
 }
 
 /// Brings the project up without attaching. The caller holds its lock.
@@ -74,14 +104,7 @@ pub(crate) async fn converge(
         .await
     {
         Ok(refreshed) => refreshed,
-        Err(error) => {
-            return Err(
-                match async { RecordedState::open(context, context.observe().await?).await }.await {
-                    Ok(state) => state.reject(context, &options, verb, error).await,
-                    Err(_) => error,
-                },
-            );
-        }
+        Err(error) => return Err(Box::pin(reject(context, &options, verb, error)).await),
     };
     // Without the boxes here and below, the futures take most of a thread's stack in a debug build.
     Box::pin(deploy(context, &options, observed, verb)).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use orc_apply::connect;
 use orc_base::{Kind, Result};
 use orc_compose::model::Project;
 use orc_host::ingress::CertificateHandover;
@@ -9,7 +10,25 @@ use orc_host::ingress::settings::{RouteSettings, Tls};
 use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
-use crate::target::location::Location;
+use crate::deploy::record;
+use crate::target::location::{Location, is_manager};
+
+/// For a project that is down, and last ran on the other target.
+pub(crate) async fn follow(to: &ProjectContext<'_>) -> Result<()> {
+    let location = to.target.location();
+    if to.options.dry_run
+        || automatic_hosts(to.project).is_empty()
+        || record::read_or_empty(to).await?.location != Some(location.other())
+    {
+        return Ok(());
+    }
+    if location == Location::Cluster {
+        connect::ensure_cluster(&*to.connection.membership().await?).await?;
+    } else if !is_manager(to.connection).await? {
+        return Ok(());
+    }
+    copy(to).await
+}
 
 pub(super) async fn copy(to: &ProjectContext<'_>) -> Result<()> {
     let hosts = automatic_hosts(to.project);

@@ -79,6 +79,9 @@ async fn lock_and_prepare<'a>(
     }
     let deployment = location::find(context.connection, name).await?;
     let is_on_both = deployment == Deployment::Both && requested.is_some();
+    if deployment == Deployment::None {
+        handover::certificates::follow(context).await?;
+    }
     if !is_on_both && deployment != Deployment::Only(location.other()) {
         return Ok((
             providers::resolve_variables(context, up_options, "up").await?,
