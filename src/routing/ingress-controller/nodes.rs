@@ -7,12 +7,14 @@ use std::time::Duration;
 use orc_base::task::Tasks;
 use orc_base::{Error, Kind};
 use orc_host::ingress::traffic::Traffic;
-use orc_host::ingress::{ClusterRoutes, Ingress, SyncReply, SyncRequest};
+use orc_host::ingress::{ClusterRoutes, Ingress, RouteReport, SyncReply, SyncRequest};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// A node that has not taken the routes for this long is a problem. A dead one is `Down` before that.
+const FAILING_AFTER: Duration = Duration::from_secs(45);
 /// The period over which request rates are averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 
@@ -27,6 +29,19 @@ pub(super) struct Report {
     pub(super) traffic: Traffic,
     /// Requests per second, by upstream.
     pub(super) rates: BTreeMap<String, f64>,
+    /// When the node began to fail, and its first error.
+    failure: Option<(Instant, Error)>,
+}
+
+impl Report {
+    /// Keeps the node's counters, but assumes that it has no requests in flight.
+    fn fail(&mut self, error: Error) {
+        (self.version, self.rates) = (None, BTreeMap::new());
+        for upstream in self.traffic.upstreams.values_mut() {
+            (upstream.active, upstream.waiting) = (0, 0);
+        }
+        self.failure.get_or_insert((Instant::now(), error));
+    }
 }
 
 #[derive(Default)]
@@ -77,6 +92,17 @@ impl Nodes {
         }
     }
 
+    /// Adds a problem if this node keeps failing to take the routes.
+    pub(super) fn report_failure(&self, node: &str, report: &mut RouteReport) {
+        let reports = self.shared.reports();
+        if let Some((since, error)) = reports.get(node).and_then(|own| own.failure.as_ref())
+            && since.elapsed() >= FAILING_AFTER
+        {
+            let reason = format!("node {node} may serve earlier routes: {error}");
+            report.add_problem(&format!("node {node}"), reason);
+        }
+    }
+
     /// The latest route table, if all responding nodes serve it.
     pub(super) fn served(&self) -> Option<Arc<ClusterRoutes>> {
         let (routes, reports) = (self.routes.borrow().clone(), self.shared.reports());
@@ -123,6 +149,7 @@ async fn sync(
                         version: node_version.clone(),
                         traffic,
                         rates,
+                        failure: None,
                     },
                 );
             }
@@ -132,15 +159,11 @@ async fn sync(
             }
             Err(error) => {
                 tracing::debug!(node, %error, "send the routes");
-                // Keep the node's counters, but assume that it has no requests in flight.
-                if let Some(report) = shared.reports().get_mut(&node) {
-                    (report.version, report.rates) = (None, BTreeMap::new());
-                    report
-                        .traffic
-                        .upstreams
-                        .values_mut()
-                        .for_each(|upstream| (upstream.active, upstream.waiting) = (0, 0));
-                }
+                shared
+                    .reports()
+                    .entry(node.clone())
+                    .or_default()
+                    .fail(error);
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
@@ -174,4 +197,18 @@ fn rates(
         (name, rate)
     };
     counts.map(rate).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_keeps_failing_is_a_problem() {
+    let (nodes, mut own, mut report) = <(Nodes, Report, RouteReport)>::default();
+    own.fail(Error::timeout("no response"));
+    nodes.shared.reports().insert("n2".into(), own);
+    for expected in [0, 1] {
+        for node in ["n1", "n2"] {
+            nodes.report_failure(node, &mut report);
+        }
+        assert_eq!(report.problems.len(), expected);
+        tokio::time::sleep(FAILING_AFTER).await;
+    }
 }

@@ -275,6 +275,11 @@ impl Controller<'_> {
     }
 
     fn publish(&mut self, mut routes: ClusterRoutes) -> Result<()> {
+        for node in self.view.all(NODE.kind) {
+            if node.flag(&["ready"]) && !routes.report.routes.is_empty() {
+                self.nodes.report_failure(node.name(), &mut routes.report);
+            }
+        }
         // A member without routes still answers probes, so that the others can tell it from one that is down.
         if routes.report.routes.is_empty()
             && routes.report.problems.is_empty()

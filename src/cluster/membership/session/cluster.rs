@@ -165,8 +165,9 @@ restricted! {
         let mut report = self.daemon.routes(local).await?;
         let namespace = Some(self.session.namespace());
         report.routes.retain(|route| route.cluster && route.name.split('/').nth(1) == namespace);
-        report.warnings.clear();
-        report.problems.clear();
+        // The others may name another namespace's hosts and services.
+        let of_proxy = report.problems.drain(..).filter(|problem| problem.subject == "proxy");
+        report.warnings = of_proxy.map(|problem| problem.reason).collect();
         Ok(report)
     }
 }

@@ -8,8 +8,8 @@ use orc_base::{Context as _, Error, Result};
 use orc_host::ingress::settings::RouteSettings;
 use orc_host::ingress::table::ListenerKind;
 use orc_host::ingress::{
-    CertificateHandover, Ingress, LocalIngress, RouteChanges, RouteReport, RoutedService,
-    ServiceRoutes, SyncReply, SyncRequest,
+    CertificateHandover, ClusterRoutes, Ingress, LocalIngress, RouteChanges, RouteReport,
+    RoutedService, ServiceRoutes, SyncReply, SyncRequest,
 };
 
 use crate::builder::Builder;
@@ -100,7 +100,9 @@ impl Ingress for HostIngress {
         {
             report.add_problem("proxy", error);
         }
-        report.warnings.extend_from_slice(&traffic.errors);
+        for error in &traffic.errors {
+            report.add_problem("table", error.clone());
+        }
         for route in &mut report.routes {
             route.traffic = traffic.routes.get(&route.name).cloned().unwrap_or_default();
             let rejections = state
@@ -149,7 +151,11 @@ impl Ingress for HostIngress {
         let mut state = self.state.lock().await;
         match &request.routes {
             Some(routes) if *routes != state.cluster => {
-                self.store.save_cluster(routes)?;
+                // Serving them matters more: they may revoke someone's access.
+                if let Err(error) = self.store.save_cluster(routes) {
+                    tracing::warn!(%error, "store the cluster's routes for a restart");
+                    let _ = self.store.save_cluster(&ClusterRoutes::default());
+                }
                 state.cluster = routes.clone();
                 self.changed.notify_one();
                 self.reconcile(&mut state, true).await?;
