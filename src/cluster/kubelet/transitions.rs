@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ContainerStatus;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 use orc_base::{Error, Time};
 use orc_host::container::Exit;
 use orc_reconcile::object::ResourceExt as _;
@@ -295,6 +295,15 @@ impl PodState {
                     .meta
                     .restart_count
                     .max(reported.restart_count.unsigned_abs());
+                let last = reported.last_state.iter().flat_map(|last| &last.terminated);
+                for run in last.filter(|run| run.container_id == reported.container_id) {
+                    let run = Attempt {
+                        state: AttemptState::Exited(reported_exit(run, Time::EPOCH)),
+                        reported_reason: run.reason.clone(),
+                        ..attempt.clone()
+                    };
+                    self.transient.previous_runs.insert(run.id.clone(), run);
+                }
             }
             let states = [&reported.state, &reported.last_state];
             for terminated in states
@@ -326,20 +335,16 @@ impl PodState {
                 .state
                 .as_ref()
                 .and_then(|state| state.terminated.as_ref());
-            let time = |time: Option<&_>| time.map(orc_reconcile::object::from_kube);
-            let exit = Exit {
-                code: terminated.map_or(137, |terminated| terminated.exit_code),
-                error: terminated.map_or_else(
-                    || Some("The container could not be located on its node".to_owned()),
-                    |terminated| terminated.message.clone(),
-                ),
-                oom_killed: false,
-                started_at: time(terminated.and_then(|terminated| terminated.started_at.as_ref())),
-                finished_at: time(
-                    terminated.and_then(|terminated| terminated.finished_at.as_ref()),
-                )
-                .unwrap_or(now),
-            };
+            let exit = terminated.map_or_else(
+                || Exit {
+                    code: 137,
+                    error: Some("The container could not be located on its node".to_owned()),
+                    oom_killed: false,
+                    started_at: None,
+                    finished_at: now,
+                },
+                |terminated| reported_exit(terminated, now),
+            );
             let reason = terminated.map_or(Some("ContainerStatusUnknown"), |terminated| {
                 terminated.reason.as_deref()
             });
@@ -361,6 +366,18 @@ impl PodState {
             };
             self.attempts.insert(id.to_owned(), attempt);
         }
+    }
+}
+
+/// `default_end` applies if the status does not say when the container finished.
+fn reported_exit(terminated: &ContainerStateTerminated, default_end: Time) -> Exit {
+    let time = |time: Option<&_>| time.map(orc_reconcile::object::from_kube);
+    Exit {
+        code: terminated.exit_code,
+        error: terminated.message.clone(),
+        oom_killed: false,
+        started_at: time(terminated.started_at.as_ref()),
+        finished_at: time(terminated.finished_at.as_ref()).unwrap_or(default_end),
     }
 }
 

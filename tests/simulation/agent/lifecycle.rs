@@ -237,6 +237,31 @@ async fn agent_restart_leaves_pods_untouched() {
         .await;
 }
 
+/// A crash loop is read from `lastState`, and a Compose task has no earlier container that holds it.
+#[tokio::test(start_paused = true)]
+async fn agent_restart_keeps_the_previous_run_of_a_reused_container() {
+    let mut harness = Harness::new().await;
+    let extras = r#"{"of": "web", "compose": {}}"#;
+    let pod = json!({
+        "metadata": { "name": "one", "annotations": { orc_swarm::keys::EXTRAS: extras } },
+        "spec": { "nodeName": NODE_NAME, "automountServiceAccountToken": false, "containers": [sleep_container("web")] },
+    });
+    harness.create(&POD, "default", pod).await;
+    let is_ready = |pod: &Object| has_condition(pod, "Ready");
+    let first = harness.wait_for_pod("one", is_ready).await;
+    harness.host.exit(&harness.container("one"), 3).unwrap();
+    let restarted = |pod: &Object| is_ready(pod) && container(pod, "web")["restartCount"] == 1;
+    let before = harness.wait_for_pod("one", restarted).await;
+    let last = &container(&before, "web")["lastState"]["terminated"];
+    assert_eq!(last["exitCode"], 3);
+    assert_eq!(last["containerID"], container(&first, "web")["containerID"]);
+    harness.kill().await;
+    harness.start();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let after = harness.get("one").await.unwrap();
+    assert_eq!(&container(&after, "web")["lastState"]["terminated"], last);
+}
+
 #[tokio::test(start_paused = true)]
 async fn stale_pod_with_same_name_is_removed() {
     let mut harness = Harness::new().await;
