@@ -104,6 +104,12 @@ impl Why {
             session.now(),
         )
         .await
+        .map_err(|error| match error.kind() {
+            Kind::Denied => error.within(
+                "a placement depends on the nodes and on all namespaces (`orc kube describe` needs only this one)",
+            ),
+            _ => error,
+        })
     }
 }
 
