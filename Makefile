@@ -39,7 +39,7 @@ venv = @python3 -c 'import ensurepip' 2>/dev/null || tools/make/apt.sh python3-v
 conda = micromamba create --yes --quiet --prefix $(abspath $@) --channel conda-forge $(1)
 
 # Every check that `test` does not run. Each is a target.
-ALL_STAGES = workflows deny doc firewalld guides corpus sim upgrade backups apps soak compat clients cross fuzz vm vm-arm64
+ALL_STAGES = workflows deny doc slow firewalld guides corpus sim upgrade backups apps soak compat clients cross fuzz vm vm-arm64
 
 .PHONY: $(ALL_STAGES) all help dist release dashboard web-check demo test all-targets test-long stages make-check doc-check
 .PHONY: quick format check unit e2e bench deps-dist deps-cross deps-demo deps-unit deps-test deps-bench images app-images clean
@@ -56,7 +56,7 @@ help: ## Lists the targets
 needs-%:
 	@CARGO=$(CARGO) tools/make/require.sh rust $(NEEDS)
 
-$(addprefix needs-,test e2e firewalld guides upgrade backups apps soak compat clients vm): NEEDS += root clippy
+$(addprefix needs-,test e2e slow firewalld guides upgrade backups apps soak compat clients vm): NEEDS += root clippy
 $(addprefix needs-,demo images corpus kube-answers vm-arm64 bench): NEEDS += root
 $(addprefix needs-,workflows backups compat kube-answers bench): NEEDS += micromamba
 needs-test needs-format: NEEDS += rustfmt
@@ -237,6 +237,9 @@ unit: needs-unit ## Runs the unit tests, and lists those that this user or host 
 
 e2e: needs-e2e deps-test app-images ## Runs the end-to-end tests; FILTER=NAME selects some
 	$(E2E) $(FILTER)
+
+slow: needs-slow deps-test app-images ## Runs the end-to-end tests that take minutes each
+	$(E2E) --ignored examples_do_the_same examples_run_rootless project_lifecycle a_year_needs_no_repair attribute_changes::cluster every_path_agrees_with_the_model_on_two_nodes
 
 # tests/compat/README.md describes these.
 SETUPS ?= docker,engine,orc

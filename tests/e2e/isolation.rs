@@ -116,6 +116,7 @@ fn rootless_without_host_prerequisites() {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn examples_run_rootless() {
     let entries = std::fs::read_dir(example("")).expect("list the examples");
     let lab = Lab::new("examples-rootless");

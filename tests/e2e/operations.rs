@@ -16,6 +16,7 @@ fn a_damaged_file_is_recovered_or_named() {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn a_year_needs_no_repair() {
     script_on(
         &Lab::new("year"),

@@ -37,6 +37,7 @@ fn run_transcripts(lab: &Lab, shell: &[&str], texts: &[String]) {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn every_path_agrees_with_the_model_on_two_nodes() {
     let cluster = Cluster::with_flags("policies", 1, 1, "--dual-stack --dispatcher-heartbeat 30s");
     let texts = [

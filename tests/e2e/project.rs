@@ -119,6 +119,7 @@ fn crashes_failures_and_moves_lose_nothing() {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn project_lifecycle_is_the_same_on_both_targets() {
     script("tests/apps/run.sh", &["guestbook"]);
 }

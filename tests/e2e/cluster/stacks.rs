@@ -5,7 +5,7 @@ use crate::e2e::examples::example_steps;
 use crate::support::cluster::{BUSYBOX, Cluster};
 use crate::support::lab::{Lab, wait_until};
 
-/// The examples that `make test` runs on a cluster as well as on a host.
+/// The examples that `make slow` runs on a cluster as well as on a host.
 pub(crate) const EXAMPLES_ON_BOTH: &str =
     "networks hooks overrides sidecar provider health secrets scale rolling contexts watch";
 
@@ -68,6 +68,7 @@ fn check_example(cluster: &Cluster, name: &str) {
 
 /// The examples publish the same ports, so they run sequentially. `make soak` runs all of them.
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn examples_do_the_same_on_a_cluster() {
     let cluster = CLUSTER.get();
     let directory = cluster.host().path().join("on-cluster");

@@ -64,6 +64,7 @@ fn host() {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn cluster() {
     run(Cluster::new("project", 1, 0).host(), "cluster");
 }
