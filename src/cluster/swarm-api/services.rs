@@ -338,11 +338,18 @@ impl PreparedService {
         identity: &mut Identity,
     ) -> Result<Self> {
         // It could never be pulled, and every reader of the namespace would see the password.
-        let mut images = spec.containers().map(|task| &task.container.image);
-        if let Some(image) = images.find(|image| orc_base::redact::logins(*image) != **image) {
-            return Err(Error::invalid(format!(
-                "image {image} must not contain credentials: use `orc login`"
-            )));
+        let has_login = |image: &str| {
+            image
+                .split_once('@')
+                .is_some_and(|(_, end)| end.contains('/'))
+        };
+        if spec
+            .containers()
+            .any(|task| has_login(&task.container.image))
+        {
+            return Err(Error::invalid(
+                "an image reference cannot hold a login: use `orc login`",
+            ));
         }
         let mut references = read::references(objects).await?;
         let mut actions = copy_sources(objects, spec, identity, &mut references).await?;

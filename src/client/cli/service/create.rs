@@ -69,10 +69,19 @@ enum Mode {
     GlobalJob,
 }
 
+/// The requests that look the image up would put its password into the daemon's log.
+fn refuse_login(image: &str) -> Result<()> {
+    if image.contains('@') {
+        orc_notation::reference::Reference::parse(image)?;
+    }
+    Ok(())
+}
+
 impl Create {
     /// Prints the service ID.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let mut spec = self.spec(&input::environment()?)?;
+        refuse_login(&spec.task.container.image)?;
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
         if !self.flags.no_resolve_image {
@@ -195,6 +204,7 @@ impl Update {
             let old_image = spec.task.container.image.clone();
             edit::remove(&self.removals, &mut spec, &networks)?;
             self.apply_changes(&mut spec, &input::environment()?)?;
+            refuse_login(&spec.task.container.image)?;
             let (auth, image) = (self.flags.registry_auth, &spec.task.container.image);
             if auth.is_explicit() || *image != old_image {
                 spec.task.credentials = auth.credentials(&*session.host().await?, image).await;

@@ -96,7 +96,13 @@ impl ScopedDaemon {
             return Ok(stream::empty().boxed());
         }
         let before = self.daemon.list_images().await?;
-        self.session.audit_docker("images", name, "");
+        // An invalid name may hold a password.
+        if name
+            .split_once('@')
+            .is_none_or(|(_, digest)| !digest.contains('/'))
+        {
+            self.session.audit_docker("images", name, "");
+        }
         let progress = self.daemon.pull_image(name, None, credentials).await?;
         let (daemon, name) = (self.daemon.clone(), name.to_owned());
         let adopt = stream::once(async move {
