@@ -9,19 +9,14 @@ use orc_compose::plan::{Goal, Up};
 use orc_compose::record::definition::{members_mut, remove};
 use orc_compose::state::replicas::Replicas;
 use orc_host::backup::{ItemKind, Manifest, ProjectDefinition, Scope};
-use orc_kube::kinds::SECRET;
-use orc_kube::{ListOptions, Objects as _};
-use orc_notation::reference::registry_host;
-use orc_swarm::registry;
 use orc_terminal::out;
 use serde_json::Value;
 
-use crate::backup::objects::connect_api;
 use crate::connection::Connection as _;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::up;
 use crate::handover::replicas;
-use crate::scoped::confined::{ConfinedConnection, Logins};
+use crate::scoped::confined::ConfinedConnection;
 use crate::stack::deployment;
 
 const HARMLESS_KEYS: [&str; 34] = [
@@ -180,27 +175,13 @@ pub(super) async fn check(context: &ProjectContext<'_>) -> Result<()> {
     deployment::check_admission(&confine(context, &connection).await?).await
 }
 
-/// The registry logins of the project's services, which are removed with them.
-pub(super) async fn logins(context: &ProjectContext<'_>) -> Result<Logins> {
-    let namespace = orc_swarm::names::label(&context.project.name);
-    let scope = orc_kube::Scope::namespaced(&SECRET, &namespace);
-    let api = connect_api(context.connection).await?;
-    let secrets = api.list(&scope, &ListOptions::default()).await?.items;
-    let found = secrets.iter().filter_map(registry::login);
-    Ok(found
-        .map(|(server, login)| (registry_host(&server).to_owned(), login))
-        .collect())
-}
-
 pub(super) async fn start(
     context: &ProjectContext<'_>,
     release: &ProjectDefinition,
     options: Up,
-    logins: Logins,
 ) -> Result<()> {
     let name = &context.project.name;
-    let mut connection = ConfinedConnection::open(context.connection, name).await?;
-    connection.logins = logins;
+    let connection = ConfinedConnection::open(context.connection, name).await?;
     let confined = confine(context, &connection).await?;
     // The restore has fetched the images. An editor lists only those in use, and so would pull their tags again.
     let options = Up {

@@ -31,6 +31,13 @@ pub(super) async fn connect_api(
     connect::objects(&kubeconfig::access(&config.config, None)?).await
 }
 
+/// The Secrets of a project's namespace.
+pub(super) async fn secrets(connection: &dyn Connection, project: &str) -> Result<Vec<Object>> {
+    let scope = Scope::namespaced(&kinds::SECRET, &orc_swarm::names::label(project));
+    let api = connect_api(connection).await?;
+    Ok(api.list(&scope, &ListOptions::default()).await?.items)
+}
+
 pub(super) fn pod_spec(object: &Value) -> Option<&'static str> {
     POD_SPECS.into_iter().find(|pointer| {
         object

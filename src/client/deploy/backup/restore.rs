@@ -29,7 +29,7 @@ use crate::backup::directory::{ProjectDirectory, selecting_files};
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
 use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
-use crate::backup::{editor, guards, images, preflight};
+use crate::backup::{editor, guards, images, objects, preflight};
 use crate::connection::Connection;
 use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
@@ -38,7 +38,7 @@ use crate::deploy::{record, up};
 use crate::handover::replicas;
 use crate::protection::settings;
 use crate::providers;
-use crate::scoped::confined::Logins;
+use crate::stack::credentials::Inherited;
 use crate::target::location::{self, Deployment, Location};
 use crate::target::select;
 
@@ -399,11 +399,14 @@ impl Restore {
         self.admit(&context, definition, &images)
             .await
             .context(|| NOT_STARTABLE)?;
-        let logins = if self.start && definition.author.is_some() {
-            editor::logins(&context).await?
-        } else {
-            Logins::new()
-        };
+        let mut starting = context.clone();
+        if location == Location::Cluster {
+            // They are removed with their services.
+            match objects::secrets(connection, &project.name).await {
+                Ok(secrets) => starting.inherited_logins = Inherited::new(&secrets),
+                Err(error) => out::warning(&format!("registry logins are not kept: {error}")),
+            }
+        }
         failpoint("restore", "copied");
 
         self.record(&context, Phase::Replacing).await?;
@@ -444,7 +447,7 @@ impl Restore {
         replaced.await.context(|| INCOMPLETE)?;
         self.record(&context, Phase::Done).await?;
 
-        self.start(&context, definition, &images, logins).await
+        self.start(&starting, definition, &images).await
     }
 
     async fn start(
@@ -452,7 +455,6 @@ impl Restore {
         context: &ProjectContext<'_>,
         definition: &ProjectDefinition,
         images: &BTreeMap<String, String>,
-        logins: Logins,
     ) -> Result<()> {
         let mut project = self.load(definition)?;
         images::assign(
@@ -504,7 +506,7 @@ impl Restore {
             ..Up::default()
         };
         let started = match definition.author {
-            Some(_) => Box::pin(editor::start(&context, definition, options, logins)).await,
+            Some(_) => Box::pin(editor::start(&context, definition, options)).await,
             None => up::converge(&context, options, context.observe().await?, "restore").await,
         };
         let started = started.and(settings::after_restore(&context, definition).await);

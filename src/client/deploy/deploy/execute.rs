@@ -33,6 +33,7 @@ use crate::deploy::lock::{LockExpiry, ProjectLock};
 use crate::deploy::options::RunOptions;
 use crate::handover::replicas;
 use crate::providers::programs::{self, LocalPrograms};
+use crate::stack::credentials;
 use crate::target::location::{self, Deployment, Location};
 
 /// Where a project runs. Covers everything that Compose commands do differently on a host and on a cluster.
@@ -122,6 +123,7 @@ pub struct ProjectContext<'a> {
     /// Where the project runs.
     pub target: &'a dyn Target,
     pub(crate) expiry: LockExpiry,
+    pub(crate) inherited_logins: credentials::Inherited,
 }
 
 impl ProjectContext<'_> {

@@ -1,7 +1,6 @@
 //! An administrator's connection restricted to the permissions of a project's editor. It is used to replay a
 //! revision that an editor wrote.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,19 +12,13 @@ use orc_docker_api::storage::Storage;
 use orc_host::Host;
 use orc_host::image::Credentials;
 use orc_host::swarm::Membership;
-use orc_notation::reference::{registry_host, resolve_registry};
 
 use crate::connection::Connection;
 use crate::scoped::dial;
 
-/// By registry.
-pub(crate) type Logins = BTreeMap<String, Credentials>;
-
 pub(crate) struct ConfinedConnection {
     client: Arc<Client>,
     namespace: String,
-    /// Only logins that the namespace's editors can read anyway.
-    pub(crate) logins: Logins,
 }
 
 impl ConfinedConnection {
@@ -41,7 +34,6 @@ impl ConfinedConnection {
         Ok(Self {
             namespace: access.namespace.clone(),
             client: Arc::new(dial::connect(access).await?),
-            logins: Logins::new(),
         })
     }
 }
@@ -60,10 +52,10 @@ impl Connection for ConfinedConnection {
         Ok(self.client.clone())
     }
 
-    /// Never the administrator's: the editor chose the images, and could read the credentials from the namespace.
-    async fn credentials(&self, image: &str) -> Option<Credentials> {
-        let registry = registry_host(resolve_registry(image).0);
-        self.logins.get(registry).cloned()
+    /// No credentials: the editor chose the images, and could read the administrator's credentials from the
+    /// namespace.
+    async fn credentials(&self, _: &str) -> Option<Credentials> {
+        None
     }
 
     fn namespace(&self) -> Result<Option<String>> {

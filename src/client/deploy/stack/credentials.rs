@@ -1,10 +1,16 @@
 //! Decides whether a service carries the user's registry credentials to the nodes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::Credentials;
+use orc_host::swarm::ServiceSpec;
+use orc_kube::Object;
+use orc_notation::reference::{registry_host, resolve_registry};
+use orc_swarm::identity::Identity;
+use orc_swarm::registry;
 use orc_terminal::out;
 
 /// The time allowed for the anonymous lookup that shows an image to be public.
@@ -45,6 +51,25 @@ pub async fn for_nodes(
         ));
     }
     Some(stored)
+}
+
+/// The logins of removed services, each with its registry, by the name of its Secret.
+#[derive(Clone, Default)]
+pub(crate) struct Inherited(BTreeMap<String, (String, Credentials)>);
+
+impl Inherited {
+    pub(crate) fn new(secrets: &[Object]) -> Self {
+        let login = |secret: &Object| Some((secret.name().to_owned(), registry::login(secret)?));
+        Self(secrets.iter().filter_map(login).collect())
+    }
+
+    /// The login that the service of this name had, unless that is for another registry.
+    pub(super) fn of(&self, spec: &ServiceSpec) -> Option<Credentials> {
+        let identity = Identity::new(spec, String::new()).ok()?;
+        let (server, login) = self.0.get(&registry::secret_name(&identity))?;
+        let wanted = registry_host(resolve_registry(&spec.task.container.image).0);
+        (registry_host(server) == wanted).then(|| login.clone())
+    }
 }
 
 /// Only a refusal counts, because the namespace's editors can read a stored login.

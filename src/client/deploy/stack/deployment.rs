@@ -16,7 +16,6 @@ use orc_host::swarm::{LocalState, Service, ServiceSpec};
 use orc_terminal::out;
 use orc_terminal::progress::Progress;
 
-use crate::connection::Connection;
 use crate::deploy::execute::{ProjectContext, with_ticks};
 use crate::scoped::refusal;
 use crate::stack::images::{self, Resolve};
@@ -222,20 +221,16 @@ pub(super) async fn provision(
             &local_node.name,
         );
     }
-    add_credentials(
-        context.connection,
-        request.registry_auth,
-        &mut stack.services,
-    )
-    .await
+    add_credentials(context, request.registry_auth, &mut stack.services).await
 }
 
 /// Adds the user's registry credentials to each service that needs them.
 async fn add_credentials(
-    connection: &dyn Connection,
+    context: &ProjectContext<'_>,
     share: Option<bool>,
     services: &mut [ServiceSpec],
 ) -> Result<()> {
+    let connection = context.connection;
     let host = connection.host().await?;
     let mut by_image = BTreeMap::new();
     for spec in services {
@@ -245,7 +240,9 @@ async fn add_credentials(
             let shared = credentials::for_nodes(&*host, image, share, stored).await;
             by_image.insert(image.clone(), shared);
         }
-        spec.task.credentials = by_image[image].clone();
+        spec.task.credentials = by_image[image]
+            .clone()
+            .or_else(|| context.inherited_logins.of(spec));
     }
     Ok(())
 }
