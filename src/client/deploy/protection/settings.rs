@@ -452,6 +452,11 @@ pub(crate) async fn after_restore(
             protection.policy.as_mut().map(|policy| &mut policy.scope)
     {
         (own.author, own.volumes) = (release.author.clone(), release.volumes.clone());
+        // Their users count as granted, so they stay the administrator's.
+        own.hooks = match stored_policy(context).await?.map(|stored| stored.scope) {
+            Some(Scope::Project(stored)) => stored.hooks,
+            _ => Vec::new(),
+        };
     }
     protection.apply(context).await
 }

@@ -11,7 +11,7 @@ use orc_host::backup::{Item, ItemKind, Manifest};
 use orc_host::container::Mount;
 use orc_host::swarm::slot_volumes::normalize;
 use orc_host::swarm::volumes::local_volume;
-use orc_host::volume::project_files::{FILE_VOLUME, PathKind};
+use orc_host::volume::project_files::{FILE_VOLUME, PathKind, is_project_volume};
 use orc_host::volume::snapshot::Source;
 use orc_host::volume::{VolumeSpec, is_data_path};
 
@@ -92,6 +92,7 @@ pub(crate) async fn complete(
             missing.insert(format!("volume {volume} no longer exists"));
         }
     }
+    missing.extend(this.check_unlisted(reporter));
     missing.extend(this.check_undeployed().await?);
     missing.extend(gaps::secrets(state).await?);
     missing.extend(gaps::read_only_paths(state));
@@ -140,6 +141,43 @@ impl Coverage<'_> {
             }
         }
         Ok(missing)
+    }
+
+    /// A release from a kubeconfig does not write the inventory, so only the cluster knows the volumes that it has left.
+    fn check_unlisted(&self, reporter: &Reporter) -> Vec<String> {
+        let (state, project, mut missing) = (self.state, self.state.project, Vec::new());
+        let is_known = |name: &str| {
+            let is_listed =
+                |data: &DataMount| matches!(&data.source, DataSource::Volume(own) if own == name);
+            let is_copied = |item: &Item| matches!(&item.kind, ItemKind::Volume { spec, .. } if spec.name == name);
+            project.volumes.contains(name)
+                || self.is_excluded(name)
+                || is_project_volume(name)
+                || state.data.mounts.iter().any(is_listed)
+                || self.items.iter().any(is_copied)
+        };
+        for copy in &state.cluster_volumes {
+            let name = &copy.name;
+            if project.author.is_none() || is_known(name) {
+                continue;
+            }
+            // An anonymous volume is named `PROJECT_SERVICE-TOKEN-SLOT`.
+            let service = name
+                .rsplitn(3, '-')
+                .nth(2)
+                .and_then(|owner| owner.strip_prefix(&project.name)?.strip_prefix('_'))
+                .filter(|service| project.compose["services"][*service].is_object());
+            if let Some(service) = service.filter(|service| !state.specs.contains_key(*service)) {
+                missing.push(format!(
+                    "service {service}: volume {name} is not copied, because the service is removed"
+                ));
+            } else if service.is_some() || copy.project == project.name {
+                reporter.warn(format!(
+                    "volume {name} is not copied, because no service mounts it any more"
+                ));
+            }
+        }
+        missing
     }
 
     /// `compose run` writes to the absolute paths of a service that is not deployed.
