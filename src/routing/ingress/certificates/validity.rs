@@ -120,7 +120,18 @@ pub fn report_certificates(
     now: Time,
     is_renewed: impl Fn(&KeyPair) -> bool,
 ) {
+    let none = Certificates::new();
     for route in &mut report.routes {
+        // Only the listener of a Gateway can have several certificates.
+        let is_of_gateway = match Vec::from_iter(route.name.split('/'))[..] {
+            [kind, _, _] => kind != "ingress" && kind != "service",
+            _ => false,
+        };
+        let others = if is_of_gateway {
+            &table.certificates
+        } else {
+            &none
+        };
         for (host, state) in &route.certificates {
             let hint = match state {
                 CertificateState::Secret => "replace it in the route's secret",
@@ -137,7 +148,7 @@ pub fn report_certificates(
                 let warning = format!("in the certificate chain of {host}, {problem}: {hint}");
                 route.certificate_warnings.push(warning);
             }
-            match verify(&table.certificates, pair, host, now) {
+            match verify(others, pair, host, now) {
                 Ok(_) if *state == CertificateState::Acme => {}
                 Ok(Period { start, end }) => {
                     let left = end.since(now);
@@ -157,6 +168,31 @@ pub fn report_certificates(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_wildcard_needs_a_wildcard_certificate_except_on_a_gateway() {
+        let pair = crate::fixture::certificate("www.a.test", 90);
+        let table = RouteTable {
+            certificates: ["www.a.test", "*.a.test"]
+                .map(|name| (name.to_owned(), pair.clone()))
+                .into(),
+            ..RouteTable::default()
+        };
+        for (name, errors) in [
+            ("shop/web", 1),
+            ("ingress/shop/web", 1),
+            ("httproute/shop/web", 0),
+        ] {
+            let mut report = RouteReport::default();
+            report.routes.push(orc_host::ingress::RouteStatus {
+                name: name.to_owned(),
+                certificates: [("*.a.test".to_owned(), CertificateState::Secret)].into(),
+                ..Default::default()
+            });
+            report_certificates(&table, &mut report, crate::fixture::day(2), |_| false);
+            assert_eq!(report.routes[0].certificate_errors.len(), errors, "{name}");
+        }
+    }
 
     #[test]
     fn an_automatic_certificate_is_reported_once_it_has_expired() {
