@@ -21,6 +21,8 @@ use crate::listeners::Listeners;
 use crate::{cluster, data, failover, host, problem, stalled};
 
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// A proxy that hangs must not hide the other problems.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the cluster's API, which changes with the node's role.
 pub type ClusterObjects =
@@ -101,7 +103,13 @@ impl Sources {
                 manager = node.is_manager.then_some(node);
             }
         }
-        let routes = match self.ingress.routes(true).await {
+        let report = tokio::time::timeout(PROXY_TIMEOUT, self.ingress.routes(true)).await;
+        let hung = || {
+            Error::timeout(format!(
+                "the proxy did not respond within {PROXY_TIMEOUT:?}"
+            ))
+        };
+        let routes = match report.unwrap_or_else(|_| Err(hung())) {
             Ok(report) => {
                 problems.extend(crate::routes::problems(&report));
                 report.routes
