@@ -5,6 +5,7 @@ use orc_base::{Result, Time};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::plan::Up;
 use orc_compose::state::task_containers;
+use orc_host::container::State;
 use orc_terminal::out;
 
 use crate::containers::names;
@@ -24,7 +25,11 @@ pub(super) async fn warn(context: &ProjectContext<'_>, up: &Up, began: Time) -> 
     for container in &containers {
         let service = names::service(container);
         let diagnosis = Diagnosis::without_log(container).with_restarts(container, now);
-        if diagnosis.is_crash_loop && container.created < began && scope.contains(service) {
+        let is_between_runs = matches!(container.state, State::Restarting { .. });
+        if (diagnosis.is_crash_loop || is_between_runs)
+            && container.created < began
+            && scope.contains(service)
+        {
             out::warning(&format!(
                 "{} {}: see `orc why {service}`",
                 container.name, diagnosis.status

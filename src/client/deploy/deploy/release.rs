@@ -112,6 +112,14 @@ impl RecordedState {
             .member_name()
             .or(self.record.member.take());
         let before = self.running.clone();
+        // A revision that failed on its certificate can succeed without starting anything. One that lacks a hook cannot.
+        let services = || context.project.services.values();
+        if services().any(|service| service.route.is_some())
+            && services().all(|service| service.post_start.is_empty())
+            && let Some(latest) = self.record.revisions.last_mut()
+        {
+            latest.incomplete = false;
+        }
         if !plan.is_empty() {
             let mut staying = before.clone();
             let removals = plan
@@ -240,13 +248,22 @@ pub(crate) async fn set_outcome(
     is_own: impl Fn(&Revision) -> bool,
     outcome: Outcome,
 ) -> Option<u64> {
+    amend(context, is_own, |latest| latest.outcome = outcome).await
+}
+
+/// Changes the latest revision if it `is_own`, and returns its number.
+pub(crate) async fn amend(
+    context: &ProjectContext<'_>,
+    is_own: impl Fn(&Revision) -> bool,
+    change: impl FnOnce(&mut Revision),
+) -> Option<u64> {
     let mut record = record::read(context).await.ok()?;
     let latest = record
         .revisions
         .last_mut()
         .filter(|latest| is_own(latest))?;
     let number = latest.number;
-    latest.outcome = outcome;
+    change(latest);
     if let Err(error) = record::write(context, &mut record, &Running::default(), false).await {
         orc_terminal::out::warning(&format!(
             "the status of revision {number} was not saved: {error}"

@@ -14,7 +14,7 @@ use orc_terminal::out;
 use crate::data::journal;
 use crate::deploy::crash_loops;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::release::{check_member, set_outcome};
+use crate::deploy::release::{amend, check_member};
 use crate::deploy::state::RecordedState;
 use crate::handover::replicas;
 use crate::protection::settings::{self, Protection};
@@ -65,7 +65,9 @@ pub(crate) async fn conclude(
         && let Err(error) = routes::check_certificates(context).await
     {
         let is_own = |latest: &Revision| latest.time >= began && !latest.repeats;
-        return Err(match set_outcome(context, is_own, Failed).await {
+        // Its containers are ready, which would otherwise make it `recovered`.
+        let fail = |latest: &mut Revision| (latest.outcome, latest.incomplete) = (Failed, true);
+        return Err(match amend(context, is_own, fail).await {
             Some(_) => error,
             // Nothing has changed, so a rollback must not undo the release before.
             None => Box::pin(reject(context, options, "up", error)).await,

@@ -17,6 +17,7 @@ use crate::target::location::{Location, is_manager};
 pub(crate) async fn follow(to: &ProjectContext<'_>) -> Result<()> {
     let location = to.target.location();
     if to.options.dry_run
+        || to.connection.is_scoped()
         || automatic_hosts(to.project).is_empty()
         || record::read_or_empty(to).await?.location != Some(location.other())
     {

@@ -122,6 +122,7 @@ pub async fn converge(
     verb: &str,
 ) -> Outcome {
     let _lock = context.lock().await?;
+    handover::certificates::follow(context).await?;
     let project = providers::resolve_variables(context, &up_options, verb).await?;
     let context = context.with_project(&project);
     let (up_options, observed) = context.confirm_volume_recreation(up_options, yes).await?;
