@@ -243,7 +243,7 @@ slow: needs-slow deps-test app-images ## Runs the end-to-end tests that take min
 
 # tests/compat/README.md describes these.
 SETUPS ?= docker,engine,orc
-FILES ?= $(wildcard $(addprefix tests/compat/,scenarios/*.txt scenarios/slow/*.txt clients/*.txt))
+FILES ?= $(wildcard $(addprefix tests/compat/,scenarios/*.txt scenarios/slow/*.txt clients/*.txt automation/*.txt))
 
 compat: needs-compat deps-test images all-targets ## Compares orc with a real dockerd, Compose and buildx, and tests it with third-party clients
 	$(call install,pip3:python3-pip)

@@ -13,8 +13,8 @@ use orc_transcript::{Journal, Outcome, Scenario, Step};
 pub(crate) struct ScenarioRun(PathBuf);
 
 impl ScenarioRun {
-    /// Runs the scenarios one after another on a new engine.
-    pub(crate) fn new(scenarios: &[Scenario], setup: &str) -> io::Result<Self> {
+    /// Runs the scenarios of the file `path` one after another on a new engine.
+    pub(crate) fn new(path: &str, scenarios: &[Scenario], setup: &str) -> io::Result<Self> {
         static RUNS: AtomicUsize = AtomicUsize::new(0);
         let number = RUNS.fetch_add(1, Ordering::Relaxed);
         let run =
@@ -38,7 +38,7 @@ impl ScenarioRun {
             );
             fs::write(run.0.join(format!("{index:04}.scenario")), script)?;
         }
-        let root = if setup == "orc" {
+        let root = if setup == "orc" && !path.contains("automation/") {
             "/"
         } else {
             "target/compat/root"

@@ -82,7 +82,7 @@ fn load(selector: &str) -> Result<(&str, String, Vec<Scenario>)> {
 
 fn record(selector: &str) -> Result<()> {
     let (path, text, scenarios) = load(selector)?;
-    let run = ScenarioRun::new(&scenarios, "docker")?;
+    let run = ScenarioRun::new(path, &scenarios, "docker")?;
     let mut outputs = Vec::new();
     for (index, scenario) in scenarios.iter().enumerate() {
         for step in &scenario.steps {
@@ -105,7 +105,7 @@ fn record(selector: &str) -> Result<()> {
 fn compare(selector: &str, setup: &str) -> Result<String> {
     let (path, _, scenarios) = load(selector)?;
     let manual = std::fs::read_to_string(DIFFERENCES_PAGE)?;
-    let run = ScenarioRun::new(&scenarios, setup)?;
+    let run = ScenarioRun::new(path, &scenarios, setup)?;
     let mut report = String::new();
     for (index, Scenario { title, steps }) in scenarios.iter().enumerate() {
         for step in steps {

@@ -4,10 +4,10 @@
 #   reference.sh ROOT
 #
 # Docker Engine, buildx and Compose 2 come from Debian unstable, Compose 5 and Traefik from conda-forge,
-# and the SDKs from their languages' registries. Needs mmdebstrap, micromamba, pip and npm.
+# and Ansible and the SDKs from their languages' registries. Needs mmdebstrap, micromamba, pip and npm.
 set -euo pipefail
 root=$(realpath --canonicalize-missing "$1")
-[ ! -e "$root/installed" ] || exit 0
+! cmp --silent "$0" "$root/installed" || exit 0
 for program in mmdebstrap micromamba pip3 npm; do
     command -v $program >/dev/null || { echo "make compat needs $program; install it first" >&2; exit 1; }
 done
@@ -34,6 +34,9 @@ rm -rf "$root/opt/conda"
 python=$(chroot "$root" python3 -c 'import sys; print("%d.%d" % sys.version_info[:2])')
 pip3 install --quiet --upgrade --only-binary=:all: --python-version "$python" \
     --target "$root/usr/local/lib/python$python/dist-packages" docker testcontainers
+# Ansible's stack module needs jsondiff.
+pip3 install --quiet --upgrade --only-binary=:all: --python-version "$python" --no-compile \
+    --target "$root/usr/local/lib/python$python/dist-packages" ansible jsondiff
 npm install --silent --ignore-scripts --prefix "$root/usr/local" testcontainers @devcontainers/cli
 ln -sf ../node_modules/.bin/devcontainer "$root/usr/local/bin/devcontainer"
-touch "$root/installed"
+cp "$0" "$root/installed"
