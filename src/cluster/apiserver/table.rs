@@ -30,6 +30,7 @@ fn definition(column: &orc_kube::kind::Column) -> Value {
         Format::Name => ("string", "name"),
         Format::Text => ("string", ""),
         Format::Number => ("integer", ""),
+        Format::Boolean => ("boolean", ""),
     };
     json!({
         "name": column.name, "type": kind, "format": format, "description": "", "priority": column.priority,
@@ -67,6 +68,22 @@ mod tests {
             );
         }
         lines.iter().map(|cells| cells.join(" | ") + "\n").collect()
+    }
+
+    /// The file has an object on each line that starts with a brace, and then the expected table.
+    #[test]
+    fn renders_the_examples() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/tables.txt");
+        for example in std::fs::read_to_string(path).unwrap().split("\n\n") {
+            let lines = example.lines().filter(|line| !line.starts_with('#'));
+            let (objects, expected): (Vec<_>, Vec<_>) =
+                lines.partition(|line| line.starts_with('{'));
+            let objects = objects
+                .iter()
+                .map(|line| orc_kube::json::from_yaml(line).unwrap());
+            let table = render(&Vec::from_iter(objects));
+            assert_eq!(Vec::from_iter(table.lines().map(str::trim_end)), expected);
+        }
     }
 
     #[test]

@@ -59,8 +59,9 @@ pub struct Cause {
 }
 
 /// The possible values of [`Cause::reason`].
-const REASONS: [&str; 12] = [
+const REASONS: [&str; 13] = [
     "FieldValueInvalid",
+    "FieldValueTypeInvalid",
     "FieldValueRequired",
     "FieldValueDuplicate",
     "FieldValueForbidden",
@@ -113,6 +114,11 @@ impl Causes {
         self.0.is_empty()
     }
 
+    /// Whether an error has one of these reasons.
+    pub fn has_reason(&self, reasons: &[&str]) -> bool {
+        self.0.iter().any(|cause| reasons.contains(&cause.reason))
+    }
+
     /// The errors in the order they were found.
     pub fn into_list(self) -> Vec<Cause> {
         self.0
@@ -162,6 +168,25 @@ impl Causes {
             "FieldValueInvalid",
             path,
             format!("Invalid value: {value}{explanation}"),
+        );
+    }
+
+    /// Reports an invalid object or list, without quoting it.
+    pub fn invalid_structure(&mut self, path: &Path, explanation: &str) {
+        self.push(
+            "FieldValueInvalid",
+            path,
+            format!("Invalid value: {explanation}"),
+        );
+    }
+
+    /// Reports a value of the wrong type or format.
+    pub fn wrong_type(&mut self, path: &Path, value: impl Into<Value>, explanation: &str) {
+        let value = format_value(&value.into());
+        self.push(
+            "FieldValueTypeInvalid",
+            path,
+            format!("Invalid value: {value}: {explanation}"),
         );
     }
 

@@ -82,6 +82,7 @@ pub enum Format {
     Name,
     Text,
     Number,
+    Boolean,
 }
 
 /// The fields behind a kind's `scale` subresource.

@@ -21,6 +21,14 @@ const SUFFIX_LEN: usize = 5;
 /// A generated name must fit in a DNS label.
 const MAX_GENERATED_NAME_LEN: usize = 63;
 
+/// Like custom resources, the kinds of these groups may have finalizers without a path.
+const GROUPS_WITH_PLAIN_FINALIZERS: [&str; 4] = [
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "coordination.k8s.io",
+];
+
 /// The finalizer that keeps an object until its blocking dependents are deleted.
 pub const FOREGROUND: &str = "foregroundDeletion";
 /// The finalizer that keeps an object until its dependents are orphaned.
@@ -99,7 +107,8 @@ pub fn preserve_system_fields(object: &mut Object, old: &Object) {
     }
 }
 
-pub(crate) fn validate(kind: &ObjectKind, object: &Object, causes: &mut Causes) {
+/// Validates the metadata of an object.
+pub fn validate(kind: &ObjectKind, object: &Object, causes: &mut Causes) {
     let metadata = Path::new("metadata");
     let base = object.text(&["metadata", "generateName"]);
     if object.name().is_empty() {
@@ -133,9 +142,7 @@ pub(crate) fn validate(kind: &ObjectKind, object: &Object, causes: &mut Causes) 
     );
     validate_annotations(object, &metadata.child("annotations"), causes);
     validate_owner_references(object, &metadata.child("ownerReferences"), causes);
-    for (index, name) in object.finalizers().iter().enumerate() {
-        validate_finalizer(name, &metadata.child("finalizers").index(index), causes);
-    }
+    validate_finalizers(kind, object, &metadata.child("finalizers"), causes);
 }
 
 pub(crate) fn validate_labels(label_map: Option<&Value>, path: &Path, causes: &mut Causes) {
@@ -177,16 +184,8 @@ fn validate_owner_references(object: &Object, path: &Path, causes: &mut Causes) 
                 causes.invalid(&at.child(name), "", message);
             }
         }
-        if owner["uid"].as_str() == Some(object.uid()) && !object.uid().is_empty() {
-            causes.invalid(
-                &at.child("uid"),
-                object.uid(),
-                "an object cannot own itself",
-            );
-        }
-        if owner["kind"] == "Event" {
-            let api = owner["apiVersion"].as_str().unwrap_or_default();
-            causes.invalid(&at, api, "Event is disallowed from being an owner");
+        if owner["kind"] == "Event" && owner["apiVersion"] == "v1" {
+            causes.invalid(&at, "v1", "Event is disallowed from being an owner");
         }
         if owner["controller"] == true {
             controllers.push(owner["name"].as_str().unwrap_or_default());
@@ -201,12 +200,24 @@ fn validate_owner_references(object: &Object, path: &Path, causes: &mut Causes) 
     }
 }
 
-fn validate_finalizer(name: &str, path: &Path, causes: &mut Causes) {
-    causes.check(path, name, names::qualified(name));
-    let standard = [FOREGROUND, ORPHAN, "kubernetes"].contains(&name);
-    if !name.contains('/') && !standard {
-        let message = "name is neither a standard finalizer name nor is it fully qualified";
-        causes.invalid(path, name, message);
+/// Whether a finalizer has a path, or is one of Kubernetes' own.
+pub fn is_qualified_finalizer(name: &str) -> bool {
+    name.contains('/') || [FOREGROUND, ORPHAN, "kubernetes"].contains(&name)
+}
+
+fn validate_finalizers(kind: &ObjectKind, object: &Object, path: &Path, causes: &mut Causes) {
+    let finalizers = object.finalizers();
+    let needs_path = !kind.custom && !GROUPS_WITH_PLAIN_FINALIZERS.contains(&kind.group);
+    for (index, name) in finalizers.iter().enumerate() {
+        causes.check(&path.index(index), name, names::qualified(name));
+        if needs_path && !is_qualified_finalizer(name) {
+            let message = "name is neither a standard finalizer name nor is it fully qualified";
+            causes.invalid(&path.index(index), *name, message);
+        }
+    }
+    if finalizers.contains(&ORPHAN) && finalizers.contains(&FOREGROUND) {
+        let message = format!("finalizer {ORPHAN} and {FOREGROUND} cannot be both set");
+        causes.invalid(path, finalizers, &message);
     }
 }
 

@@ -9,7 +9,7 @@ use crate::field::{Causes, Path};
 use crate::json::{has, is_non_empty, items, items_mut, set_default, strings, text as text_of};
 use crate::kind::{Column, ObjectKind};
 use crate::kinds::checks::{one_of, required, validate_label_selector};
-use crate::kinds::columns::{AGE, NAME, number, text, text_column};
+use crate::kinds::columns::{AGE, NAME, format_selector, number, or_unset, text, text_column};
 use crate::kinds::plain::{cluster_scoped, plain, with_status};
 use crate::object::Object;
 
@@ -22,13 +22,33 @@ pub static VALIDATING_WEBHOOKS: ObjectKind = webhooks(
     plain::<api::ValidatingWebhookConfiguration>("validatingwebhookconfiguration"),
 );
 /// `mutatingadmissionpolicies.admissionregistration.k8s.io`.
-pub static MUTATING_POLICY: ObjectKind = policy(plain::<api::MutatingAdmissionPolicy>(
-    "mutatingadmissionpolicy",
-));
+pub static MUTATING_POLICY: ObjectKind = ObjectKind {
+    columns: &[
+        NAME,
+        number("Mutations", |policy, _| {
+            policy.list(&["spec", "mutations"]).len().into()
+        }),
+        PARAM_KIND,
+        AGE,
+    ],
+    ..policy(plain::<api::MutatingAdmissionPolicy>(
+        "mutatingadmissionpolicy",
+    ))
+};
 /// `validatingadmissionpolicies.admissionregistration.k8s.io`.
-pub static VALIDATING_POLICY: ObjectKind = policy(with_status::<api::ValidatingAdmissionPolicy>(
-    "validatingadmissionpolicy",
-));
+pub static VALIDATING_POLICY: ObjectKind = ObjectKind {
+    columns: &[
+        NAME,
+        number("Validations", |policy, _| {
+            policy.list(&["spec", "validations"]).len().into()
+        }),
+        PARAM_KIND,
+        AGE,
+    ],
+    ..policy(with_status::<api::ValidatingAdmissionPolicy>(
+        "validatingadmissionpolicy",
+    ))
+};
 /// `mutatingadmissionpolicybindings.admissionregistration.k8s.io`.
 pub static MUTATING_BINDING: ObjectKind = binding(plain::<api::MutatingAdmissionPolicyBinding>(
     "mutatingadmissionpolicybinding",
@@ -49,8 +69,23 @@ const WEBHOOK_COLUMNS: &[Column] = &[
 const BINDING_COLUMNS: &[Column] = &[
     NAME,
     text_column!(text, "PolicyName", ["spec", "policyName"]),
+    text("ParamRef", |binding, _| {
+        let reference = binding.get(&["spec", "paramRef"]);
+        match (text_of(reference, "namespace"), text_of(reference, "name")) {
+            (_, "") if has(reference, "selector") => {
+                format_selector(reference.get("selector")).into()
+            }
+            (_, "") => "<unset>".into(),
+            ("", name) => format!("*/{name}").into(),
+            (namespace, name) => format!("{namespace}/{name}").into(),
+        }
+    }),
     AGE,
 ];
+const PARAM_KIND: Column = text("ParamKind", |policy, _| {
+    let part = |field| policy.text(&["spec", "paramKind", field]);
+    or_unset(format!("{}/{}", part("apiVersion"), part("kind")).trim_matches('/'))
+});
 
 const fn common(kind: ObjectKind) -> ObjectKind {
     ObjectKind {

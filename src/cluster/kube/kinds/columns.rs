@@ -43,6 +43,14 @@ pub(crate) const fn number(name: &'static str, cell: fn(&Object, Time) -> Value)
     }
 }
 
+/// A boolean column that is always shown.
+pub(crate) const fn boolean(name: &'static str, cell: fn(&Object, Time) -> Value) -> Column {
+    Column {
+        format: Format::Boolean,
+        ..text(name, cell)
+    }
+}
+
 /// A string column that is shown only with `-o wide`.
 pub(crate) const fn wide(name: &'static str, cell: fn(&Object, Time) -> Value) -> Column {
     Column {
@@ -80,11 +88,11 @@ pub(crate) use {count_column, text_column, text_field};
 
 /// The container names of the pod template.
 pub(crate) const CONTAINERS: Column = wide("Containers", |object, _| {
-    join_container_field(object, "name").into()
+    join_container_field(object.get(&["spec"]), "name").into()
 });
 /// The images of the pod template.
 pub(crate) const IMAGES: Column = wide("Images", |object, _| {
-    join_container_field(object, "image").into()
+    join_container_field(object.get(&["spec"]), "image").into()
 });
 pub(crate) const SELECTOR: Column = wide("Selector", |object, _| {
     or_none(selector_string(object).unwrap_or_default()).into()
@@ -103,8 +111,9 @@ pub(crate) const MAP_SELECTOR: Column = wide("Selector", |object, _| {
     or_none(LabelSelector::from_spec_map(object).to_string()).into()
 });
 
-fn join_container_field(object: &Object, field: &str) -> String {
-    let containers = object.list(&["spec", "template", "spec", "containers"]);
+/// A field of each container in the `template` of `parent`.
+pub(crate) fn join_container_field(parent: &Value, field: &str) -> String {
+    let containers = json::items(&parent["template"]["spec"], "containers");
     let texts: Vec<_> = containers
         .iter()
         .map(|container| json::text(container, field))
@@ -119,6 +128,36 @@ pub(crate) fn or_none(text: impl Into<String>) -> String {
         true => "<none>".to_owned(),
         false => text,
     }
+}
+
+/// Replaces an empty string with `<unset>`.
+pub(crate) fn or_unset(text: &str) -> Value {
+    if text.is_empty() { "<unset>" } else { text }.into()
+}
+
+/// A label selector in the syntax of `kubectl -l`, or `<none>`.
+pub(crate) fn format_selector(selector: Option<&Value>) -> String {
+    let selector = LabelSelector::from_json(selector).ok().flatten();
+    or_none(selector.unwrap_or_default().to_string())
+}
+
+/// The first three entries, and the number of the others.
+pub(crate) fn truncated_list(all: &[String]) -> String {
+    let (shown, rest) = all.split_at(all.len().min(3));
+    match rest.len() {
+        0 => shown.join(","),
+        more => format!("{} + {more} more...", shown.join(",")),
+    }
+}
+
+/// The distinct addresses of a Service's or Ingress's load balancer, sorted.
+pub(crate) fn load_balancer_addresses(object: &Object) -> Vec<&str> {
+    let points = object.list(&["status", "loadBalancer", "ingress"]).iter();
+    let addresses = points.filter_map(|point| {
+        let candidates = ["ip", "hostname"].map(|field| json::text(point, field));
+        candidates.into_iter().find(|address| !address.is_empty())
+    });
+    Vec::from_iter(std::collections::BTreeSet::from_iter(addresses))
 }
 
 /// The time elapsed since `time`, formatted as kubectl does.

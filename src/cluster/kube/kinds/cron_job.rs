@@ -7,11 +7,16 @@ use crate::field::{Causes, Path};
 use crate::json::text as text_of;
 use crate::kind::ObjectKind;
 use crate::kinds::checks::one_of;
-use crate::kinds::columns::{AGE, NAME, format_age, number, or_none, text, text_column};
+use crate::kinds::columns::{
+    AGE, NAME, boolean, format_age, format_selector, join_container_field, number, or_none, text,
+    text_column, wide,
+};
 use crate::kinds::job::JOB;
 use crate::kinds::plain::with_status;
 use crate::kinds::{pod_defaults, workload};
 use crate::object::Object;
+
+const JOB_SPEC: [&str; 3] = ["spec", "jobTemplate", "spec"];
 
 /// Leaves room for the suffix of a Job's name.
 const MAX_NAME_LEN: usize = 52;
@@ -26,7 +31,7 @@ pub static CRON_JOB: ObjectKind = ObjectKind {
         text("Timezone", |cron, _| {
             or_none(cron.text(&["spec", "timeZone"])).into()
         }),
-        text("Suspend", |cron, _| {
+        boolean("Suspend", |cron, _| {
             if cron.flag(&["spec", "suspend"]) {
                 "True"
             } else {
@@ -44,6 +49,15 @@ pub static CRON_JOB: ObjectKind = ObjectKind {
             }
         }),
         AGE,
+        wide("Containers", |cron, _| {
+            join_container_field(cron.get(&JOB_SPEC), "name").into()
+        }),
+        wide("Images", |cron, _| {
+            join_container_field(cron.get(&JOB_SPEC), "image").into()
+        }),
+        wide("Selector", |cron, _| {
+            format_selector(cron.get(&JOB_SPEC).get("selector")).into()
+        }),
     ],
     set_defaults: |cron| {
         cron.set_default(&["spec", "concurrencyPolicy"], "Allow");

@@ -3,8 +3,9 @@
 use k8s_openapi::api::storage::v1 as api;
 use serde_json::{Value, json};
 
+use crate::json::{strings, text as text_of};
 use crate::kind::ObjectKind;
-use crate::kinds::columns::{AGE, NAME, number, text, text_column};
+use crate::kinds::columns::{AGE, NAME, boolean, number, or_none, or_unset, text, text_column};
 use crate::kinds::plain::{cluster_scoped, plain, with_status};
 use crate::object::Object;
 
@@ -12,20 +13,30 @@ use crate::object::Object;
 pub static CSI_DRIVER: ObjectKind = ObjectKind {
     columns: &[
         NAME,
-        text("AttachRequired", |driver, _| {
+        boolean("AttachRequired", |driver, _| {
             flag(driver, "spec", "attachRequired")
         }),
-        text("PodInfoOnMount", |driver, _| {
+        boolean("PodInfoOnMount", |driver, _| {
             flag(driver, "spec", "podInfoOnMount")
         }),
-        text("StorageCapacity", |driver, _| {
+        boolean("StorageCapacity", |driver, _| {
             flag(driver, "spec", "storageCapacity")
         }),
+        text("TokenRequests", |driver, _| {
+            match driver.list(&["spec", "tokenRequests"]) {
+                [] => "<unset>".into(),
+                requests => {
+                    let audiences = requests.iter().map(|request| text_of(request, "audience"));
+                    Vec::from_iter(audiences).join(",").into()
+                }
+            }
+        }),
+        boolean("RequiresRepublish", |driver, _| {
+            flag(driver, "spec", "requiresRepublish")
+        }),
         text("Modes", |driver, _| {
-            let modes = driver.list(&["spec", "volumeLifecycleModes"]);
-            Vec::from_iter(modes.iter().filter_map(Value::as_str))
-                .join(",")
-                .into()
+            let modes = strings(driver.get(&["spec"]), "volumeLifecycleModes");
+            or_none(Vec::from_iter(modes).join(",")).into()
         }),
         AGE,
     ],
@@ -58,7 +69,16 @@ pub static CSI_NODE: ObjectKind = ObjectKind {
 };
 
 /// `csistoragecapacities`.
-pub static CSI_CAPACITY: ObjectKind = plain::<api::CSIStorageCapacity>("csistoragecapacity");
+pub static CSI_CAPACITY: ObjectKind = ObjectKind {
+    columns: &[
+        NAME,
+        text_column!(text, "StorageClassName", ["storageClassName"]),
+        text("Capacity", |capacity, _| {
+            or_unset(capacity.text(&["capacity"]))
+        }),
+    ],
+    ..plain::<api::CSIStorageCapacity>("csistoragecapacity")
+};
 
 /// `volumeattachments`.
 pub static VOLUME_ATTACHMENT: ObjectKind = ObjectKind {
@@ -67,7 +87,7 @@ pub static VOLUME_ATTACHMENT: ObjectKind = ObjectKind {
         text_column!(text, "Attacher", ["spec", "attacher"]),
         text_column!(text, "PV", ["spec", "source", "persistentVolumeName"]),
         text_column!(text, "Node", ["spec", "nodeName"]),
-        text("Attached", |attachment, _| {
+        boolean("Attached", |attachment, _| {
             flag(attachment, "status", "attached")
         }),
         AGE,
@@ -77,5 +97,5 @@ pub static VOLUME_ATTACHMENT: ObjectKind = ObjectKind {
 };
 
 fn flag(object: &Object, section: &str, field: &str) -> Value {
-    object.flag(&[section, field]).to_string().into()
+    object.flag(&[section, field]).into()
 }

@@ -12,12 +12,10 @@ use crate::field::{Causes, Path};
 use crate::json::{items, text as text_of};
 use crate::kind::ObjectKind;
 use crate::kinds::checks::{immutable, one_of, validate_ip, validate_port};
-use crate::kinds::columns::{AGE, NAME, or_none, text, text_column};
+use crate::kinds::columns::{AGE, NAME, or_unset, text, text_column, truncated_list};
 use crate::names::{self, NameRule};
 use crate::object::Object;
 
-/// How many entries a `kubectl get` column lists before truncating.
-const MAX_LISTED: usize = 3;
 /// The maximum number of endpoints per slice.
 const MAX_ENDPOINTS: usize = 1000;
 
@@ -35,16 +33,28 @@ pub static ENDPOINTS: ObjectKind = ObjectKind {
         text("Endpoints", |object, _| {
             let mut all = Vec::new();
             for subset in object.list(&["subsets"]) {
-                for ip in items(subset, "addresses") {
-                    let ports = items(subset, "ports");
-                    let ip = text_of(ip, "ip");
-                    all.extend(ports.iter().map(|port| format!("{ip}:{}", port["port"])));
-                    if ports.is_empty() {
-                        all.push(ip.to_owned());
-                    }
+                let ips = items(subset, "addresses")
+                    .iter()
+                    .map(|address| text_of(address, "ip"));
+                let ports = items(subset, "ports");
+                if ports.is_empty() {
+                    all.extend(ips.clone().map(str::to_owned));
+                }
+                for port in ports {
+                    all.extend(ips.clone().map(|ip| {
+                        if ip.contains(':') {
+                            format!("[{ip}]:{}", port["port"])
+                        } else {
+                            format!("{ip}:{}", port["port"])
+                        }
+                    }));
                 }
             }
-            truncated_list(&all).into()
+            if object.list(&["subsets"]).is_empty() {
+                "<none>".into()
+            } else {
+                truncated_list(&all).into()
+            }
         }),
         AGE,
     ],
@@ -97,13 +107,10 @@ pub static ENDPOINT_SLICE: ObjectKind = ObjectKind {
                 .iter()
                 .map(|port| match port["port"].as_i64() {
                     Some(number) => number.to_string(),
-                    None => "*".to_owned(),
+                    None => port["name"].as_str().unwrap_or("*").to_owned(),
                 })
                 .collect();
-            match object.at(&["ports"]) {
-                None => "<unset>".into(),
-                Some(_) => truncated_list(&all).into(),
-            }
+            or_unset(&truncated_list(&all))
         }),
         text("Endpoints", |object, _| {
             let endpoints = object.list(&["endpoints"]);
@@ -112,10 +119,7 @@ pub static ENDPOINT_SLICE: ObjectKind = ObjectKind {
                 .flat_map(|endpoint| items(endpoint, "addresses"))
                 .filter_map(|address| address.as_str().map(str::to_owned))
                 .collect();
-            match object.at(&["endpoints"]) {
-                None => "<unset>".into(),
-                Some(_) => truncated_list(&all).into(),
-            }
+            or_unset(&truncated_list(&all))
         }),
         AGE,
     ],
@@ -132,14 +136,6 @@ pub static ENDPOINT_SLICE: ObjectKind = ObjectKind {
     validate_update: |new, old, causes| immutable(new, old, &["addressType"], causes),
     ..ObjectKind::BASE
 };
-
-fn truncated_list(all: &[String]) -> String {
-    let shown = all[..all.len().min(MAX_LISTED)].join(",");
-    match all.len().saturating_sub(MAX_LISTED) {
-        0 => or_none(shown),
-        more => format!("{shown} + {more} more..."),
-    }
-}
 
 fn validate_slice(object: &Object, causes: &mut Causes) {
     let kinds = ["FQDN", "IPv4", "IPv6"];

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::custom::{CLEANUP_FINALIZER, has_condition};
 use crate::field::{Causes, Path};
-use crate::json::{has, items, strings, text as text_of};
+use crate::json::{has, is_non_empty, items, strings, text as text_of};
 use crate::kind::ObjectKind;
 use crate::kinds::admission::validate_client_config;
 use crate::kinds::checks::{immutable, one_of, required};
@@ -42,6 +42,14 @@ pub static CRD: ObjectKind = ObjectKind {
         finalizers.retain(|name| name != CLEANUP_FINALIZER);
         finalizers.push(CLEANUP_FINALIZER.into());
         crd.set(&["metadata", "finalizers"], finalizers);
+        let mut conditions = crd.list(&["status", "conditions"]).to_vec();
+        conditions.retain(|condition| condition["type"] != "Terminating");
+        conditions.push(json!({
+            "type": "Terminating", "status": "True", "reason": "InstanceDeletionPending",
+            "message": "its custom resources are being deleted",
+            "lastTransitionTime": crd.get(&["metadata", "deletionTimestamp"]),
+        }));
+        crd.set(&["status", "conditions"], conditions);
     },
     ..cluster_scoped(with_status::<CustomResourceDefinition>(
         "customresourcedefinition",
@@ -169,6 +177,18 @@ fn validate(crd: &Object, causes: &mut Causes) {
             &path.child("webhookClientConfig"),
             causes,
         );
+        let (webhook, path) = (
+            &conversion["webhook"],
+            path.child("conversionReviewVersions"),
+        );
+        match &Vec::from_iter(strings(webhook, "conversionReviewVersions"))[..] {
+            [] => causes.required(&path, ""),
+            versions if versions.contains(&"v1") || versions.contains(&"v1beta1") => {}
+            versions => causes.invalid(&path, versions, "must include at least one of v1, v1beta1"),
+        }
+    } else if has(&conversion["webhook"], "clientConfig") {
+        let message = "should not be set when strategy is not set to Webhook";
+        causes.forbidden(&path.child("webhookClientConfig"), message);
     }
 }
 
@@ -185,6 +205,10 @@ fn validate_names(names: &Value, path: &Path, causes: &mut Causes) {
             }
             name => causes.check(&path.child(field), name, names::label_1035(name)),
         }
+    }
+    if has(names, "kind") && names["kind"] == names["listKind"] {
+        let message = "kind and listKind may not be the same";
+        causes.invalid(&path.child("listKind"), names["listKind"].clone(), message);
     }
     for field in ["shortNames", "categories"] {
         for (index, name) in strings(names, field).enumerate() {
@@ -224,12 +248,40 @@ fn validate_versions(crd: &Object, causes: &mut Causes) {
         if !has(&version["schema"], "openAPIV3Schema") {
             causes.required(&path.child("schema.openAPIV3Schema"), "");
         }
+        if let Some(warning) = version["deprecationWarning"].as_str() {
+            let path = path.child("deprecationWarning");
+            if version["deprecated"] != true {
+                causes.invalid(&path, warning, "can only be set for deprecated versions");
+            } else if !(1..=256).contains(&warning.len()) || warning.contains(char::is_control) {
+                causes.invalid(&path, warning, "must have 1 to 256 printable characters");
+            }
+        }
         for (index, column) in items(version, "additionalPrinterColumns")
             .iter()
             .enumerate()
         {
             let path = path.child("additionalPrinterColumns").index(index);
             required(column, &["name", "type", "jsonPath"], &path, causes);
+            if let Some(json_path) = column["jsonPath"]
+                .as_str()
+                .filter(|text| !text.starts_with('.'))
+            {
+                let message = "must be a simple json path starting with .";
+                causes.invalid(&path.child("JSONPath"), json_path, message);
+            }
+            if is_non_empty(column, "format") {
+                let formats = [
+                    "byte",
+                    "date",
+                    "date-time",
+                    "double",
+                    "float",
+                    "int32",
+                    "int64",
+                    "password",
+                ];
+                one_of(&column["format"], &formats, &path.child("format"), causes);
+            }
             one_of(
                 &column["type"],
                 &["boolean", "date", "integer", "number", "string"],
@@ -238,6 +290,17 @@ fn validate_versions(crd: &Object, causes: &mut Causes) {
             );
         }
         let scale = &version["subresources"]["scale"];
+        let selector = text_of(scale, "labelSelectorPath");
+        if !selector.is_empty()
+            && !selector.starts_with(".spec.")
+            && !selector.starts_with(".status.")
+        {
+            causes.invalid(
+                &path.child("subresources.scale.labelSelectorPath"),
+                selector,
+                "should be a json path under either .spec or .status",
+            );
+        }
         for (field, root) in [
             ("specReplicasPath", ".spec"),
             ("statusReplicasPath", ".status"),
@@ -257,7 +320,7 @@ fn validate_versions(crd: &Object, causes: &mut Causes) {
             causes.invalid(
                 &Path::new("status.storedVersions").index(index),
                 stored,
-                "must appear in spec.versions",
+                &format!("missing from spec.versions; {stored} was a storage version, so it must stay until its objects are migrated and it is removed from status.storedVersions"),
             );
         }
     }

@@ -5,9 +5,11 @@ use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
 use crate::json::{has, is_non_empty, items, text as text_of};
-use crate::kind::ObjectKind;
+use crate::kind::{Column, ObjectKind};
 use crate::kinds::checks::{immutable, one_of, required};
-use crate::kinds::columns::{AGE, NAME, or_none, text, text_column};
+use crate::kinds::columns::{
+    AGE, NAME, load_balancer_addresses, or_none, text, text_column, truncated_list,
+};
 use crate::kinds::plain::{cluster_scoped, plain, with_status};
 use crate::names;
 use crate::object::Object;
@@ -21,17 +23,15 @@ pub static INGRESS: ObjectKind = ObjectKind {
             or_none(ingress.text(&["spec", "ingressClassName"])).into()
         }),
         text("Hosts", |ingress, _| {
-            match join_fields(ingress.list(&["spec", "rules"]), &["host"]) {
-                hosts if hosts.is_empty() => "*".into(),
-                hosts => hosts.into(),
+            let rules = ingress.list(&["spec", "rules"]).iter();
+            let hosts = rules.map(|rule| text_of(rule, "host").to_owned());
+            match &Vec::from_iter(hosts.filter(|host| !host.is_empty()))[..] {
+                [] => "*".into(),
+                hosts => truncated_list(hosts).into(),
             }
         }),
         text("Address", |ingress, _| {
-            join_fields(
-                ingress.list(&["status", "loadBalancer", "ingress"]),
-                &["ip", "hostname"],
-            )
-            .into()
+            load_balancer_addresses(ingress).join(",").into()
         }),
         text("Ports", |ingress, _| {
             if ingress.list(&["spec", "tls"]).is_empty() {
@@ -52,11 +52,19 @@ pub static INGRESS: ObjectKind = ObjectKind {
 pub static INGRESS_CLASS: ObjectKind = ObjectKind {
     has_generation: true,
     columns: &[
-        NAME,
+        Column {
+            cell: |class, _| match class.annotation("ingressclass.kubernetes.io/is-default-class") {
+                Some("true") => format!("{} (default)", class.name()).into(),
+                _ => class.name().into(),
+            },
+            ..NAME
+        },
         text_column!(text, "Controller", ["spec", "controller"]),
         text("Parameters", |class, _| {
             let part = |field| class.text(&["spec", "parameters", field]);
-            or_none(format!("{}/{}", part("kind"), part("name")).trim_matches('/')).into()
+            let kind = format!("{}.{}", part("kind"), part("apiGroup"));
+            let reference = format!("{}/{}", kind.trim_end_matches('.'), part("name"));
+            or_none(reference.trim_matches('/')).into()
         }),
         AGE,
     ],
@@ -71,13 +79,6 @@ pub static INGRESS_CLASS: ObjectKind = ObjectKind {
     validate_update: |new, old, causes| immutable(new, old, &["spec", "controller"], causes),
     ..cluster_scoped(plain::<api::IngressClass>("ingressclass"))
 };
-
-fn join_fields(list: &[Value], fields: &[&str]) -> String {
-    let texts = list
-        .iter()
-        .filter_map(|item| fields.iter().find_map(|field| item[field].as_str()));
-    texts.collect::<Vec<_>>().join(",")
-}
 
 fn validate(ingress: &Object, causes: &mut Causes) {
     let spec = ingress.get(&["spec"]);

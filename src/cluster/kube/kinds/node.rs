@@ -42,7 +42,11 @@ pub static NODE: ObjectKind = ObjectKind {
         }),
         wide("OS-Image", |object, _| node_info(object, "osImage").into()),
         wide("Kernel-Version", |object, _| {
-            node_info(object, "kernelVersion").into()
+            let version = node_info(object, "kernelVersion");
+            match object.text(&["status", "nodeInfo", "architecture"]) {
+                "" => version.into(),
+                architecture => format!("{version} ({architecture})").into(),
+            }
         }),
         wide("Container-Runtime", |object, _| {
             node_info(object, "containerRuntimeVersion").into()

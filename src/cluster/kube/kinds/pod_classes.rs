@@ -5,7 +5,7 @@ use k8s_openapi::api::{node, scheduling};
 use crate::field::Path;
 use crate::kind::ObjectKind;
 use crate::kinds::checks::{immutable, one_of};
-use crate::kinds::columns::{AGE, NAME, count_column, text, text_column};
+use crate::kinds::columns::{AGE, NAME, boolean, count_column, text, text_column};
 use crate::kinds::plain::{cluster_scoped, plain};
 use crate::names;
 
@@ -23,7 +23,7 @@ pub static PRIORITY_CLASS: ObjectKind = ObjectKind {
     columns: &[
         NAME,
         count_column!("Value", ["value"]),
-        text("Global-Default", |class, _| {
+        boolean("Global-Default", |class, _| {
             class.flag(&["globalDefault"]).into()
         }),
         AGE,
@@ -67,6 +67,7 @@ pub static PRIORITY_CLASS: ObjectKind = ObjectKind {
 
 /// `runtimeclasses.node.k8s.io`.
 pub static RUNTIME_CLASS: ObjectKind = ObjectKind {
+    create_on_update: true,
     columns: &[NAME, text_column!(text, "Handler", ["handler"]), AGE],
     validate: |class, causes| {
         let handler = class.text(&["handler"]);

@@ -14,7 +14,9 @@ use crate::kind::{ObjectKind, Subresource};
 use crate::kinds::checks::{
     one_of, validate_ip, validate_non_negative, validate_port, validate_port_num_or_name,
 };
-use crate::kinds::columns::{AGE, MAP_SELECTOR, NAME, or_none, text, text_field};
+use crate::kinds::columns::{
+    AGE, MAP_SELECTOR, NAME, load_balancer_addresses, or_none, text, text_field,
+};
 use crate::meta;
 use crate::names::{self, NameRule};
 use crate::object::Object;
@@ -28,6 +30,7 @@ pub static SERVICE: ObjectKind = ObjectKind {
     plural: "services",
     singular: "service",
     short_names: &["svc"],
+    create_on_update: true,
     categories: &["all"],
     subresources: &[Subresource::Status],
     name_rule: NameRule::Label1035,
@@ -469,20 +472,10 @@ fn validate_ports(spec: &Value, kind: &str, path: &Path, causes: &mut Causes) {
 fn external_ip_cell(service: &Object) -> String {
     match service.text(&["spec", "type"]) {
         "ExternalName" => service.text(&["spec", "externalName"]).to_owned(),
-        "LoadBalancer" => {
-            let points = service.list(&["status", "loadBalancer", "ingress"]);
-            let texts: Vec<_> = points
-                .iter()
-                .map(|point| match text_of(point, "ip") {
-                    "" => text_of(point, "hostname"),
-                    ip => ip,
-                })
-                .collect();
-            match texts.is_empty() {
-                true => "<pending>".to_owned(),
-                false => texts.join(","),
-            }
-        }
+        "LoadBalancer" => match &load_balancer_addresses(service)[..] {
+            [] => "<pending>".to_owned(),
+            addresses => addresses.join(","),
+        },
         _ => or_none(""),
     }
 }

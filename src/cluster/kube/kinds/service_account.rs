@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1 as api;
 
 use crate::kind::ObjectKind;
-use crate::kinds::columns::{AGE, NAME, number};
+use crate::kinds::columns::{AGE, NAME};
 
 /// `serviceaccounts`.
 pub static SERVICE_ACCOUNT: ObjectKind = ObjectKind {
@@ -12,13 +12,7 @@ pub static SERVICE_ACCOUNT: ObjectKind = ObjectKind {
     singular: "serviceaccount",
     short_names: &["sa"],
     storage_prefix: "core/serviceaccounts",
-    columns: &[
-        NAME,
-        number("Secrets", |object, _| {
-            object.list(&["secrets"]).len().into()
-        }),
-        AGE,
-    ],
+    columns: &[NAME, AGE],
     schema: |generator| generator.subschema_for::<api::ServiceAccount>(),
     ..ObjectKind::BASE
 };

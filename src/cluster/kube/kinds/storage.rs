@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 
 use crate::field::{Causes, Path};
 use crate::json::items;
-use crate::kind::{ObjectKind, Subresource};
+use crate::kind::{Column, ObjectKind, Subresource};
 use crate::kinds::checks::{immutable, one_of};
-use crate::kinds::columns::{AGE, NAME, text, text_column, wide};
+use crate::kinds::columns::{AGE, NAME, or_unset, text, text_column, wide};
 use crate::object::Object;
 use crate::volume_keys::{LOCAL_PROVISIONER, NODE_LABEL};
 
@@ -17,6 +17,15 @@ const ACCESS_MODES: [(&str, &str); 4] = [
     ("ReadWriteOnce", "RWO"),
     ("ReadWriteOncePod", "RWOP"),
 ];
+const STORAGE_CLASS: Column = text("StorageClass", |object, _| {
+    let legacy = object.annotation("volume.beta.kubernetes.io/storage-class");
+    legacy
+        .unwrap_or(object.text(&["spec", "storageClassName"]))
+        .into()
+});
+const ATTRIBUTES_CLASS: Column = text("VolumeAttributesClass", |object, _| {
+    or_unset(object.text(&["spec", "volumeAttributesClassName"]))
+});
 const RECLAIM_POLICY: [&str; 2] = ["spec", "persistentVolumeReclaimPolicy"];
 
 /// `persistentvolumes`.
@@ -45,7 +54,8 @@ pub static PERSISTENT_VOLUME: ObjectKind = ObjectKind {
                 name => format!("{}/{name}", part("namespace")).into(),
             }
         }),
-        text_column!(text, "StorageClass", ["spec", "storageClassName"]),
+        STORAGE_CLASS,
+        ATTRIBUTES_CLASS,
         text_column!(text, "Reason", ["status", "reason"]),
         AGE,
         text_column!(wide, "VolumeMode", ["spec", "volumeMode"]),
@@ -100,7 +110,8 @@ pub static PERSISTENT_VOLUME_CLAIM: ObjectKind = ObjectKind {
         text("Access Modes", |claim, _| {
             access_modes(claim, "status").into()
         }),
-        text_column!(text, "StorageClass", ["spec", "storageClassName"]),
+        STORAGE_CLASS,
+        ATTRIBUTES_CLASS,
         AGE,
         text_column!(wide, "VolumeMode", ["spec", "volumeMode"]),
     ],
@@ -140,7 +151,9 @@ fn access_modes(object: &Object, section: &str) -> String {
     let present = ACCESS_MODES
         .iter()
         .filter(|(name, _)| modes.iter().any(|mode| mode == name));
-    Vec::from_iter(present.map(|(_, short)| *short)).join(",")
+    let mut short = Vec::from_iter(present.map(|(_, short)| *short));
+    short.sort_by_key(|mode| *mode != "RWO");
+    short.join(",")
 }
 
 pub(super) fn validate_claim(spec: &Value, path: &Path, causes: &mut Causes) {

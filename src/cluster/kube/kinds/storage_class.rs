@@ -29,7 +29,7 @@ pub static STORAGE_CLASS: ObjectKind = ObjectKind {
         text_column!(text, "ReclaimPolicy", ["reclaimPolicy"]),
         text_column!(text, "VolumeBindingMode", ["volumeBindingMode"]),
         text("AllowVolumeExpansion", |class, _| {
-            class.flag(&["allowVolumeExpansion"]).to_string().into()
+            class.flag(&["allowVolumeExpansion"]).into()
         }),
         AGE,
     ],

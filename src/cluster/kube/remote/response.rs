@@ -98,9 +98,13 @@ impl ApiResponse {
         let body = self.json().await?;
         if body["kind"] != "Status" {
             let object = Object::from_value(body)?;
-            return Ok(match object.is_being_deleted() {
-                true => Deleted::Marked(object),
-                false => Deleted::Gone(object),
+            let is_kept = object.number(&["metadata", "deletionGracePeriodSeconds"]) != Some(0)
+                || !object.finalizers().is_empty()
+                || !(target.kind.can_remove)(&object);
+            return Ok(if object.is_being_deleted() && is_kept {
+                Deleted::Marked(object)
+            } else {
+                Deleted::Gone(object)
             });
         }
         let kind = target.kind;

@@ -167,12 +167,12 @@ endpoints: x | 10.0.0.1:80 | 10s
 events: 10s |  |  | pod/p |  |  |  | 10s | 1 | x
 namespaces: a | Active | 10s
 nodes: x | Unknown | <none> | 10s |  | <none> | <none> | <unknown> | <unknown> | <unknown>
-persistentvolumeclaims: x | Pending |  |  |  |  | 10s | Filesystem
-persistentvolumes: x | 1Gi | RWO | Retain | Pending |  |  |  | 10s | Filesystem
+persistentvolumeclaims: x | Pending |  |  |  |  | <unset> | 10s | Filesystem
+persistentvolumes: x | 1Gi | RWO | Retain | Pending |  |  | <unset> |  | 10s | Filesystem
 pods: x | 0/1 | Pending | 0 | 10s | <none> | <none> | <none> | <none>
 replicationcontrollers: x | 1 | 0 | 0 | 10s | c | x:1 | app=x
 secrets: x | Opaque | 1 | 10s
-serviceaccounts: x | 0 | 10s
+serviceaccounts: x | 10s
 services: x | ClusterIP | ADDRESS | <none> | 80/TCP | 10s | app=x
 controllerrevisions.apps: x | <none> | 3 | 10s
 daemonsets.apps: x | 0 | 0 | 0 | 0 | 0 | <none> | 10s | c | x:1 | app=x
