@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use orc_base::{Error, Result, Time};
 use orc_kube::json::has;
-use orc_kube::kinds::{API_SERVICE, CONFIG_MAP, KINDS, NODE};
+use orc_kube::kinds::{API_SERVICE, CONFIG_MAP, CRD, KINDS, NODE};
 use orc_kube::pki::identity::{ADMIN_GROUP, NODE_PREFIX};
 use orc_kube::user::User;
 use orc_kube::{
@@ -121,9 +121,24 @@ impl Aggregator {
         .await
     }
 
-    /// Publishes the CA bundle `roots` and updates each APIService's `Available` condition. The leader calls
-    /// this periodically.
+    /// Publishes the CA bundle `roots`, updates each APIService's `Available` condition, and establishes the
+    /// CustomResourceDefinitions whose names have become free. The leader calls this periodically.
     pub async fn reconcile(&self, roots: &str, now: Time) -> Result<()> {
+        let definitions = self.objects.context.definitions().await?;
+        for waiting in definitions
+            .iter()
+            .filter(|definition| !definition.is_established)
+        {
+            // Admission sets the status.
+            let target = Target::new(&CRD, "", &waiting.storage_version().kind.group_resource());
+            let (patch, options) = (Patch::Merge(json!({})), WriteOptions::by("orc"));
+            if let Err(status) = self.objects.patch(&target, &patch, &options).await {
+                tracing::warn!(
+                    definition = target.name,
+                    "cannot check the names again: {status}"
+                );
+            }
+        }
         let all = self
             .objects
             .context

@@ -19,6 +19,7 @@ pub mod config;
 mod custom;
 pub mod event_ttl;
 mod fields;
+mod formats;
 mod frame;
 mod go_regex;
 pub mod join;
@@ -37,5 +38,6 @@ mod scale;
 pub mod server;
 mod table;
 pub mod token_secrets;
+mod warnings;
 
 pub use local::{LocalObjects, Settings};

@@ -2,8 +2,43 @@
 
 use serde_json::json;
 
-use orc_kube::Object;
-use orc_kube::{Result, Status};
+use orc_kube::field::{Causes, Path};
+use orc_kube::kind::{Column, Format};
+use orc_kube::kinds::format_age;
+use orc_kube::{Object, ObjectKind, Result, Status};
+
+/// What error messages and tables know about a Scale.
+pub(crate) static SCALE: ObjectKind = ObjectKind {
+    group: "autoscaling",
+    kind: "Scale",
+    columns: &[
+        Column {
+            name: "Name",
+            format: Format::Text,
+            priority: 0,
+            cell: |scale, _| scale.name().into(),
+        },
+        Column {
+            name: "Desired",
+            format: Format::Number,
+            priority: 0,
+            cell: |scale, _| scale.get(&["spec", "replicas"]).clone(),
+        },
+        Column {
+            name: "Available",
+            format: Format::Number,
+            priority: 0,
+            cell: |scale, _| scale.get(&["status", "replicas"]).clone(),
+        },
+        Column {
+            name: "Age",
+            format: Format::Text,
+            priority: 0,
+            cell: |scale, now| format_age(scale.creation_time(), now).into(),
+        },
+    ],
+    ..ObjectKind::BASE
+};
 
 /// The paths of an object's replica counts.
 pub(crate) struct Paths<'p> {
@@ -24,10 +59,10 @@ pub(crate) fn from_object(paths: &Paths<'_>, object: &Object) -> Object {
     let desired = object.number(&paths.spec_replicas).unwrap_or_default();
     scale.set(&["spec"], json!({ "replicas": desired }));
     let current = object.number(&paths.status_replicas).unwrap_or_default();
-    scale.set(
-        &["status"],
-        json!({ "replicas": current, "selector": paths.selector }),
-    );
+    scale.set(&["status", "replicas"], current);
+    if !paths.selector.is_empty() {
+        scale.set(&["status", "selector"], paths.selector.as_str());
+    }
     scale
 }
 
@@ -46,6 +81,25 @@ pub(crate) fn apply(paths: &Paths<'_>, object: &mut Object, scale: &Object) -> R
     let Some(replicas) = replicas else {
         return Err(Status::bad_request("spec.replicas must be an integer"));
     };
+    if replicas < 0 {
+        let (mut causes, message) = (Causes::default(), "must be greater than or equal to 0");
+        causes.invalid(&Path::new("spec.replicas"), replicas, message);
+        return Status::check(&SCALE, object.name(), causes);
+    }
     object.set(&paths.spec_replicas, replicas);
     Ok(())
+}
+
+/// The partial object that has the intent of an applied Scale.
+pub(crate) fn as_applied(paths: &Paths<'_>, object: &Object, scale: &Object) -> Object {
+    let mut applied = Object::new(
+        object.api_version(),
+        object.kind(),
+        object.namespace(),
+        object.name(),
+    );
+    if let Some(replicas) = scale.at(&["spec", "replicas"]) {
+        applied.set(&paths.spec_replicas, replicas.clone());
+    }
+    applied
 }

@@ -102,6 +102,9 @@ impl Authenticator {
                 self.check_bound_object(namespace, plural, bound).await?;
             }
         }
+        if let (Some(node), None) = (&binding.node, &binding.pod) {
+            self.check_bound_object("", "nodes", node).await?;
+        }
         let credential = vec![format!("JTI={}", claims.jti)];
         user.extra.insert(CREDENTIAL_ID.to_owned(), credential);
         for (kind, bound) in [("pod", &binding.pod), ("node", &binding.node)] {

@@ -61,7 +61,7 @@ pub struct Binding {
     /// The token becomes invalid when this secret is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<BoundObject>,
-    /// The pod's node. Informational only: deleting the node does not invalidate the token.
+    /// With a pod, its node, for information. Without one, the token becomes invalid when this node is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<BoundObject>,
 }

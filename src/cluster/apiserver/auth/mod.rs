@@ -10,6 +10,7 @@ pub mod decision;
 pub mod jwt;
 
 pub(crate) mod abac;
+pub(crate) mod chain;
 pub(crate) mod default_roles;
 pub(crate) mod node;
 pub(crate) mod node_storage;

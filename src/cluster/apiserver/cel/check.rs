@@ -1,4 +1,4 @@
-//! Type-checks the rule of a custom resource against its schema, and the expressions of admission without one.
+//! Type-checks the rule of a custom resource against its schema, and the expressions of admission.
 //!
 //! The check is gradual: what it cannot infer, such as the result of most library functions, is `dyn` and fits
 //! everywhere. So it can miss an error that kube-apiserver finds, which then shows when the rule runs.
@@ -18,7 +18,7 @@ const GLOBALS: &str = "base64 bool bytes cel double dyn format google int ip jso
 /// Macros that the parser may leave unexpanded. Their arguments declare variables.
 const MACROS: &str = "all bind exists existsOne exists_one optFlatMap optMap sortBy transformList transformMap transformMapEntry";
 /// Kubernetes' other functions.
-const FUNCTIONS: &str = "add asApproximateFloat asInteger bool byte bytes cidr compareTo containsCIDR containsIP date datetime distinct dns1035Label dns1035LabelPrefix dns1123Label dns1123LabelPrefix dns1123Subdomain dns1123SubdomainPrefix double duration dyn equivalent escapeKey family findAll first flatten format getDate getDayOfMonth getDayOfWeek getDayOfYear getEscapedPath getFullYear getHost getHostname getHours getMilliseconds getMinutes getMonth getPort getQuery getScheme getSeconds hasValue includes intersects ip isCIDR isCanonical isGlobalUnicast isGreaterThan isIP isInteger isLessThan isLinkLocalMulticast isLinkLocalUnicast isLoopback isQuantity isSemver isSorted isURL isUnspecified join labelValue last major masked max min minor named none of ofNonZeroValue or orValue patch prefixLength qualifiedName quantity quote range reverse semver sign slice sort sub sum timestamp type uint unwrap unwrapOpt uri url uuid validate value";
+const FUNCTIONS: &str = "add allowed asApproximateFloat asInteger bool byte bytes check cidr compareTo containsCIDR containsIP date datetime distinct dns1035Label dns1035LabelPrefix dns1123Label dns1123LabelPrefix dns1123Subdomain dns1123SubdomainPrefix double duration dyn equivalent error errored escapeKey family fieldSelector findAll first flatten format getDate getDayOfMonth getDayOfWeek getDayOfYear getEscapedPath getFullYear getHost getHostname getHours getMilliseconds getMinutes getMonth getPort getQuery getScheme getSeconds group hasValue intersects ip isCIDR isCanonical isGlobalUnicast isGreaterThan isIP isInteger isLessThan isLinkLocalMulticast isLinkLocalUnicast isLoopback isQuantity isSemver isSorted isURL isUnspecified join labelSelector labelValue last major masked max min minor name named namespace none of ofNonZeroValue or orValue patch path prefixLength qualifiedName quantity quote range reason resource reverse semver serviceAccount sign slice sort sub subresource sum timestamp type uint unwrap unwrapOpt uri url uuid validate value";
 
 #[derive(Clone, PartialEq)]
 enum Type<'s> {
@@ -137,17 +137,19 @@ pub(crate) fn check_rule(
     Ok(())
 }
 
-/// Checks an expression of an admission policy or webhook, which must have compiled. Needs a large stack.
-pub(crate) fn check_admission(source: &str) -> Result<(), String> {
-    let names = [
+/// Checks an expression of an admission policy or webhook, which must have compiled. `object` is the schema
+/// of the objects that it sees, or `null`. Needs a large stack.
+pub(crate) fn check_admission(source: &str, object: &Value) -> Result<(), String> {
+    let untyped = [
+        "authorizer",
         "namespaceObject",
-        "object",
-        "oldObject",
         "params",
         "request",
         "variables",
-    ];
-    Variables(names.map(|name| (name, Type::Dyn)).into())
+    ]
+    .map(|name| (name, Type::Dyn));
+    let objects = ["object", "oldObject"].map(|name| (name, Type::new(object, true)));
+    Variables(untyped.into_iter().chain(objects).collect())
         .infer(&parse(source)?)
         .map(drop)
 }

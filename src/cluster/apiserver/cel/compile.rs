@@ -8,6 +8,7 @@ use cel::common::ast::{
     CallExpr, EntryExpr, Expr, IdedEntryExpr, LiteralValue, MapEntryExpr, MapExpr,
 };
 
+use crate::cel::authorizer::REQUEST_RESOURCE;
 use crate::cel::library::{CHARGE, ENVIRONMENT};
 
 const MAX_SOURCE: usize = 32 << 10;
@@ -67,11 +68,18 @@ fn rewrite(node: &mut IdedExpr, depth: usize) -> Result<i64, String> {
             .collect();
         node.expr = Expr::Map(MapExpr { entries });
     }
+    expand_two_variable_macro(node)?;
     let mut size = 1;
     for child in children(&mut node.expr) {
         size += rewrite(child, depth + 1)?;
     }
     match &mut node.expr {
+        Expr::Select(select)
+            if select.field == "requestResource"
+                && select.operand.expr == Expr::Ident("authorizer".to_owned()) =>
+        {
+            node.expr = Expr::Ident(REQUEST_RESOURCE.to_owned());
+        }
         Expr::Select(select) => select.field = unescape(&select.field),
         Expr::Comprehension(comprehension) => {
             charge(&mut comprehension.iter_range, size);
@@ -89,12 +97,78 @@ fn rewrite(node: &mut IdedExpr, depth: usize) -> Result<i64, String> {
                 }
             }
             "replace" | "join" | "matches" => call.func_name.insert(0, '@'),
+            "indexOf" | "lastIndexOf" if call.args.len() == 1 => call.func_name.insert(0, '@'),
+            "ip" if call.args.is_empty() => call.func_name.insert(0, '@'),
+            "string" if call.args.len() == 1 => {
+                let args = vec![std::mem::take(&mut call.args[0])];
+                call.args[0].expr = Expr::Call(CallExpr {
+                    func_name: "@printable".to_owned(),
+                    target: None,
+                    args,
+                });
+            }
             "_+_" | "range" | "split" | "format" | "findAll" => charge(node, 1),
             _ => {}
         },
         _ => {}
     }
     Ok(size)
+}
+
+/// Rewrites a macro with a key and a value, which the interpreter lacks, to a loop over their pairs.
+fn expand_two_variable_macro(node: &mut IdedExpr) -> Result<(), String> {
+    let Expr::Call(CallExpr {
+        func_name,
+        target: Some(range),
+        args,
+    }) = &node.expr
+    else {
+        return Ok(());
+    };
+    let [key, value, rest @ ..] = &args[..] else {
+        return Ok(());
+    };
+    let (Expr::Ident(key), Expr::Ident(value), [first, ..]) = (&key.expr, &value.expr, rest) else {
+        return Ok(());
+    };
+    let bound =
+        |body: &str| format!("[pair__[0]].map({key}, [pair__[1]].map({value}, {body})[0])[0]");
+    let (body, mut pairs) = (bound("body__"), "pairs__(range__)".to_owned());
+    if rest.len() == 2 {
+        pairs = format!("{pairs}.filter(pair__, {})", bound("filter__"));
+    }
+    let template = match (func_name.as_str(), rest.len()) {
+        ("all" | "exists" | "existsOne" | "exists_one", 1) => {
+            format!("{pairs}.{func_name}(pair__, {body})")
+        }
+        ("transformList", 1 | 2) => format!("{pairs}.map(pair__, {body})"),
+        ("transformMap", 1 | 2) => format!("merge__({pairs}.map(pair__, {{pair__[0]: {body}}}))"),
+        ("transformMapEntry", 1 | 2) => format!("merge__({pairs}.map(pair__, {body}))"),
+        _ => return Ok(()),
+    };
+    let mut tree = parse(&template)?;
+    substitute(
+        &mut tree,
+        &[
+            ("range__", range),
+            ("filter__", first),
+            ("body__", &rest[rest.len() - 1]),
+        ],
+    );
+    *node = tree;
+    Ok(())
+}
+
+fn substitute(node: &mut IdedExpr, values: &[(&str, &IdedExpr)]) {
+    let found = values
+        .iter()
+        .find(|(name, _)| matches!(&node.expr, Expr::Ident(own) if own == name));
+    match found {
+        Some((_, value)) => node.clone_from(value),
+        None => children(&mut node.expr)
+            .into_iter()
+            .for_each(|child| substitute(child, values)),
+    }
 }
 
 fn children(expression: &mut Expr) -> Vec<&mut IdedExpr> {

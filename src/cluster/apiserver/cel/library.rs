@@ -2,15 +2,15 @@
 
 use std::cell::Cell;
 use std::cmp::Ordering;
-use std::net::IpAddr;
+use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use cel::extractors::{Arguments, This};
-use cel::objects::Opaque;
-use cel::{Context, DeclarationError, Env, ExecutionError, ResolveResult, Value, extensions};
-use ipnet::IpNet;
-use orc_kube::Quantity;
-use reqwest::Url;
+use cel::objects::{Map, OptionalValue};
+use cel::{Context, Env, ExecutionError, ResolveResult, Value, extensions};
+
+use crate::cel::value::{DeclareResult, Text, function_error, optional};
+use crate::cel::{authorizer, parsed};
 
 /// `@charge(value, n)` returns the value, and costs `n` for each of its items.
 pub(super) const CHARGE: &str = "@charge";
@@ -38,20 +38,14 @@ pub(super) static ROOT_CONTEXT: LazyLock<Context<'static, 'static>> = LazyLock::
         declare_metered,
         declare_lists,
         declare_regex,
-        declare_quantities,
-        declare_network,
+        declare_pairs,
+        parsed::declare,
+        authorizer::declare,
     ] {
         declare(&mut context).expect("functions have distinct names");
     }
     context
 });
-
-type DeclareResult = Result<(), DeclarationError>;
-type Text = Arc<String>;
-
-fn function_error(function: &str, message: &str) -> ExecutionError {
-    ExecutionError::function_error(function, message)
-}
 
 fn spend(cost: usize) -> Result<(), ExecutionError> {
     SPENT.set(SPENT.get().saturating_add(cost as u64));
@@ -149,6 +143,44 @@ fn declare_lists(context: &mut Context<'_, '_>) -> DeclareResult {
                 .ok_or_else(|| function_error(name, "the list is empty"))
         })?;
     }
+    for (name, is_last) in [("first", false), ("last", true)] {
+        context.add_function(name, move |This(list): This<Value>| -> ResolveResult {
+            let items = items(&list)?;
+            Ok(optional(
+                if is_last { items.last() } else { items.first() }.cloned(),
+            ))
+        })?;
+    }
+    for name in ["unwrapOpt", "optional.unwrap"] {
+        context.add_function(name, |This(list): This<Value>| -> ResolveResult {
+            let values = items(&list)?.iter().filter_map(|item| match item {
+                Value::Opaque(opaque) => opaque.downcast_ref::<OptionalValue>()?.value().cloned(),
+                _ => None,
+            });
+            Ok(Vec::from_iter(values).into())
+        })?;
+    }
+    for (name, is_last) in [("@indexOf", false), ("@lastIndexOf", true)] {
+        context.add_function(
+            name,
+            move |This(all): This<Value>, wanted: Value| -> ResolveResult {
+                spend(size(&all))?;
+                let index = match (&all, &wanted) {
+                    (Value::String(text), Value::String(part)) => {
+                        let offset = if is_last {
+                            text.rfind(part.as_str())
+                        } else {
+                            text.find(part.as_str())
+                        };
+                        offset.map(|offset| text[..offset].chars().count())
+                    }
+                    _ if is_last => items(&all)?.iter().rposition(|item| *item == wanted),
+                    _ => items(&all)?.iter().position(|item| *item == wanted),
+                };
+                Ok(Value::Int(index.map_or(-1, |index| index as i64)))
+            },
+        )?;
+    }
     type Relation = fn(&[Value], &[Value]) -> bool;
     let relations: [(&str, Relation); 3] = [
         ("sets.contains", |all, some| {
@@ -169,6 +201,48 @@ fn declare_lists(context: &mut Context<'_, '_>) -> DeclareResult {
         })?;
     }
     Ok(())
+}
+
+/// What the macros with two variables expand to.
+fn declare_pairs(context: &mut Context<'_, '_>) -> DeclareResult {
+    context.add_function("pairs__", |range: Value| -> ResolveResult {
+        spend(size(&range))?;
+        let pair = |key: Value, value: &Value| Value::from(vec![key, value.clone()]);
+        let pairs: Vec<Value> = match &range {
+            Value::Map(map) => map
+                .map
+                .iter()
+                .map(|(key, value)| pair(key.into(), value))
+                .collect(),
+            list => (0..)
+                .zip(items(list)?)
+                .map(|(index, value)| pair(Value::Int(index), value))
+                .collect(),
+        };
+        Ok(pairs.into())
+    })?;
+    context.add_function("merge__", |maps: Value| -> ResolveResult {
+        let mut merged = HashMap::new();
+        for item in items(&maps)? {
+            let Value::Map(map) = item else {
+                return Err(function_error(
+                    "transformMapEntry",
+                    "the value is not a map",
+                ));
+            };
+            for (key, value) in map.map.iter() {
+                if merged.insert(key.clone(), value.clone()).is_some() {
+                    return Err(function_error(
+                        "transformMapEntry",
+                        &format!("key {key} already exists"),
+                    ));
+                }
+            }
+        }
+        Ok(Value::Map(Map {
+            map: Arc::new(merged),
+        }))
+    })
 }
 
 fn declare_regex(context: &mut Context<'_, '_>) -> DeclareResult {
@@ -192,9 +266,15 @@ fn declare_regex(context: &mut Context<'_, '_>) -> DeclareResult {
     )?;
     context.add_function(
         "findAll",
-        move |This(text): This<Text>, pattern: Text| -> ResolveResult {
-            Ok(regex(&pattern)?
+        move |This(text): This<Text>, Arguments(arguments): Arguments| -> ResolveResult {
+            let (pattern, limit) = match &arguments[..] {
+                [Value::String(pattern)] => (pattern, -1),
+                [Value::String(pattern), Value::Int(limit)] => (pattern, *limit),
+                _ => return Err(function_error("findAll", "no such overload")),
+            };
+            Ok(regex(pattern)?
                 .find_iter(&text)
+                .take(usize::try_from(limit).unwrap_or(usize::MAX))
                 .map(|found| found.as_str())
                 .collect::<Vec<_>>()
                 .into())
@@ -203,219 +283,4 @@ fn declare_regex(context: &mut Context<'_, '_>) -> DeclareResult {
     context.add_function("jsonpatch.escapeKey", |key: Text| {
         key.replace('~', "~0").replace('/', "~1")
     })
-}
-
-/// A value that was parsed from a string.
-#[derive(Debug, PartialEq, Eq)]
-enum Parsed {
-    Quantity(Quantity),
-    Address(IpAddr),
-    Subnet(IpNet),
-    Url(Url),
-}
-
-impl Opaque for Parsed {
-    fn runtime_type_name(&self) -> &str {
-        match self {
-            Self::Quantity(_) => "kubernetes.Quantity",
-            Self::Address(_) => "net.IP",
-            Self::Subnet(_) => "net.CIDR",
-            Self::Url(_) => "kubernetes.URL",
-        }
-    }
-}
-
-impl From<Parsed> for Value {
-    fn from(parsed: Parsed) -> Self {
-        Self::Opaque(Arc::new(parsed))
-    }
-}
-
-fn parsed(value: &Value) -> Option<&Parsed> {
-    match value {
-        Value::Opaque(opaque) => opaque.downcast_ref(),
-        _ => None,
-    }
-}
-
-/// Declares a parsing function and its predicate, such as `ip(string)` and `isIP(string)`.
-fn declare_constructor(
-    context: &mut Context<'_, '_>,
-    [name, predicate]: [&'static str; 2],
-    parse: fn(&str) -> Option<Parsed>,
-) -> DeclareResult {
-    context.add_function(predicate, move |text: Text| parse(&text).is_some())?;
-    context.add_function(name, move |text: Text| -> ResolveResult {
-        parse(&text)
-            .map(Value::from)
-            .ok_or_else(|| function_error(name, &format!("cannot parse {text:?}")))
-    })
-}
-
-/// A method on parsed values, with at most one argument. Returns `None` if the types do not match.
-type Method = fn(&Parsed, &Value) -> Option<Value>;
-
-fn declare_methods(
-    context: &mut Context<'_, '_>,
-    methods: &[(&'static str, Method)],
-) -> DeclareResult {
-    methods.iter().copied().try_for_each(|(name, method)| {
-        context.add_function(
-            name,
-            move |This(this): This<Value>, Arguments(arguments): Arguments| -> ResolveResult {
-                let result = parsed(&this)
-                    .and_then(|this| method(this, arguments.first().unwrap_or(&Value::Null)));
-                result.ok_or_else(|| function_error(name, "no such overload"))
-            },
-        )
-    })
-}
-
-fn declare_quantities(context: &mut Context<'_, '_>) -> DeclareResult {
-    fn as_quantity(this: &Parsed) -> Option<Quantity> {
-        if let Parsed::Quantity(quantity) = this {
-            Some(*quantity)
-        } else {
-            None
-        }
-    }
-    fn quantity_argument(value: &Value) -> Option<Quantity> {
-        if let Value::Int(count) = value {
-            Some(Quantity::from_int(*count))
-        } else {
-            as_quantity(parsed(value)?)
-        }
-    }
-    declare_constructor(context, ["quantity", "isQuantity"], |text| {
-        text.parse().ok().map(Parsed::Quantity)
-    })?;
-    declare_methods(
-        context,
-        &[
-            ("isGreaterThan", |this, argument| {
-                Some((as_quantity(this)? > quantity_argument(argument)?).into())
-            }),
-            ("isLessThan", |this, argument| {
-                Some((as_quantity(this)? < quantity_argument(argument)?).into())
-            }),
-            ("compareTo", |this, argument| {
-                Some((as_quantity(this)?.cmp(&quantity_argument(argument)?) as i64).into())
-            }),
-            ("add", |this, argument| {
-                Some(Parsed::Quantity(as_quantity(this)? + quantity_argument(argument)?).into())
-            }),
-            ("sub", |this, argument| {
-                Some(Parsed::Quantity(as_quantity(this)? - quantity_argument(argument)?).into())
-            }),
-            ("isInteger", |this, _| {
-                Some((Quantity::from_int(as_quantity(this)?.value()) == as_quantity(this)?).into())
-            }),
-            ("asInteger", |this, _| {
-                Some(as_quantity(this)?.value().into())
-            }),
-            ("asApproximateFloat", |this, _| {
-                Some((as_quantity(this)?.nanos() as f64 / 1e9).into())
-            }),
-        ],
-    )
-}
-
-fn declare_network(context: &mut Context<'_, '_>) -> DeclareResult {
-    fn address(this: &Parsed) -> Option<IpAddr> {
-        if let Parsed::Address(address) = this {
-            Some(*address)
-        } else {
-            None
-        }
-    }
-    fn subnet(this: &Parsed) -> Option<IpNet> {
-        if let Parsed::Subnet(subnet) = this {
-            Some(*subnet)
-        } else {
-            None
-        }
-    }
-    fn url(this: &Parsed) -> Option<&Url> {
-        if let Parsed::Url(url) = this {
-            Some(url)
-        } else {
-            None
-        }
-    }
-    fn parse_or_downcast<T: std::str::FromStr>(
-        value: &Value,
-        extract: fn(&Parsed) -> Option<T>,
-    ) -> Option<T> {
-        if let Value::String(text) = value {
-            text.parse().ok()
-        } else {
-            extract(parsed(value)?)
-        }
-    }
-    declare_constructor(context, ["ip", "isIP"], |text| {
-        text.parse().ok().map(Parsed::Address)
-    })?;
-    declare_constructor(context, ["cidr", "isCIDR"], |text| {
-        text.parse().ok().map(Parsed::Subnet)
-    })?;
-    declare_constructor(context, ["url", "isURL"], |text| {
-        text.parse().ok().map(Parsed::Url)
-    })?;
-    declare_methods(
-        context,
-        &[
-            ("family", |this, _| {
-                Some(Value::Int(if address(this)?.is_ipv4() { 4 } else { 6 }))
-            }),
-            ("isLoopback", |this, _| {
-                Some(address(this)?.is_loopback().into())
-            }),
-            ("isUnspecified", |this, _| {
-                Some(address(this)?.is_unspecified().into())
-            }),
-            ("prefixLength", |this, _| {
-                Some(i64::from(subnet(this)?.prefix_len()).into())
-            }),
-            ("masked", |this, _| {
-                Some(Parsed::Subnet(subnet(this)?.trunc()).into())
-            }),
-            ("containsIP", |this, argument| {
-                Some(
-                    subnet(this)?
-                        .contains(&parse_or_downcast(argument, address)?)
-                        .into(),
-                )
-            }),
-            ("containsCIDR", |this, argument| {
-                Some(
-                    subnet(this)?
-                        .contains(&parse_or_downcast(argument, subnet)?)
-                        .into(),
-                )
-            }),
-            ("getScheme", |this, _| Some(url(this)?.scheme().into())),
-            ("getHostname", |this, _| {
-                Some(
-                    url(this)?
-                        .host_str()
-                        .unwrap_or_default()
-                        .trim_matches(['[', ']'])
-                        .into(),
-                )
-            }),
-            ("getHost", |this, _| {
-                url(this)?.authority().rsplit('@').next().map(Value::from)
-            }),
-            ("getPort", |this, _| {
-                Some(
-                    url(this)?
-                        .port()
-                        .map(|port| port.to_string())
-                        .unwrap_or_default()
-                        .into(),
-                )
-            }),
-            ("getEscapedPath", |this, _| Some(url(this)?.path().into())),
-        ],
-    )
 }

@@ -1,8 +1,10 @@
 //! The Common Expression Language, for the validation rules of custom resources and for admission.
 
+pub(crate) mod authorizer;
 mod check;
 mod compile;
 mod library;
+mod parsed;
 mod scope;
 mod value;
 

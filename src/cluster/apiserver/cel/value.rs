@@ -1,12 +1,19 @@
-//! Conversions between JSON and CEL values.
+//! Conversions between JSON and CEL values, and the types that the function libraries share.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cel::Value as CelValue;
 use cel::objects::{Key, OptionalValue};
+use cel::{DeclarationError, ExecutionError, Value as CelValue};
 use orc_base::units::parse_duration;
 use serde_json::Value;
+
+pub(super) type DeclareResult = Result<(), DeclarationError>;
+pub(super) type Text = Arc<String>;
+
+pub(super) fn function_error(function: &str, message: &str) -> ExecutionError {
+    ExecutionError::function_error(function, message)
+}
 
 /// The OpenAPI schema, which may be `null`, distinguishes doubles from integers, and durations and timestamps
 /// from strings.
@@ -23,6 +30,12 @@ pub(crate) fn from_json(value: &Value, schema: &Value) -> CelValue {
                 Some("date-time") => chrono::DateTime::parse_from_rfc3339(text)
                     .ok()
                     .map(CelValue::Timestamp),
+                Some("date") => chrono::DateTime::parse_from_rfc3339(&format!("{text}T00:00:00Z"))
+                    .ok()
+                    .map(CelValue::Timestamp),
+                Some("byte") => base64::Engine::decode(&base64::prelude::BASE64_STANDARD, text)
+                    .ok()
+                    .map(|bytes| CelValue::Bytes(bytes.into())),
                 Some("duration") => parse_duration(text)
                     .ok()
                     .and_then(|span| chrono::Duration::from_std(span).ok())

@@ -27,9 +27,16 @@ impl Columns {
 
     pub(crate) fn definitions(&self) -> Vec<Value> {
         let definition = |column: &Value| {
+            let description = match text(column, "description") {
+                "" => format!(
+                    "Custom resource definition column (in JSONPath format): {}",
+                    text(column, "jsonPath")
+                ),
+                own => own.to_owned(),
+            };
             json!({
                 "name": column["name"], "type": column["type"], "format": text(column, "format"),
-                "description": text(column, "description"), "priority": column["priority"].as_i64().unwrap_or_default(),
+                "description": description, "priority": column["priority"].as_i64().unwrap_or_default(),
             })
         };
         self.0.iter().map(definition).collect()
@@ -41,7 +48,14 @@ impl Columns {
             text(column, "type"),
             json_path::first(&object, text(column, "jsonPath")),
         ) {
-            ("date", Some(Value::String(time))) => format_age(time.parse().ok(), now).into(),
+            ("date", Some(Value::String(time))) => match time.parse::<Time>() {
+                Ok(time) if time.secs() <= now.secs() + 1 => format_age(Some(time), now).into(),
+                _ if time.is_empty() => format_age(None, now).into(),
+                _ => "<invalid>".into(),
+            },
+            ("integer", Some(Value::Number(number))) if number.is_f64() => {
+                number.as_f64().map(|float| float as i64).into()
+            }
             ("string", Some(Value::String(text))) => text.as_str().into(),
             ("string", Some(other)) if !other.is_null() => other.to_string().into(),
             ("integer" | "number", Some(value @ Value::Number(_)))

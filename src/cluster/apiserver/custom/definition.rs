@@ -2,12 +2,14 @@
 //!
 //! Schemas can be megabytes in size, so each is compiled only when an object of its version is first used.
 
+use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use orc_base::Result;
 use orc_kube::custom::{has_condition, versions};
-use orc_kube::field::Causes;
+use orc_kube::field::{Causes, Path};
+use orc_kube::json::{items, text};
 use orc_kube::schema::Shape;
 use orc_kube::{Object, ObjectKind};
 use orc_store::Entry;
@@ -16,7 +18,16 @@ use serde_json::Value;
 
 use crate::custom::columns::Columns;
 use crate::custom::validate::Validator;
-use crate::custom::{rules, schema};
+use crate::custom::{embedded, rules, schema};
+
+/// After these errors, rules cannot rely on the types, fields and sizes that the schema promises.
+const BLOCKS_RULES: [&str; 5] = [
+    "FieldValueNotSupported",
+    "FieldValueRequired",
+    "FieldValueTooLong",
+    "FieldValueTooMany",
+    "FieldValueTypeInvalid",
+];
 
 pub(crate) struct Definition {
     pub(crate) entry: Entry,
@@ -48,6 +59,7 @@ struct Compiled {
     shape: Shape,
     validator: Validator,
     has_rules: bool,
+    has_embedded: bool,
 }
 
 impl Definition {
@@ -63,9 +75,7 @@ impl Definition {
                 is_served: spec["served"] == true,
                 is_storage: spec["storage"] == true,
                 deprecation: (spec["deprecated"] == true).then(|| {
-                    warning.unwrap_or_else(|| {
-                        format!("{} {} is deprecated", kind.api_version(), kind.kind)
-                    })
+                    warning.unwrap_or_else(|| default_deprecation(object.get(&["spec"]), kind))
                 }),
                 scale: spec["subresources"]["scale"].clone(),
                 columns: Columns::from_version(spec),
@@ -116,15 +126,17 @@ impl Version {
     fn compiled(&self) -> &Compiled {
         self.compiled.get_or_init(|| {
             let mut schema = self.schema();
-            let mut has_rules = false;
+            let (mut has_rules, mut has_embedded) = (false, false);
             schema::visit(&mut schema, &mut |node| {
                 node.remove("description");
                 has_rules |= node.contains_key(rules::KEYWORD);
+                has_embedded |= node.contains_key(schema::EMBEDDED);
             });
             Compiled {
                 shape: schema::root_shape(&schema),
                 validator: Validator::new(&schema),
                 has_rules,
+                has_embedded,
                 schema,
             }
         })
@@ -156,13 +168,87 @@ impl Version {
             object.clone().into_value(),
             old.cloned().map(Object::into_value),
         );
-        let has_right_types =
-            compiled
-                .validator
-                .check(&compiled.schema, &value, old.as_ref(), causes);
-        if compiled.has_rules && has_right_types {
+        compiled
+            .validator
+            .check(&compiled.schema, &value, old.as_ref(), causes);
+        let errors = |value: &Value| {
+            let mut errors = self.scale_errors(value);
+            if compiled.has_embedded {
+                errors.nest(&Path::new(""), embedded::errors(&compiled.schema, value));
+            }
+            errors
+        };
+        let mut found = errors(&value);
+        if let Some(old) = old.as_ref().filter(|_| !found.is_empty()) {
+            found.remove_known(&errors(old));
+        }
+        causes.nest(&Path::new(""), found);
+        if compiled.has_rules && causes.has_reason(&BLOCKS_RULES) {
+            let message = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
+            causes.invalid(&Path::new("<nil>"), Value::Null, message);
+        } else if compiled.has_rules {
             rules::check(&compiled.schema, &value, old.as_ref(), causes)?;
         }
         Ok(())
     }
+
+    /// The replica counts must fit into a Scale.
+    fn scale_errors(&self, object: &Value) -> Causes {
+        let mut causes = Causes::default();
+        for path in ["specReplicasPath", "statusReplicasPath"]
+            .iter()
+            .filter_map(|field| self.scale[field].as_str())
+        {
+            let value = path
+                .split('.')
+                .skip(1)
+                .fold(object, |value, name| &value[name]);
+            let is_valid = value
+                .as_i64()
+                .is_some_and(|count| (0..=i32::MAX.into()).contains(&count));
+            if !is_valid && !value.is_null() {
+                causes.invalid(
+                    &Path::new(path),
+                    value.clone(),
+                    "should be a non-negative integer of at most 32 bits",
+                );
+            }
+        }
+        causes
+    }
+}
+
+/// The sort key of a version: GA before beta before alpha, then the higher number first. Other names come
+/// last.
+pub(crate) fn version_priority(version: &str) -> impl Ord + use<> {
+    let parse = |rest: &str| {
+        let stage = [("beta", 1), ("alpha", 0)]
+            .into_iter()
+            .find_map(|(word, rank)| Some((rank, rest.split_once(word)?)));
+        let (rank, (major, minor)) = stage.unwrap_or((2, (rest, "0")));
+        Some((rank, major.parse::<u64>().ok()?, minor.parse::<u64>().ok()?))
+    };
+    (
+        Reverse(version.strip_prefix('v').and_then(parse)),
+        version.to_owned(),
+    )
+}
+
+/// The warning about a deprecated version, which recommends the best of the newer ones.
+fn default_deprecation(definition: &Value, kind: &ObjectKind) -> String {
+    let current = items(definition, "versions")
+        .iter()
+        .filter(|other| other["served"] == true && other["deprecated"] != true);
+    let best = current
+        .map(|other| text(other, "name"))
+        .min_by_key(|name| version_priority(name));
+    let advice = best
+        .filter(|name| version_priority(name) < version_priority(kind.version))
+        .map(|name| format!("; use {}/{name} {}", kind.group, kind.kind));
+    format!(
+        "{} {} is deprecated{}",
+        kind.api_version(),
+        kind.kind,
+        advice.unwrap_or_default()
+    )
 }

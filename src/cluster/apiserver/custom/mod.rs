@@ -4,6 +4,8 @@
 mod columns;
 mod convert;
 mod definition;
+mod embedded;
+mod extensions;
 mod json_path;
 mod registry;
 mod rules;
@@ -12,6 +14,6 @@ mod structural;
 mod validate;
 
 pub(crate) use convert::convert;
-pub(crate) use definition::{Definition, Version};
+pub(crate) use definition::{Definition, Version, version_priority};
 pub(crate) use registry::Registry;
-pub(crate) use structural::check_schemas;
+pub(crate) use structural::{check_schemas, unknown_formats};

@@ -52,15 +52,8 @@ impl RuleVisitor<'_> {
             // Items of other list types have no identity, so they cannot have transition rules.
             Value::Array(_) if old == Some(value) && schema[LIST_TYPE] != "map" => {}
             Value::Array(elements) => {
-                let old_items = old
-                    .and_then(Value::as_array)
-                    .filter(|_| schema[LIST_TYPE] == "map");
                 for (index, item) in elements.iter().enumerate() {
-                    let key = schema::item_key(schema, item);
-                    let old = old_items
-                        .into_iter()
-                        .flatten()
-                        .find(|old| schema::item_key(schema, old) == key);
+                    let old = schema::old_item(schema, item, old);
                     self.visit(&schema["items"], item, old, &path.index(index));
                 }
             }
@@ -95,10 +88,11 @@ impl RuleVisitor<'_> {
                     .scope
                     .message(rule)
                     .unwrap_or_else(|| format!("failed rule: {}", source.trim()));
-                match text(rule, "fieldPath").trim_start_matches('.') {
-                    "" => (message, path.clone()),
-                    field => (message, path.child(field)),
-                }
+                let field = schema::resolve(schema, text(rule, "fieldPath"), path);
+                (
+                    message,
+                    field.map_or_else(|| path.clone(), |(path, _)| path),
+                )
             }
             Err(error) => (
                 format!(
@@ -113,16 +107,16 @@ impl RuleVisitor<'_> {
         } else {
             path
         };
-        let reported_value = if value.is_object() || value.is_array() {
-            &schema["type"]
-        } else {
-            value
-        };
+        let is_structure = value.is_object() || value.is_array();
         match text(rule, "reason") {
             "FieldValueForbidden" => self.causes.forbidden(&path, &message),
             "FieldValueRequired" => self.causes.required(&path, &message),
-            "FieldValueDuplicate" => self.causes.duplicate(&path, reported_value.clone()),
-            _ => self.causes.invalid(&path, reported_value.clone(), &message),
+            "FieldValueDuplicate" => {
+                let reported = if is_structure { &schema["type"] } else { value };
+                self.causes.duplicate(&path, reported.clone());
+            }
+            _ if is_structure => self.causes.invalid_structure(&path, &message),
+            _ => self.causes.invalid(&path, value.clone(), &message),
         }
     }
 }

@@ -9,7 +9,7 @@ pub(super) const PRESERVE_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields"
 pub(super) const LIST_TYPE: &str = "x-kubernetes-list-type";
 pub(super) const LIST_KEYS: &str = "x-kubernetes-list-map-keys";
 pub(super) const INT_OR_STRING: &str = "x-kubernetes-int-or-string";
-const EMBEDDED: &str = "x-kubernetes-embedded-resource";
+pub(super) const EMBEDDED: &str = "x-kubernetes-embedded-resource";
 
 /// Calls `visitor` on a schema and all its subschemas.
 pub(super) fn visit(schema: &mut Value, visitor: &mut dyn FnMut(&mut Map<String, Value>)) {
@@ -31,6 +31,63 @@ pub(super) fn visit(schema: &mut Value, visitor: &mut dyn FnMut(&mut Map<String,
             _ => {}
         }
     }
+}
+
+/// Calls `visitor` on a value and on everything in it that has a schema.
+pub(super) fn walk(
+    schema: &Value,
+    value: &Value,
+    path: &Path,
+    visitor: &mut dyn FnMut(&Value, &Value, &Path),
+) {
+    visitor(schema, value, path);
+    for (name, value) in value.as_object().into_iter().flatten() {
+        if let Some(field) = field_schema(schema, name) {
+            walk(field, value, &path.child(name), visitor);
+        }
+    }
+    for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+        walk(&schema["items"], item, &path.index(index), visitor);
+    }
+}
+
+/// Resolves a path such as `.a['b.c']`, which cannot lead through a list. Returns it appended to `path`,
+/// and the schema at its end.
+pub(super) fn resolve<'s>(
+    mut schema: &'s Value,
+    mut rest: &str,
+    path: &Path,
+) -> Option<(Path, &'s Value)> {
+    let mut path = path.clone();
+    while !rest.is_empty() {
+        let name;
+        (name, rest) = match rest.strip_prefix("['") {
+            Some(quoted) => quoted.split_once("']")?,
+            None => {
+                let plain = rest.strip_prefix('.')?;
+                plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len()))
+            }
+        };
+        path = if schema["properties"].is_object() {
+            path.child(name)
+        } else {
+            path.key(name)
+        };
+        schema = field_schema(schema, name)?;
+    }
+    Some((path, schema))
+}
+
+/// The item of the list `old` that has the keys of `item`, if the list is of type `map`.
+pub(super) fn old_item<'v>(
+    schema: &Value,
+    item: &Value,
+    old: Option<&'v Value>,
+) -> Option<&'v Value> {
+    let items = old?.as_array().filter(|_| schema[LIST_TYPE] == "map")?;
+    items
+        .iter()
+        .find(|old| strings(schema, LIST_KEYS).all(|key| old[key] == item[key]))
 }
 
 /// The schema of a field or of a map's value.
@@ -69,9 +126,23 @@ fn prune_fields(
     path: &Path,
     unknown: &mut Vec<String>,
 ) {
+    if schema[EMBEDDED] == true
+        && let Some(Value::Object(metadata)) = object.get_mut("metadata")
+    {
+        metadata.retain(|name, _| {
+            let is_known = shapes().field(&shapes().metadata(), name).is_some();
+            if !is_known {
+                unknown.push(path.child("metadata").child(name).to_string());
+            }
+            is_known
+        });
+    }
     object.retain(|name, value| match field_schema(schema, name) {
         _ if is_resource && matches!(name.as_str(), "apiVersion" | "kind" | "metadata") => true,
         Some(field) => {
+            if !schema["properties"].is_object() {
+                default_null(field, value);
+            }
             prune_value(field, value, false, &path.child(name), unknown);
             !value.is_null() || field["nullable"] == true || !field.is_object()
         }
@@ -109,7 +180,23 @@ fn prune_value(
                 );
             }
         }
+        // Go does not tell `1.0` from `1`, and some languages write every number with a fraction.
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number
+                .as_f64()
+                .filter(|float| float.fract() == 0.0 && float.abs() < 9e15)
+            {
+                *value = (whole as i64).into();
+            }
+        }
         _ => {}
+    }
+}
+
+/// Replaces a `null` that the schema does not allow with its default.
+fn default_null(schema: &Value, value: &mut Value) {
+    if value.is_null() && schema["nullable"] != true {
+        value.clone_from(&schema["default"]);
     }
 }
 
@@ -127,6 +214,7 @@ pub(super) fn default_fields(schema: &Value, object: &mut Map<String, Value>) {
 }
 
 pub(super) fn default_value(schema: &Value, value: &mut Value) {
+    default_null(schema, value);
     match value {
         Value::Object(object) => default_fields(schema, object),
         Value::Array(items) => items
@@ -134,6 +222,19 @@ pub(super) fn default_value(schema: &Value, value: &mut Value) {
             .for_each(|item| default_value(&schema["items"], item)),
         _ => {}
     }
+}
+
+/// Whether pruning would change a value.
+pub(super) fn has_unknown_fields(schema: &Value, value: &Value) -> bool {
+    let mut unknown = Vec::new();
+    prune_value(
+        schema,
+        &mut value.clone(),
+        false,
+        &Path::new(""),
+        &mut unknown,
+    );
+    !unknown.is_empty()
 }
 
 /// The merge semantics of the schema's objects, for server-side apply.

@@ -9,9 +9,11 @@ use orc_kube::json::{fields, has, is_non_empty, items, text};
 use serde_json::Value;
 
 use crate::cel::{self, Scope};
+use crate::custom::extensions::Checker;
 use crate::custom::rules;
 use crate::custom::schema::{self, INT_OR_STRING, LIST_KEYS, LIST_TYPE, PRESERVE_UNKNOWN};
 use crate::custom::validate::Validator;
+use crate::formats::has_format;
 
 const AT_ROOT: &str = "at the root";
 const UNSUPPORTED: [&str; 6] = [
@@ -29,24 +31,8 @@ pub(crate) fn check_schemas(
     causes: &mut Causes,
 ) -> Result<()> {
     let stored = &old.map(expressions).unwrap_or_default();
-    let versions = definition.list(&["spec", "versions"]);
-    let are_same = versions
-        .windows(2)
-        .all(|pair| pair[0]["schema"] == pair[1]["schema"]);
     cel::run(|scope| {
-        for (index, version) in
-            versions
-                .iter()
-                .enumerate()
-                .take(if are_same { 1 } else { usize::MAX })
-        {
-            let schema = &version["schema"]["openAPIV3Schema"];
-            let path = if are_same {
-                Path::new("spec.validation")
-            } else {
-                Path::new("spec.versions").index(index).child("schema")
-            };
-            let path = path.child("openAPIV3Schema");
+        for (schema, path) in distinct_schemas(definition) {
             if has(schema, "type") && schema["type"] != "object" {
                 causes.invalid(
                     &path.child("type"),
@@ -61,7 +47,68 @@ pub(crate) fn check_schemas(
                 causes.invalid(&path, "", &message);
             }
         }
+        let mut errors = extension_errors(scope, definition);
+        if let Some(old) = old.filter(|_| !errors.is_empty()) {
+            errors.remove_known(&extension_errors(scope, old));
+        }
+        causes.nest(&Path::new(""), errors);
     })
+}
+
+/// The schemas of the versions with their paths. As in Kubernetes, one that all share is `spec.validation`.
+fn distinct_schemas(definition: &Object) -> Vec<(&Value, Path)> {
+    let versions = definition.list(&["spec", "versions"]).iter();
+    let schemas = Vec::from_iter(versions.map(|version| &version["schema"]["openAPIV3Schema"]));
+    if let [first, rest @ ..] = &schemas[..]
+        && rest.iter().all(|other| other == first)
+    {
+        return vec![(*first, Path::new("spec.validation.openAPIV3Schema"))];
+    }
+    let path = |index| {
+        Path::new("spec.versions")
+            .index(index)
+            .child("schema.openAPIV3Schema")
+    };
+    schemas
+        .into_iter()
+        .enumerate()
+        .map(|(index, schema)| (schema, path(index)))
+        .collect()
+}
+
+fn extension_errors(scope: &Scope, definition: &Object) -> Causes {
+    let mut causes = Causes::default();
+    let mut checker = Checker {
+        scope,
+        causes: &mut causes,
+    };
+    for (schema, path) in distinct_schemas(definition) {
+        checker.root(schema, &path);
+    }
+    for (index, version) in definition.list(&["spec", "versions"]).iter().enumerate() {
+        checker.selectable_fields(version, &Path::new("spec.versions").index(index));
+    }
+    causes
+}
+
+/// The formats in a definition's schemas that have no effect.
+pub(crate) fn unknown_formats(definition: &Object) -> Vec<String> {
+    let mut found = Vec::new();
+    for (schema, _) in distinct_schemas(definition) {
+        schema::visit(&mut schema.clone(), &mut |node| {
+            let part = |keyword: &str| {
+                node.get(keyword)
+                    .and_then(Value::as_str)
+                    .unwrap_or_default()
+            };
+            match (part("type"), part("format")) {
+                (_, "") | ("integer", "int32" | "int64") | ("number", "float" | "double") => {}
+                ("" | "string", format) if has_format(format, "").is_some() => {}
+                (_, format) => found.push(format.to_owned()),
+            }
+        });
+    }
+    found
 }
 
 /// The patterns and rules of a stored definition, which stay valid even if the checks have become stricter.

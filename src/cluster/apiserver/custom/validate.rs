@@ -5,17 +5,19 @@ use std::collections::HashSet;
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{Draft, ValidationError};
 use orc_kube::field::{Causes, Path};
-use orc_kube::json::text;
 use serde_json::{Value, json};
 
-use crate::custom::schema::{self, INT_OR_STRING};
+use crate::custom::schema::{self, INT_OR_STRING, LIST_TYPE};
+use crate::formats::has_format;
 
 const KEYWORDS: &str = "additionalProperties allOf anyOf enum exclusiveMaximum exclusiveMinimum items maxItems maxLength maxProperties maximum minItems minLength minProperties minimum multipleOf not oneOf pattern properties required type";
-/// Formats with the same meaning in OpenAPI and JSON Schema. Others are not checked.
-const FORMATS: [&str; 3] = ["date-time", "ipv4", "ipv6"];
+/// Replaces `format`, whose names and meanings differ in JSON Schema.
+const KUBE_FORMAT: &str = "kubeFormat";
 
 /// Replaces `pattern`, which the meta-schema limits to ECMAScript's syntax.
 const GO_PATTERN: &str = "goPattern";
+
+const WRONG_FORMAT: &str = "must be of type";
 
 struct Pattern {
     source: String,
@@ -37,6 +39,24 @@ impl<'i> jsonschema::Keyword<'i> for Pattern {
         instance
             .as_str()
             .is_none_or(|text| self.regex.is_match(text))
+    }
+}
+
+struct Format(String);
+
+impl<'i> jsonschema::Keyword<'i> for Format {
+    fn validate(&self, instance: &'i Value) -> Result<(), ValidationError<'i>> {
+        if self.is_valid(instance) {
+            return Ok(());
+        }
+        Err(ValidationError::custom(format!(
+            "{WRONG_FORMAT} {}: {instance}",
+            self.0
+        )))
+    }
+
+    fn is_valid(&self, instance: &'i Value) -> bool {
+        instance.as_str().and_then(|text| has_format(&self.0, text)) != Some(false)
     }
 }
 
@@ -71,7 +91,7 @@ impl Validator {
                 }
             }
             node.retain(|keyword, value| match keyword.as_str() {
-                "format" => FORMATS.iter().any(|format| value == format),
+                "format" => value.is_string(),
                 keyword => {
                     KEYWORDS.split(' ').any(|known| known == keyword)
                         && *value != false
@@ -79,15 +99,20 @@ impl Validator {
                         && !value.is_null()
                 }
             });
-            if let Some(pattern) = node.remove("pattern") {
-                node.insert(GO_PATTERN.to_owned(), pattern);
+            for (keyword, replacement) in [("pattern", GO_PATTERN), ("format", KUBE_FORMAT)] {
+                if let Some(value) = node.remove(keyword) {
+                    node.insert(replacement.to_owned(), value);
+                }
             }
         });
-        let options = jsonschema::options()
-            .with_draft(Draft::Draft4)
-            .should_validate_formats(true);
         Self(
-            options
+            jsonschema::options()
+                .with_draft(Draft::Draft4)
+                .with_keyword(KUBE_FORMAT, |_, name, _| {
+                    Ok(Box::new(Format(
+                        name.as_str().unwrap_or_default().to_owned(),
+                    )))
+                })
                 .with_keyword(GO_PATTERN, |_, source, _| {
                     let source = source.as_str().unwrap_or_default().to_owned();
                     let regex = crate::go_regex::compile_stored(&source)
@@ -99,15 +124,14 @@ impl Validator {
         )
     }
 
-    /// Reports errors in values that differ from `old`. Returns whether CEL rules can rely on the types and
-    /// required fields.
+    /// Reports errors in values that differ from `old`.
     pub(super) fn check(
         &self,
         schema: &Value,
         value: &Value,
         old: Option<&Value>,
         causes: &mut Causes,
-    ) -> bool {
+    ) {
         let validator = match &self.0 {
             Ok(validator) => validator,
             Err(message) => {
@@ -115,23 +139,54 @@ impl Validator {
                     &Path::new("<root>"),
                     &format!("the schema is invalid: {message}"),
                 );
-                return false;
+                return;
             }
         };
-        let mut is_well_typed = true;
         for error in validator.iter_errors(value) {
             let pointer = error.instance_path().as_str();
-            if old.is_none_or(|old| old.pointer(pointer) != value.pointer(pointer)) {
-                is_well_typed &= !matches!(
-                    error.kind(),
-                    ValidationErrorKind::Type { .. } | ValidationErrorKind::Required { .. }
-                );
+            if !is_unchanged(schema, value, old, pointer) {
                 report(&error, &path_of(value, pointer), causes);
             }
         }
-        check_duplicates(schema, value, old, &Path::new(""), causes);
-        is_well_typed
+        let duplicates = |value: &Value, causes: &mut Causes| {
+            schema::walk(schema, value, &Path::new(""), &mut |schema, value, path| {
+                check_duplicates(schema, value, path, causes);
+            });
+        };
+        let mut known = Causes::default();
+        old.into_iter().for_each(|old| duplicates(old, &mut known));
+        if known.is_empty() {
+            duplicates(value, causes);
+        }
     }
+}
+
+/// Whether an update leaves the value at `pointer` as it is. The items of a list of type `map` are matched
+/// by their keys, and any other list counts as one value.
+fn is_unchanged<'v>(
+    mut schema: &'v Value,
+    mut value: &'v Value,
+    mut old: Option<&'v Value>,
+    pointer: &str,
+) -> bool {
+    for step in pointer.split('/').skip(1) {
+        let name = step.replace("~1", "/").replace("~0", "~");
+        (schema, value, old) = match name.parse::<usize>() {
+            Ok(index) if value.is_array() => {
+                if schema[LIST_TYPE] != "map" {
+                    break;
+                }
+                let old = schema::old_item(schema, &value[index], old);
+                (&schema["items"], &value[index], old)
+            }
+            _ => (
+                schema::field_schema(schema, &name).unwrap_or_default(),
+                &value[&name],
+                old.and_then(|old| old.get(&name)),
+            ),
+        };
+    }
+    old == Some(value)
 }
 
 fn path_of(mut value: &Value, pointer: &str) -> Path {
@@ -204,13 +259,15 @@ fn report(error: &ValidationError<'_>, path: &Path, causes: &mut Causes) {
                     .join(","),
             };
             let found = type_of(value);
-            return causes.invalid(
+            return causes.wrong_type(
                 path,
                 found,
                 &format!("{path} in body must be of type {expected}: {found:?}"),
             );
         }
-        ValidationErrorKind::Format { format } => format!("must be of type {format}: {value}"),
+        ValidationErrorKind::Custom { message, .. } if message.starts_with(WRONG_FORMAT) => {
+            return causes.wrong_type(path, value.clone(), &format!("{path} in body {message}"));
+        }
         ValidationErrorKind::Custom { message, .. } => message.clone(),
         ValidationErrorKind::Minimum { limit } => {
             format!("should be greater than or equal to {limit}")
@@ -232,45 +289,25 @@ fn report(error: &ValidationError<'_>, path: &Path, causes: &mut Causes) {
         ValidationErrorKind::MinProperties { limit } => {
             format!("should have at least {limit} properties")
         }
+        ValidationErrorKind::AnyOf { .. } => "must validate at least one schema (anyOf)".to_owned(),
+        ValidationErrorKind::OneOfNotValid { .. }
+        | ValidationErrorKind::OneOfMultipleValid { .. } => {
+            "must validate one and only one schema (oneOf)".to_owned()
+        }
+        ValidationErrorKind::Not { .. } => "must not validate the schema (not)".to_owned(),
         other => format!("must validate against `{}`", other.keyword()),
     };
     causes.invalid(path, value.clone(), &format!("{path} in body {message}"));
 }
 
-/// Checks that the keys in lists of type `set` and `map` are unique.
-fn check_duplicates(
-    schema: &Value,
-    value: &Value,
-    old: Option<&Value>,
-    path: &Path,
-    causes: &mut Causes,
-) {
-    match value {
-        _ if old == Some(value) => {}
-        Value::Object(fields) => {
-            for (name, value) in fields {
-                if let Some(field) = schema::field_schema(schema, name) {
-                    check_duplicates(
-                        field,
-                        value,
-                        old.and_then(|old| old.get(name)),
-                        &path.child(name),
-                        causes,
-                    );
-                }
-            }
+/// Checks that the keys in a list of type `set` or `map` are unique.
+fn check_duplicates(schema: &Value, list: &Value, path: &Path, causes: &mut Causes) {
+    let mut seen = HashSet::new();
+    for (index, item) in list.as_array().into_iter().flatten().enumerate() {
+        if let Some(key) =
+            schema::item_key(schema, item).filter(|key| !seen.insert(key.to_string()))
+        {
+            causes.duplicate(&path.index(index), key);
         }
-        Value::Array(items) if text(schema, "type") == "array" => {
-            let mut seen = HashSet::new();
-            for (index, item) in items.iter().enumerate() {
-                if let Some(key) =
-                    schema::item_key(schema, item).filter(|key| !seen.insert(key.to_string()))
-                {
-                    causes.duplicate(&path.index(index), key);
-                }
-                check_duplicates(&schema["items"], item, None, &path.index(index), causes);
-            }
-        }
-        _ => {}
     }
 }

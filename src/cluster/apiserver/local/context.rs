@@ -144,11 +144,12 @@ impl Cluster {
         let Some((definition, version)) = &strategy.custom else {
             return Ok(());
         };
-        // Defaults that were added to the schema later apply to old objects too.
+        // Later changes of the schema apply to old objects too.
         for object in &mut *objects {
             if let Some(stored) =
                 definition.version(object.api_version().rsplit('/').next().unwrap_or_default())
             {
+                stored.prune(object);
                 stored.apply_defaults(object);
             }
         }

@@ -92,8 +92,32 @@ impl LocalObjects {
         Ok(())
     }
 
-    /// Runs admission for a streaming or proxy request. `options` is its options object, such as
-    /// `PodExecOptions`.
+    /// Like [`Objects::delete`], with the warnings of admission.
+    pub(crate) async fn delete_with_warnings(
+        &self,
+        target: &Target,
+        options: &DeleteOptions,
+    ) -> Result<(Deleted, Vec<String>)> {
+        let write = Write::Delete {
+            target: target.clone(),
+            options: options.clone(),
+        };
+        let write_options = WriteOptions {
+            dry_run: options.dry_run,
+            user: options.user.clone(),
+            ..WriteOptions::default()
+        };
+        let plan = self.commit_one(write, &write_options).await?;
+        let deleted = if plan.removed {
+            Deleted::Gone(plan.object)
+        } else {
+            Deleted::Marked(plan.object)
+        };
+        Ok((deleted, plan.warnings))
+    }
+
+    /// Runs admission for a request that stores nothing: a stream, a proxy or a token. `options` is its
+    /// object, such as `PodExecOptions`.
     pub(crate) async fn admit_connect(
         &self,
         target: &Target,
@@ -111,7 +135,11 @@ impl LocalObjects {
             &cluster,
             &strategy,
             &write_options,
-            admission::Operation::Connect,
+            if subresource == "token" {
+                admission::Operation::Create
+            } else {
+                admission::Operation::Connect
+            },
         );
         request.subresource = subresource;
         request.check(target, Some(options)).await
@@ -181,20 +209,7 @@ impl Objects for LocalObjects {
     }
 
     async fn delete(&self, target: &Target, options: &DeleteOptions) -> Result<Deleted> {
-        let write = Write::Delete {
-            target: target.clone(),
-            options: options.clone(),
-        };
-        let write_options = WriteOptions {
-            dry_run: options.dry_run,
-            user: options.user.clone(),
-            ..WriteOptions::default()
-        };
-        let plan = self.commit_one(write, &write_options).await?;
-        Ok(match plan.removed {
-            true => Deleted::Gone(plan.object),
-            false => Deleted::Marked(plan.object),
-        })
+        Ok(self.delete_with_warnings(target, options).await?.0)
     }
 
     async fn delete_collection(

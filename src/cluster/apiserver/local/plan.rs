@@ -19,6 +19,7 @@ use crate::local::write::{
 };
 use crate::local::{allocate, evict, keys, quota};
 use crate::patch::{self, managed};
+use crate::scale;
 use orc_kube::field::{Cause, Causes, Path};
 use orc_kube::kind::{ObjectKind, Subresource};
 use orc_kube::kinds::{NAMESPACE, POD};
@@ -280,7 +281,10 @@ impl Planner<'_> {
         ensure_name(target, &mut submitted)?;
         let current = match self.get_current(target).await? {
             Some(current) => current,
-            None if kind.create_on_update && target.subresource.is_none() => {
+            None if kind.create_on_update
+                && target.subresource.is_none()
+                && submitted.resource_version().is_empty() =>
+            {
                 let scope = Scope::namespaced(kind, &target.namespace);
                 return self.create(&scope, submitted).await;
             }
@@ -339,12 +343,10 @@ impl Planner<'_> {
             )
             .with_causes(causes.into_list()));
         }
-        if target.subresource == Some(Subresource::Scale) {
-            let message =
-                "server-side apply is not supported for the scale subresource; use a merge patch";
-            return Err(Status::new(Reason::UnsupportedMediaType, message));
-        }
         let mut config = Object::from_value(config.clone()).map_err(Status::from)?;
+        if target.subresource == Some(Subresource::Scale) {
+            return self.apply_scale(target, config).await;
+        }
         check_kind(kind, &config)?;
         ensure_name(target, &mut config)?;
         let warnings = self
@@ -368,7 +370,9 @@ impl Planner<'_> {
         )?;
         match current {
             Some(current) => {
-                let new = self.merge_update(target, &current.object, &applied)?;
+                let mut new = self.merge_update(target, &current.object, &applied)?;
+                self.strategy.apply_defaults(&mut new);
+                self.prepare_for_update(target, &current.object, &mut new);
                 self.finish_update(target, current, new, warnings).await
             }
             None => {
@@ -381,6 +385,28 @@ impl Planner<'_> {
                 self.finish_create(kind, object, warnings).await
             }
         }
+    }
+
+    /// The manager of an applied Scale owns the object's replica count.
+    async fn apply_scale(&self, target: &Target, mut config: Object) -> Result<Plan> {
+        check_kind(&scale::SCALE, &config)?;
+        ensure_name(target, &mut config)?;
+        let current = self.get_existing(target).await?;
+        let live = &current.object;
+        check_preconditions(target.kind, &config, live)?;
+        let paths = self.strategy.scale_paths(live)?;
+        let mut new = managed::apply(
+            (target.kind, &self.strategy.shape()),
+            Some(live),
+            &scale::as_applied(&paths, live, &config),
+            self.options,
+            Some(Subresource::Scale.name()),
+            self.now,
+        )?;
+        if config.at(&["spec", "replicas"]).is_some() {
+            scale::apply(&paths, &mut new, &config)?;
+        }
+        self.finish_update(target, current, new, Vec::new()).await
     }
 
     /// Plans an update or patch of an existing object. `new` is the complete desired object.
@@ -522,13 +548,20 @@ impl Planner<'_> {
         if !pod.list(&["spec", "schedulingGates"]).is_empty() {
             return conflict(&format!("pod {name} has non-empty .spec.schedulingGates"));
         }
+        let mut binding = Object::new("v1", "Binding", &target.namespace, name);
+        binding.set(&["target"], json!({ "kind": "Node", "name": node }));
+        let mut admission = self.admission(Operation::Create);
+        admission.subresource = Subresource::Binding.name();
+        admission.check(target, Some(&binding)).await?;
         let mut new = pod.clone();
         new.set(&["spec", "nodeName"], node);
+        new.remove(&["status", "nominatedNodeName"]);
+        admission::copy_topology_labels(&*self.cluster.objects, &mut new).await?;
         let mut conditions = pod.list(&["status", "conditions"]).to_vec();
         conditions.retain(|condition| condition["type"] != "PodScheduled");
         conditions.push(json!({
             "type": "PodScheduled", "status": "True", "lastProbeTime": null,
-            "lastTransitionTime": format_time(self.now),
+            "lastTransitionTime": format_time(self.now), "observedGeneration": pod.generation(),
         }));
         new.set(&["status", "conditions"], conditions);
         let bytes = keys::encode(target.kind, &new);
@@ -537,7 +570,7 @@ impl Planner<'_> {
             preconditions: vec![Precondition::Unchanged(key.clone(), current.entry.modified)],
             changes: vec![Change::Put(key, bytes)],
             created: true,
-            ..self.empty_plan(Some(pod), new, Vec::new())
+            ..self.empty_plan(Some(pod), new, admission.take_warnings())
         })
     }
 

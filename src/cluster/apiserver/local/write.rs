@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use crate::local::strategy::Strategy;
 use crate::scale;
-use orc_kube::json::{has, items_mut};
+use orc_kube::json::items_mut;
 use orc_kube::kind::{ObjectKind, Subresource};
 use orc_kube::{MAX_BYTES, MAX_DEPTH, Object, Reason, Result, Status, Target, depth};
 
@@ -51,23 +51,40 @@ pub(super) fn merge_update(
     if let Some(managed) = submitted.at(&["metadata", "managedFields"]) {
         new.set(&["metadata", "managedFields"], managed.clone());
     }
+    // A client that predates these fields does not send them back.
+    if target.kind == &orc_kube::kinds::POD {
+        for path in [["status", "qosClass"], ["status", "observedGeneration"]] {
+            if new.at(&path).is_none() {
+                copy(&mut new, old, &path);
+            }
+        }
+    }
     Ok(new)
 }
 
-/// The pod with the container resources of `submitted`.
+/// The pod with the resources of `submitted`. Other containers than the pod's are passed on for validation
+/// to reject.
 fn resized(old: &Object, submitted: &Object) -> Object {
     let mut new = old.clone();
+    for path in [["spec", "resources"], ["metadata", "managedFields"]] {
+        copy(&mut new, submitted, &path);
+    }
     for list in ["containers", "initContainers"] {
+        let [current, desired] = [old, submitted].map(|pod| pod.list(&["spec", list]));
+        let name = |container: &Value| container["name"].clone();
+        if !current.iter().map(name).eq(desired.iter().map(name)) {
+            copy(&mut new, submitted, &["spec", list]);
+        }
         let containers = new
             .field_mut("spec")
             .into_iter()
             .flat_map(|spec| items_mut(spec, list));
-        for (container, desired) in containers.zip(submitted.list(&["spec", list])) {
-            for field in ["resources", "resizePolicy"]
-                .into_iter()
-                .filter(|field| has(desired, field))
-            {
-                container[field] = desired[field].clone();
+        for (container, desired) in containers.filter_map(Value::as_object_mut).zip(desired) {
+            for field in ["resources", "resizePolicy"] {
+                match desired.get(field) {
+                    Some(value) => container.insert(field.to_owned(), value.clone()),
+                    None => container.remove(field),
+                };
             }
         }
     }
@@ -150,13 +167,14 @@ pub(super) fn check_kind(kind: &ObjectKind, object: &Object) -> Result<()> {
     Ok(())
 }
 
-/// Sets the object's namespace from the request, or checks that they match.
+/// Sets the object's namespace from the request, or checks that they match. A cluster-scoped object loses it.
 pub(super) fn ensure_namespace(
     kind: &ObjectKind,
     namespace: &str,
     object: &mut Object,
 ) -> Result<()> {
     if !kind.namespaced {
+        object.remove(&["metadata", "namespace"]);
         return Ok(());
     }
     match object.namespace() {

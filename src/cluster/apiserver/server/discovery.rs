@@ -1,13 +1,16 @@
 //! Builds the API discovery documents, both per group and aggregated. Does no I/O.
 
-use std::cmp::Reverse;
-
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use crate::aggregation::METRICS_GROUP;
+use crate::custom::version_priority;
 use crate::server::resources::{self, REVIEWS, Review, SubresourceInfo};
 use orc_kube::json::text;
 use orc_kube::kind::ObjectKind;
+use orc_kube::kinds;
 
 /// The Kubernetes version that this API implements.
 const VERSION: (&str, &str) = ("1", "36");
@@ -18,6 +21,8 @@ pub(super) fn version() -> Value {
     json!({
         "major": major,
         "minor": minor,
+        "emulationMajor": major,
+        "emulationMinor": minor,
         "gitVersion": format!("v{major}.{minor}.0+orc"),
         "gitCommit": "",
         "gitTreeState": "clean",
@@ -56,28 +61,20 @@ struct Group {
     versions: Vec<(String, Option<Vec<Value>>)>,
 }
 
-/// The sort key of a version: GA before beta before alpha, then the higher number first. Other names come
-/// last.
-fn priority(version: &str) -> impl Ord + use<> {
-    let parse = |rest: &str| {
-        let stage = [("beta", 1), ("alpha", 0)]
-            .into_iter()
-            .find_map(|(word, rank)| Some((rank, rest.split_once(word)?)));
-        let (rank, (major, minor)) = stage.unwrap_or((2, (rest, "0")));
-        Some((rank, major.parse::<u64>().ok()?, minor.parse::<u64>().ok()?))
-    };
-    (
-        Reverse(version.strip_prefix('v').and_then(parse)),
-        version.to_owned(),
-    )
-}
-
 impl Catalog {
-    pub(super) fn new(kinds: &[&ObjectKind]) -> Self {
+    /// `stored` are the storage versions of the custom kinds.
+    pub(super) fn new(kinds: &[&ObjectKind], stored: &[&'static ObjectKind]) -> Self {
         let mut catalog = Self::default();
         let add = |catalog: &mut Self, kind: &ObjectKind| {
             let sub = resources::subresources(kind);
-            let all = [resource(kind)]
+            let mut storage = stored
+                .iter()
+                .copied()
+                .chain(kinds::stored().filter(|_| !kind.custom));
+            let prefix = kind.storage();
+            let storage =
+                storage.find(|other| other.plural == kind.plural && other.storage() == prefix);
+            let all = [resource(kind, storage.unwrap_or(kind))]
                 .into_iter()
                 .chain(sub.iter().map(|sub| subresource(kind, sub)));
             catalog.add(kind.group, kind.version, Some(all.collect()));
@@ -86,6 +83,8 @@ impl Catalog {
             .iter()
             .filter(|kind| !kind.custom)
             .for_each(|kind| add(&mut catalog, kind));
+        let bindings = json!({ "name": "bindings", "singularName": "binding", "namespaced": true, "kind": "Binding", "verbs": ["create"] });
+        catalog.add("", "v1", Some(vec![bindings]));
         for review in REVIEWS {
             catalog.add(review.group, "v1", Some(vec![review_resource(review)]));
         }
@@ -120,7 +119,7 @@ impl Catalog {
                 .extend(resources.unwrap_or_default()),
             None => versions.push((version.to_owned(), resources)),
         }
-        versions.sort_by_key(|(name, _)| priority(name));
+        versions.sort_by_key(|(name, _)| version_priority(name));
     }
 
     /// `/apis`, in the unaggregated format.
@@ -231,13 +230,17 @@ impl Group {
     }
 }
 
-fn resource(kind: &ObjectKind) -> Value {
+fn resource(kind: &ObjectKind, storage: &ObjectKind) -> Value {
+    // A storage migrator rewrites the objects when this changes.
+    let identity = format!("{}/{}/{}", storage.group, storage.version, storage.kind);
+    let hash = BASE64_STANDARD.encode(&digest(&SHA256, identity.as_bytes()).as_ref()[..8]);
     let mut resource = json!({
         "name": kind.plural,
         "singularName": kind.singular,
         "namespaced": kind.namespaced,
         "kind": kind.kind,
         "verbs": kind.verbs,
+        "storageVersionHash": hash,
     });
     if !kind.short_names.is_empty() {
         resource["shortNames"] = json!(kind.short_names);
@@ -296,13 +299,13 @@ mod tests {
         ];
         let mut versions = expected;
         versions.reverse();
-        versions.sort_by_key(|version| priority(version));
+        versions.sort_by_key(|version| version_priority(version));
         assert_eq!(versions, expected);
     }
 
     #[test]
     fn lists_what_kubectl_needs() {
-        let catalog = Catalog::new(KINDS);
+        let catalog = Catalog::new(KINDS, &[]);
         let (core, aggregated) = (
             catalog.resources("", "v1").unwrap().to_string(),
             catalog.aggregated(true, "v2").to_string(),

@@ -45,14 +45,20 @@ pub(super) async fn document(encoding: Encoding, result: Result<Reply>) -> Resul
     Ok(Reply::from_parts(head, Full::from(bytes).boxed_unsync()))
 }
 
-/// Converts a watch, each of whose frames is one event. As in Kubernetes, YAML cannot be streamed.
+/// Converts a watch, each of whose frames has one or more events. As in Kubernetes, YAML cannot be streamed.
 pub(super) fn watch(encoding: Encoding, reply: Reply) -> Result<Reply> {
     let (mut head, body) = match encoding {
         Encoding::Json => return Ok(reply),
         Encoding::Protobuf => reply.into_parts(),
         Encoding::Yaml => return Err(not_acceptable()),
     };
-    let encode = |line: Bytes| encode::watch_event(&serde_json::from_slice(&line)?);
+    let encode = |lines: Bytes| -> orc_base::Result<Vec<u8>> {
+        let mut frame = Vec::new();
+        for event in serde_json::Deserializer::from_slice(&lines).into_iter() {
+            frame.extend(encode::watch_event(&event?)?);
+        }
+        Ok(frame)
+    };
     // The watch ends rather than skip an event.
     let frames = body.into_data_stream().scan((), move |(), Ok(line)| {
         let frame =

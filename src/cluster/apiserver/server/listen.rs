@@ -18,13 +18,14 @@ use orc_kube::pki::peer::Peer;
 use rustix::net::sockopt;
 
 use crate::port::{Client, ConnectionHandler, Stop};
-use crate::server::response::Reply;
+use crate::server::response::{Reply, without_body};
 use crate::server::service::Service;
 
 /// Per HTTP/2 connection. Each open watch counts as one stream.
 const MAX_CONCURRENT_STREAMS: u32 = 1000;
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_HEADER_BYTES: usize = 64 << 10;
+/// As in kube-apiserver.
+const MAX_HEADER_BYTES: usize = 1 << 20;
 
 /// HTTP/1.1 has no pings, and a dead client must not hold on to a stream or a project lock.
 fn enable_keepalive(socket: &tokio::net::TcpStream) -> std::io::Result<()> {
@@ -64,8 +65,17 @@ pub(super) async fn serve_http<F: Future<Output = Reply> + Send + 'static>(
         enable_keepalive(stream.get_ref().0)?;
     }
     let handler = service_fn(move |request: Request<Incoming>| {
+        let is_head = request.method() == hyper::Method::HEAD;
         let reply = handle(request, peer.clone());
-        async move { Ok::<_, Infallible>(reply.await) }
+        async move {
+            let reply = reply.await;
+            // hyper drops the body itself only in HTTP/1.1.
+            Ok::<_, Infallible>(if is_head && is_http2 {
+                without_body(reply)
+            } else {
+                reply
+            })
+        }
     });
     let io = TokioIo::new(stream);
     let result = if is_http2 {

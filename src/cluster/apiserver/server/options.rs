@@ -61,9 +61,12 @@ fn version_match(query: &Query) -> Result<VersionMatch> {
 
 /// The field manager defaults to the product name in `user_agent`.
 pub(super) fn write(query: &Query, user_agent: &str) -> Result<WriteOptions> {
-    let manager = match query.text("fieldManager") {
-        "" => user_agent.split('/').next().unwrap_or_default(),
-        manager => manager,
+    let manager: String = match query.text("fieldManager") {
+        "" => {
+            let product = user_agent.chars().take_while(|c| *c != '/');
+            product.take(MAX_FIELD_MANAGER_CHARS).collect()
+        }
+        manager => manager.to_owned(),
     };
     let manager: String = manager.chars().filter(|c| !c.is_control()).collect();
     if manager.chars().count() > MAX_FIELD_MANAGER_CHARS {
@@ -104,11 +107,7 @@ pub(super) fn delete(query: &Query, body: Option<&Value>) -> Result<DeleteOption
             })?),
         },
     };
-    if grace.is_some_and(|grace| grace < 0) {
-        return Err(Status::bad_request(
-            "gracePeriodSeconds must not be negative",
-        ));
-    }
+    let grace = grace.map(|seconds: i64| if seconds < 0 { 1 } else { seconds });
     let policy = match text(body.get("propagationPolicy")) {
         Some(policy) => policy,
         None => query.text("propagationPolicy").to_owned(),
@@ -176,6 +175,12 @@ mod tests {
         let options = delete(&query("gracePeriodSeconds=9"), Some(&body)).unwrap();
         assert_eq!(options.grace_period_seconds, Some(0));
         assert_eq!(options.propagation, Some(Propagation::Foreground));
+        let negative = delete(&query("gracePeriodSeconds=-5"), None).unwrap();
+        assert_eq!(negative.grace_period_seconds, Some(1));
+        assert_eq!(
+            write(&query(""), &"a".repeat(200)).unwrap().manager.len(),
+            128
+        );
     }
 
     #[test]
@@ -191,11 +196,7 @@ mod tests {
         ] {
             assert_eq!(list(&POD, &query(text)).unwrap_err().code(), 400, "{text}");
         }
-        for text in [
-            "propagationPolicy=x",
-            "gracePeriodSeconds=-5",
-            "gracePeriodSeconds=a",
-        ] {
+        for text in ["propagationPolicy=x", "gracePeriodSeconds=a"] {
             assert_eq!(
                 delete(&query(text), None).unwrap_err().code(),
                 400,

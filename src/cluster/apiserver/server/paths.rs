@@ -23,12 +23,8 @@ pub(super) async fn handle(
 ) -> Result<Reply> {
     let context = &state.objects().context;
     let value = match segments {
-        ["livez" | "healthz"] => return Ok(response::text(200, "ok")),
-        ["readyz"] => {
-            return Ok(match state.ready() {
-                Ok(()) => response::text(200, "ok"),
-                Err(error) => response::text(503, &format!("not ready: {error}")),
-            });
+        [endpoint @ ("healthz" | "livez" | "readyz"), check @ ..] => {
+            return health(state, endpoint, check, query);
         }
         ["metrics"] => return Ok(response::metrics(&state.metrics())),
         ["metrics", "slis"] => {
@@ -88,9 +84,40 @@ pub(super) async fn handle(
     Ok(response::json(200, &value))
 }
 
+/// `only` is empty, or the name of one check. `etcd` is Kubernetes' name for the check of the store.
+fn health(state: &State, endpoint: &str, only: &[&str], query: &Query) -> Result<Reply> {
+    let mut checks = vec![("ping", Ok(()))];
+    if endpoint == "readyz" {
+        checks.push(("etcd", state.ready()));
+    }
+    checks.retain(|(name, _)| only.is_empty() || only == [*name]);
+    if checks.is_empty() {
+        return Err(not_found());
+    }
+    checks.retain(|(name, _)| query.all("exclude").all(|excluded| excluded != *name));
+    if let Some(error) = checks.iter().find_map(|(_, result)| result.as_ref().err()) {
+        return Ok(response::text(503, &format!("not ready: {error}")));
+    }
+    if query.all("verbose").next().is_none() {
+        return Ok(response::text(200, "ok"));
+    }
+    let lines = Vec::from_iter(checks.iter().map(|(name, _)| format!("[+]{name} ok\n")));
+    Ok(response::text(
+        200,
+        &format!("{}{endpoint} check passed\n", lines.concat()),
+    ))
+}
+
 /// With `fetch_remote`, also fetches the resource lists of the available extension API servers.
 async fn catalog(state: &State, fetch_remote: bool) -> Result<Catalog> {
-    let mut catalog = Catalog::new(&state.objects().context.kinds().await?);
+    let context = &state.objects().context;
+    let definitions = context.definitions().await?;
+    let stored = Vec::from_iter(
+        definitions
+            .iter()
+            .map(|definition| definition.storage_version().kind),
+    );
+    let mut catalog = Catalog::new(&context.kinds().await?, &stored);
     let (remote, mut requests) = (state.aggregator().remote_services().await?, Vec::new());
     for api in &remote {
         requests.push(async move {

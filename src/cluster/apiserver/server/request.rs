@@ -8,22 +8,26 @@ use orc_base::url;
 
 use orc_kube::{Reason, Result, Status};
 
-/// In bytes. Applies to the path and to the query string separately.
-const MAX_LENGTH: usize = 16 << 10;
-
 /// Decoded query parameters, in their original order.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Query(Vec<(String, String)>);
 
 impl Query {
     pub(super) fn parse(text: &str) -> Result<Self> {
-        if text.len() > MAX_LENGTH {
-            return Err(Status::bad_request(format!(
-                "the query string exceeds {MAX_LENGTH} bytes"
-            )));
-        }
         let parameters = url::parameters(text).collect::<orc_base::Result<_>>();
         parameters.map(Self).map_err(|_| invalid_encoding(text))
+    }
+
+    /// Restricts a list or watch to the object with this name.
+    pub(super) fn select_name(&mut self, name: &str) {
+        let name = name
+            .replace('\\', "\\\\")
+            .replace(',', "\\,")
+            .replace('=', "\\=");
+        self.0.insert(
+            0,
+            ("fieldSelector".to_owned(), format!("metadata.name={name}")),
+        );
     }
 
     /// The first value of `key`, or an empty string.
@@ -89,6 +93,8 @@ pub(super) struct Resource {
     pub(super) subresource: String,
     /// The part of a pod or service path after `proxy`, not decoded.
     pub(super) proxy_path: String,
+    /// Whether the path has the legacy prefix `watch`.
+    pub(super) is_watch: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,9 +106,6 @@ pub(super) enum RequestTarget {
 
 /// Fails with 400 for an ambiguous segment, and with 404 for more segments than a resource path can have.
 pub(super) fn parse_path(path: &str) -> Result<RequestTarget> {
-    if path.len() > MAX_LENGTH {
-        return Err(Status::bad_request("the request path is too long"));
-    }
     let rest = match path.splitn(9, '/').collect::<Vec<_>>()[..] {
         [
             "",
@@ -129,6 +132,8 @@ pub(super) fn parse_path(path: &str) -> Result<RequestTarget> {
         ["apis", group, version, rest @ ..] if !rest.is_empty() => (*group, *version, rest),
         _ => return Ok(RequestTarget::NonResource(segments)),
     };
+    let is_watch = matches!(rest, ["watch", _, ..]);
+    let rest = &rest[usize::from(is_watch)..];
     let (namespace, rest) = match rest {
         // A Namespace and its subresources are cluster-scoped.
         ["namespaces"] | ["namespaces", _] | ["namespaces", _, "status" | "finalize"] => ("", rest),
@@ -145,6 +150,7 @@ pub(super) fn parse_path(path: &str) -> Result<RequestTarget> {
         name: next(),
         subresource: next(),
         proxy_path,
+        is_watch,
     };
     match &Vec::from_iter(rest)[..] {
         [] => Ok(RequestTarget::Resource(resource)),
@@ -172,6 +178,14 @@ pub(super) fn not_found() -> Status {
 /// Maps an HTTP method to a Kubernetes verb. Unsupported methods yield 405.
 pub(super) fn verb(method: &Method, resource: &Resource, query: &Query) -> Result<&'static str> {
     let is_collection = resource.name.is_empty();
+    if resource.is_watch {
+        let is_valid = method == Method::GET && resource.subresource.is_empty();
+        return if is_valid {
+            Ok("watch")
+        } else {
+            Err(not_found())
+        };
+    }
     Ok(match (method.as_str(), is_collection) {
         // These streams can affect a running pod, whichever method opens them.
         ("GET" | "POST", false)
@@ -204,7 +218,7 @@ fn decode_segment(text: &str) -> Result<String> {
     let decoded = url::decode(text).map_err(|_| invalid_encoding(text))?;
     let is_unsafe = decoded == "."
         || decoded == ".."
-        || decoded.contains(['/', '\\', '%'])
+        || decoded.contains(['/', '%'])
         || decoded.chars().any(char::is_control);
     if is_unsafe {
         return Err(Status::bad_request(format!(
@@ -303,10 +317,9 @@ mod tests {
     }
 
     #[test]
-    fn too_many_exec_arguments_name_the_limit() {
-        let error = Query::parse(&"command&".repeat(10_001)).unwrap_err();
-        assert_eq!(error.code(), 400);
-        assert!(error.to_string().contains("exceeds 16384 bytes"), "{error}");
+    fn accepts_a_long_command() {
+        let query = Query::parse(&format!("command={}", "%20".repeat(20_000))).unwrap();
+        assert_eq!(query.text("command").len(), 20_000);
     }
 
     #[test]

@@ -66,6 +66,7 @@ pub(super) fn subresources(kind: &ObjectKind) -> Vec<SubresourceInfo> {
         .map(|subresource| stored_subresource(kind, *subresource));
     let extra = match (kind.group, kind.plural) {
         ("", "pods") => STREAMS,
+        ("", "nodes") => NODE_PROXY,
         ("", "services") => SERVICE_PROXY,
         ("", "serviceaccounts") => TOKEN,
         _ => &[],
@@ -133,6 +134,11 @@ const STREAMS: &[SubresourceInfo] = &[
 ];
 
 const SERVICE_PROXY: &[SubresourceInfo] = &[proxy("ServiceProxyOptions")];
+
+const NODE_PROXY: &[SubresourceInfo] = &[SubresourceInfo {
+    verbs: &["get"],
+    ..proxy("NodeProxyOptions")
+}];
 
 const fn proxy(kind: &'static str) -> SubresourceInfo {
     SubresourceInfo {

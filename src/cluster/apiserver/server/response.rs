@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WARNING};
 use hyper::{Response, StatusCode};
 use serde_json::Value;
 
@@ -14,8 +14,11 @@ use orc_kube::Status;
 pub(super) type Body = UnsyncBoxBody<Bytes, Infallible>;
 pub(super) type Reply = Response<Body>;
 
-/// Per response.
-const MAX_WARNINGS: usize = 20;
+/// The characters of all warnings of a response. If they exceed it, each is cut to `SHORT_WARNING_CHARS`.
+const WARNING_CHARS: usize = 4096;
+const SHORT_WARNING_CHARS: usize = 256;
+/// Clients limit the number of headers.
+const MAX_WARNINGS: usize = 80;
 
 pub(super) fn json(code: u16, value: &Value) -> Reply {
     let text = value.to_string();
@@ -81,19 +84,37 @@ pub(super) fn failure(status: &Status) -> Reply {
     reply
 }
 
-/// Adds `Warning` headers, which kubectl prints (RFC 7234, section 5.5).
+/// The response to a `HEAD` request.
+pub(super) fn without_body(reply: Reply) -> Reply {
+    let (mut head, body) = reply.into_parts();
+    if let Some(length) = hyper::body::Body::size_hint(&body).exact() {
+        head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
+    }
+    Reply::from_parts(head, Full::default().boxed_unsync())
+}
+
+/// Adds a `Warning` header for each distinct warning, which kubectl prints (RFC 7234, section 5.5).
 pub(super) fn with_warnings(mut reply: Reply, warnings: &[String]) -> Reply {
-    for warning in warnings.iter().take(MAX_WARNINGS) {
-        let escaped: String = warning
-            .chars()
-            .take(1000)
-            .flat_map(|c| match c {
-                '"' | '\\' => vec!['\\', c],
-                c if c.is_ascii_graphic() || c == ' ' => vec![c],
-                _ => vec!['?'],
-            })
-            .collect();
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{escaped}\"")) {
+    let mut seen = std::collections::HashSet::new();
+    let distinct = Vec::from_iter(warnings.iter().filter(|warning| seen.insert(*warning)));
+    let total: usize = distinct.iter().map(|warning| warning.chars().count()).sum();
+    let length = if total > WARNING_CHARS {
+        SHORT_WARNING_CHARS
+    } else {
+        total
+    };
+    let mut written = 0;
+    for warning in distinct.into_iter().take(MAX_WARNINGS) {
+        if written >= WARNING_CHARS {
+            break;
+        }
+        let text: String = warning.chars().take(length).collect();
+        written += text.chars().count();
+        let escaped = text
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"")
+            .replace(char::is_control, "?");
+        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{escaped}\"").as_bytes()) {
             reply.headers_mut().append(WARNING, value);
         }
     }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::auth::authenticator::ISSUED;
 use crate::auth::decision::Attributes;
 use crate::auth::jwt::{
-    Binding, BoundObject, Claims, DEFAULT_LIFETIME, EXTENDED_LIFETIME, ISSUER, MIN_LIFETIME,
-    POD_LIFETIME,
+    Binding, BoundObject, Claims, DEFAULT_LIFETIME, EXTENDED_LIFETIME, ISSUER, MAX_LIFETIME,
+    MIN_LIFETIME, POD_LIFETIME,
 };
 use crate::auth::rbac::Policy;
 use crate::server::authorize;
@@ -20,9 +20,10 @@ use crate::server::negotiate::{ResponseFormat, not_acceptable};
 use crate::server::resources::{REVIEWS, Review};
 use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
+use orc_kube::field::{Causes, Path};
 use orc_kube::kinds::{NODE, POD, SECRET, SERVICE_ACCOUNT};
 use orc_kube::user::User;
-use orc_kube::{Object, format_time};
+use orc_kube::{Object, ObjectKind, format_time};
 use orc_kube::{Objects as _, Target};
 use orc_kube::{Reason, Result, Status};
 
@@ -89,7 +90,7 @@ async fn review_token(state: &State, object: &Object) -> Result<Value> {
         Ok((user, claims)) => Ok(json!({
             "authenticated": true,
             "user": user.to_json(),
-            "audiences": claims.aud,
+            "audiences": Vec::from_iter(claims.aud.iter().filter(|own| audiences.contains(own) || audiences.is_empty() && *own == ISSUER)),
         })),
         Err(error) if error.kind() == Kind::Denied => {
             Ok(json!({ "authenticated": false, "user": {}, "error": error.to_string() }))
@@ -182,6 +183,17 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
     let resource = &call.resource;
     let target = Target::new(&SERVICE_ACCOUNT, &resource.namespace, &resource.name);
     let account = state.objects().get(&target, "").await?;
+    validate_token_request(&object, &account)?;
+    object.set(&["apiVersion"], "authentication.k8s.io/v1");
+    object.set(&["kind"], "TokenRequest");
+    for field in ["name", "namespace", "uid"] {
+        object.set(&["metadata", field], account.text(&["metadata", field]));
+    }
+    object.set(&["metadata", "creationTimestamp"], format_time(state.now()));
+    state
+        .objects()
+        .admit_connect(&target, "token", &object, &call.user)
+        .await?;
     let mut binding = Binding {
         namespace: resource.namespace.clone(),
         serviceaccount: BoundObject::from(&account),
@@ -202,11 +214,6 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
     let lifetime = requested_seconds.map_or(DEFAULT_LIFETIME, |s| {
         Duration::from_secs(u64::try_from(s).unwrap_or_default())
     });
-    if lifetime < MIN_LIFETIME {
-        return Err(Status::bad_request(
-            "spec.expirationSeconds: Invalid value: may not specify a duration less than 10 minutes",
-        ));
-    }
     let audiences = strings(object.list(&["spec", "audiences"]));
     let mut claims = Claims::new(binding, &audiences, state.now(), lifetime);
     let expiry = claims.exp;
@@ -214,10 +221,6 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
         claims.exp = Time::from_secs(claims.iat).plus(EXTENDED_LIFETIME).secs();
     }
     let token = state.authenticator().sign(&claims)?;
-    object.set(&["apiVersion"], "authentication.k8s.io/v1");
-    object.set(&["kind"], "TokenRequest");
-    object.set(&["metadata", "name"], resource.name.as_str());
-    object.set(&["metadata", "namespace"], resource.namespace.as_str());
     object.set(&["spec", "audiences"], json!(claims.aud));
     object.set(&["spec", "expirationSeconds"], expiry - claims.iat);
     let expires_at = format_time(Time::from_secs(expiry));
@@ -226,6 +229,52 @@ pub(super) async fn token_request(state: &State, call: &Call, body: &Bytes) -> R
         json!({ "token": token, "expirationTimestamp": expires_at }),
     );
     Ok(response::json(201, &object.into_value()))
+}
+
+fn validate_token_request(request: &Object, account: &Object) -> Result<()> {
+    let kind = ObjectKind {
+        group: "authentication.k8s.io",
+        kind: "TokenRequest",
+        plural: "TokenRequest",
+        ..ObjectKind::BASE
+    };
+    let mut causes = Causes::default();
+    for field in ["name", "namespace"] {
+        let own = request.text(&["metadata", field]);
+        if !own.is_empty() && own != account.text(&["metadata", field]) {
+            let message = format!("must match the service account {field} if specified");
+            causes.invalid(&Path::new("metadata").child(field), own, &message);
+        }
+    }
+    if let Some(seconds) = request.number(&["spec", "expirationSeconds"]) {
+        let (path, lifetime) = (
+            Path::new("spec.expirationSeconds"),
+            Duration::from_secs(seconds.max(0).unsigned_abs()),
+        );
+        if lifetime < MIN_LIFETIME {
+            causes.invalid(
+                &path,
+                seconds,
+                "may not specify a duration less than 10 minutes",
+            );
+        } else if lifetime > MAX_LIFETIME {
+            causes.invalid(
+                &path,
+                seconds,
+                "may not specify a duration larger than 2^32 seconds",
+            );
+        }
+    }
+    Status::check(&kind, account.name(), causes)?;
+    if !request.uid().is_empty() && request.uid() != account.uid() {
+        let message = format!(
+            "the UID in the token request ({}) does not match the UID of the service account ({})",
+            request.uid(),
+            account.uid()
+        );
+        return Err(Status::conflict(&kind, account.name(), &message));
+    }
+    Ok(())
 }
 
 /// A node may only get tokens for the pods that are bound to it.
@@ -243,19 +292,25 @@ async fn check_pod_on_node(state: &State, node: &str, binding: &Binding) -> Resu
     }
 }
 
-/// Binds a token to a Pod or a Secret. If the reference has a UID, it must match.
+/// Binds a token to a Pod, a Secret or a Node. If the reference has a UID, it must match.
 async fn bind(state: &State, object: &Object, binding: &mut Binding) -> Result<()> {
     let text = |field: &str| object.text(&["spec", "boundObjectRef", field]);
     let kind = match text("kind") {
         "Pod" => &POD,
         "Secret" => &SECRET,
+        "Node" => &NODE,
         other => {
             return Err(Status::bad_request(format!(
-                "spec.boundObjectRef: a token must be bound to a Pod or a Secret, not {other:?}"
+                "spec.boundObjectRef: a token must be bound to a Pod, a Secret or a Node, not {other:?}"
             )));
         }
     };
-    let target = Target::new(kind, &binding.namespace, text("name"));
+    let namespace = if kind.namespaced {
+        &binding.namespace
+    } else {
+        ""
+    };
+    let target = Target::new(kind, namespace, text("name"));
     let found = state.objects().get(&target, "").await?;
     let uid = text("uid");
     if !uid.is_empty() && uid != found.uid() {
@@ -264,8 +319,13 @@ async fn bind(state: &State, object: &Object, binding: &mut Binding) -> Result<(
         );
         return Err(Status::conflict(kind, found.name(), &reason));
     }
-    if kind == &SECRET {
-        binding.secret = Some(BoundObject::from(&found));
+    if kind != &POD {
+        let slot = if kind == &SECRET {
+            &mut binding.secret
+        } else {
+            &mut binding.node
+        };
+        *slot = Some(BoundObject::from(&found));
         return Ok(());
     }
     let account = &binding.serviceaccount.name;

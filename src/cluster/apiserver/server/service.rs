@@ -34,6 +34,9 @@ use orc_kube::selector::FieldSelector;
 use orc_kube::user::User;
 use orc_kube::{Object, Reason, Result, Status};
 
+const ENDPOINTS_DEPRECATION: &str =
+    "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
+
 /// The Kubernetes API, independent of the transport.
 pub struct Service {
     state: Arc<State>,
@@ -105,7 +108,7 @@ impl Service {
         } else {
             head.uri.path()
         })?;
-        let query = Query::parse(head.uri.query().unwrap_or_default())?;
+        let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
         let token = adapter
             .as_ref()
             .and_then(|_| AdapterRoute::credential(&head.headers));
@@ -158,6 +161,9 @@ impl Service {
             RequestTarget::Resource(resource) => resource,
         };
         let verb = request::verb(&head.method, &resource, &query)?;
+        if resource.is_watch && !resource.name.is_empty() {
+            query.select_name(&resource.name);
+        }
         let access = attributes(verb, &resource, &query)?;
         let audit_line = |code| Line {
             user: audit_user.clone(),
@@ -294,7 +300,16 @@ impl Service {
             let body = body::read_up_to(body, body::review_limit(review.kind)).await?;
             return reviews::handle(&self.state, &call, review, &body).await;
         }
+        if (&*call.resource.group, &*call.resource.plural, call.verb) == ("", "bindings", "create")
+            && call.resource.name.is_empty()
+        {
+            return verbs::create_binding(&self.state, &call, &body::read(body).await?).await;
+        }
         let kind = verbs::resolve_kind(&self.state, &mut call).await?;
+        let deprecation = match &call.custom {
+            Some(version) => version.deprecation.clone(),
+            None => (kind == &orc_kube::kinds::ENDPOINTS).then(|| ENDPOINTS_DEPRECATION.to_owned()),
+        };
         // Checked here, so that a write does not succeed with an error response.
         if encoding == Encoding::Protobuf
             && call.custom.is_some()
@@ -303,7 +318,8 @@ impl Service {
             return Err(negotiate::not_acceptable());
         }
         if call.verb == "watch" {
-            return watch::handle(&self.state, call, kind).await;
+            let reply = watch::handle(&self.state, call, kind).await?;
+            return Ok(response::with_warnings(reply, deprecation.as_slice()));
         }
         let body = match call.verb {
             "get" | "list" => Bytes::new(),
@@ -315,14 +331,9 @@ impl Service {
                 verb => Err(Status::not_allowed(kind, verb)),
             };
         }
-        let deprecation = call
-            .custom
-            .as_ref()
-            .and_then(|version| version.deprecation.clone());
-        Ok(response::with_warnings(
-            verbs::handle(&self.state, &call, kind, &body).await?,
-            deprecation.as_slice(),
-        ))
+        let result = verbs::handle(&self.state, &call, kind, &body).await;
+        let reply = result.unwrap_or_else(|status| response::failure(&status));
+        Ok(response::with_warnings(reply, deprecation.as_slice()))
     }
 
     /// The APIService for a group version, if an extension API server serves it.

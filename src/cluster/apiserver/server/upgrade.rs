@@ -10,13 +10,14 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::upgrade::OnUpgrade;
 
 use crate::server::handshake::Handshake;
-use crate::server::response::Reply;
+use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
 use crate::server::streams::terminal::RequestedStreams;
 use crate::server::streams::{channels, forward, forward_channels, logs, spdy_exec};
+use orc_kube::field::{Causes, Path};
 use orc_kube::kinds::POD;
 use orc_kube::streams::{ContainerTarget, LogOptions};
-use orc_kube::{Object, Objects as _, Target};
+use orc_kube::{Object, ObjectKind, Objects as _, Target};
 use orc_kube::{Result, Status};
 
 pub(super) fn is_stream(call: &Call) -> bool {
@@ -50,6 +51,12 @@ pub(super) async fn handle(
         .objects()
         .admit_connect(&target, &subresource, &connect_options(&call)?, &call.user)
         .await?;
+    if pod.text(&["spec", "nodeName"]).is_empty() {
+        return Err(Status::bad_request(format!(
+            "pod {} does not have a host assigned",
+            pod.name()
+        )));
+    }
     match subresource.as_str() {
         "portforward" => port_forward(server, call, pod, headers, upgrade),
         _ => exec_or_attach(server, call, pod, headers, upgrade),
@@ -182,6 +189,10 @@ async fn log(
         earlier_runs: false,
         limit_bytes: query.number("limitBytes")?,
     };
+    validate_log_options(&pod, &options)?;
+    if pod.text(&["spec", "nodeName"]).is_empty() {
+        return Ok(response::text(204, ""));
+    }
     let permit = server.stream_permit()?;
     let target = ContainerTarget { pod, container };
     let log = server.node_streams().logs(&target, &options).await?;
@@ -211,6 +222,27 @@ async fn log(
     Ok(reply)
 }
 
+fn validate_log_options(pod: &Object, options: &LogOptions) -> Result<()> {
+    let mut causes = Causes::default();
+    for (name, value) in [
+        ("limitBytes", options.limit_bytes),
+        ("sinceSeconds", options.since_s),
+    ] {
+        if value == Some(0) {
+            causes.invalid(&Path::new(name), 0, "must be greater than 0");
+        }
+    }
+    if options.since.is_some() && options.since_s.is_some() {
+        let message = "at most one of `sinceTime` or `sinceSeconds` may be specified";
+        causes.forbidden(&Path::new("sinceTime"), message);
+    }
+    let kind = ObjectKind {
+        kind: "PodLogOptions",
+        ..ObjectKind::BASE
+    };
+    Status::check(&kind, pod.name(), causes)
+}
+
 /// Validates the container name. An empty name selects the pod's only container.
 fn select_container(pod: &Object, name: &str) -> Result<String> {
     let names = |list: &str| -> Vec<String> {
@@ -219,17 +251,23 @@ fn select_container(pod: &Object, name: &str) -> Result<String> {
         names.map(str::to_owned).collect()
     };
     let main = names("containers");
+    let mut all = [
+        names("initContainers"),
+        main.clone(),
+        names("ephemeralContainers"),
+    ]
+    .concat();
     let pod = pod.name();
     if name.is_empty() {
         return match &main[..] {
             [only] => Ok(only.clone()),
-            many => Err(Status::bad_request(format!(
+            _ => Err(Status::bad_request(format!(
                 "a container name must be specified for pod {pod}, choose one of: [{}]",
-                many.join(" ")
+                all.join(" ")
             ))),
         };
     }
-    let mut all = [main, names("initContainers"), names("ephemeralContainers")].concat();
+
     all.retain(|candidate| candidate == name);
     all.pop()
         .ok_or_else(|| Status::bad_request(format!("container {name} is not valid for pod {pod}")))

@@ -14,10 +14,17 @@ use crate::server::response::{self, Reply};
 use crate::server::state::{Call, State};
 use crate::server::{body, duplicates, options, tables};
 use orc_kube::Object;
+use orc_kube::field::{Causes, Path};
 use orc_kube::kind::{ObjectKind, Subresource};
+use orc_kube::kinds::POD;
 use orc_kube::{DeleteOptions, FieldValidation, Objects as _};
 use orc_kube::{Deleted, List, Patch, Scope, Target, Write, Written};
 use orc_kube::{Result, Status, success};
+
+/// The kinds whose deletion returns their last state instead of a `Status`.
+const RETURNS_DELETED: &str = "CSIDriver CSINode DeviceClass Namespace PersistentVolume PersistentVolumeClaim Pod PodTemplate \
+    ResourceClaim ResourceClaimTemplate ResourceQuota ResourceSlice Service ServiceAccount StorageClass VolumeAttachment \
+    VolumeAttributesClass";
 
 /// Handles every resource request except watches and streams.
 pub(super) async fn handle(
@@ -27,18 +34,19 @@ pub(super) async fn handle(
     body: &Bytes,
 ) -> Result<Reply> {
     let request = Request { state, call, kind };
-    if options::write(&call.query, &call.user_agent)
-        .is_ok_and(|options| options.validation == FieldValidation::Strict)
-    {
-        request.reject_duplicate_keys(body).await?;
+    let validation =
+        options::write(&call.query, &call.user_agent).map(|options| options.validation);
+    let duplicates = match validation {
+        Ok(FieldValidation::Ignore) | Err(_) => Vec::new(),
+        Ok(_) if call.user.node().is_some() => Vec::new(),
+        Ok(_) => duplicates::find(body),
+    };
+    if !duplicates.is_empty() && matches!(validation, Ok(FieldValidation::Strict)) {
+        return request.reject_duplicate_keys(body, duplicates).await;
     }
-    if !call.resource.subresource.is_empty() {
-        return request.handle_subresource(body).await;
-    }
-    if !kind.verbs.contains(&call.verb) {
-        return Err(Status::not_allowed(kind, call.verb));
-    }
-    match call.verb {
+    let reply = match call.verb {
+        _ if !call.resource.subresource.is_empty() => request.handle_subresource(body).await,
+        verb if !kind.verbs.contains(&verb) => Err(Status::not_allowed(kind, verb)),
         "get" => request.get(request.target()).await,
         "list" => request.list().await,
         "create" => request.create(body).await,
@@ -47,7 +55,19 @@ pub(super) async fn handle(
         "delete" => request.delete(body).await,
         "deletecollection" => request.delete_collection(body).await,
         verb => Err(Status::not_allowed(kind, verb)),
+    };
+    Ok(response::with_warnings(reply?, &duplicates))
+}
+
+/// `POST …/bindings`, the older form of `pods/binding`.
+pub(super) async fn create_binding(state: &State, call: &Call, body: &Bytes) -> Result<Reply> {
+    Request {
+        state,
+        call,
+        kind: &POD,
     }
+    .bind(body)
+    .await
 }
 
 struct Request<'r> {
@@ -103,12 +123,8 @@ impl Request<'_> {
         Ok(self.object_response(200, &object))
     }
 
-    /// Fails with 400 if a JSON body has duplicate keys. The error also lists the object's unknown fields.
-    async fn reject_duplicate_keys(&self, body: &Bytes) -> Result<()> {
-        let duplicates = duplicates::find(body);
-        if duplicates.is_empty() {
-            return Ok(());
-        }
+    /// Fails with 400 for the duplicate keys of a JSON body. The error also lists the object's unknown fields.
+    async fn reject_duplicate_keys(&self, body: &Bytes, duplicates: Vec<String>) -> Result<Reply> {
         let strategy = self.state.objects().context.strategy(self.kind).await?;
         let unknown = self
             .decode_object(body)
@@ -200,17 +216,29 @@ impl Request<'_> {
 
     async fn delete(&self, body: &Bytes) -> Result<Reply> {
         let options = self.delete_options(self.decode_delete_options(body)?.as_ref())?;
-        let deleted = self
-            .state
-            .objects()
-            .delete(&self.target(), &options)
+        let objects = self.state.objects();
+        let (deleted, warnings) = objects
+            .delete_with_warnings(&self.target(), &options)
             .await?;
-        Ok(match deleted {
+        // The agents of earlier releases take any terminating object for one that still exists.
+        let returns_object = !self.kind.custom
+            && self.call.user.node().is_none()
+            && RETURNS_DELETED
+                .split(' ')
+                .any(|name| name == self.kind.kind);
+        let reply = match deleted {
+            Deleted::Gone(mut object) if returns_object => {
+                if object.is_being_deleted() {
+                    object.set(&["metadata", "deletionGracePeriodSeconds"], 0);
+                }
+                self.object_response(200, &object)
+            }
             Deleted::Gone(object) => {
                 response::json(200, &success(self.kind, object.name(), object.uid()))
             }
             Deleted::Marked(object) => self.object_response(200, &object),
-        })
+        };
+        Ok(response::with_warnings(reply, &warnings))
     }
 
     async fn delete_collection(&self, body: &Bytes) -> Result<Reply> {
@@ -228,35 +256,61 @@ impl Request<'_> {
         let binding = self.decode_as(body, "v1", "Binding")?;
         let kind = binding.text(&["target", "kind"]);
         let node = binding.text(&["target", "name"]);
-        if node.is_empty() || !matches!(kind, "" | "Node") {
-            return Err(Status::bad_request(
-                "target: Required value: must specify a node name",
-            ));
+        let mut causes = Causes::default();
+        if !matches!(kind, "" | "Node") {
+            causes.unsupported(&Path::new("target.kind"), kind, &["Node", "<empty>"]);
         }
-        let target = self.target();
+        if node.is_empty() {
+            causes.required(&Path::new("target.name"), "");
+        }
+        let name = self.pod_name(&binding)?;
+        Status::check(self.kind, &name, causes)?;
         let write = Write::Bind {
-            namespace: target.namespace,
-            name: target.name,
+            namespace: self.call.resource.namespace.clone(),
+            name,
             uid: binding.uid().to_owned(),
             node: node.to_owned(),
         };
         let objects = self.state.objects();
         let result = objects.transact(vec![write], &options).await;
-        result.map_err(|rejected| rejected.status)?;
-        Ok(response::json(201, &created_status()))
+        let written = result.map_err(|rejected| rejected.status)?;
+        Ok(response::with_warnings(
+            response::json(201, &created_status()),
+            &written[0].warnings,
+        ))
+    }
+
+    /// The pod that the path and a Binding or an Eviction name.
+    fn pod_name(&self, body: &Object) -> Result<String> {
+        match (self.call.resource.name.as_str(), body.name()) {
+            (name, "") | ("", name) => Ok(name.to_owned()),
+            (name, own) if name == own => Ok(name.to_owned()),
+            _ => Err(Status::bad_request(format!(
+                "name in URL does not match name in {} object",
+                body.kind()
+            ))),
+        }
     }
 
     async fn evict(&self, body: &Bytes) -> Result<Reply> {
-        let eviction = self.decode_as(body, "policy/v1", "Eviction")?;
+        let eviction = self.decode_as(body, "policy/v1", "Eviction");
+        let eviction = eviction.or_else(|status| {
+            self.decode_as(body, "policy/v1beta1", "Eviction")
+                .map_err(|_| status)
+        })?;
+        self.pod_name(&eviction)?;
         let options = DeleteOptions {
             evict: true,
             ..self.delete_options(eviction.at(&["deleteOptions"]))?
         };
-        self.state
-            .objects()
-            .delete(&self.target(), &options)
+        let objects = self.state.objects();
+        let (_, warnings) = objects
+            .delete_with_warnings(&self.target(), &options)
             .await?;
-        Ok(response::json(201, &created_status()))
+        Ok(response::with_warnings(
+            response::json(201, &created_status()),
+            &warnings,
+        ))
     }
 
     /// An update or apply that creates its object also needs the verb `create`.
@@ -281,6 +335,7 @@ impl Request<'_> {
         let mut object = self.decode_as(body, &self.kind.api_version(), self.kind.kind)?;
         let expected = self.call.resource.namespace.as_str();
         match object.namespace() {
+            _ if !self.kind.namespaced => drop(object.remove(&["metadata", "namespace"])),
             "" if !expected.is_empty() => object.set(&["metadata", "namespace"], expected),
             namespace if namespace != expected => {
                 return Err(Status::bad_request(

@@ -25,14 +25,14 @@ use crate::cluster::FakeNode;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-struct Server {
-    service: Arc<Service>,
-    objects: Arc<LocalObjects>,
+pub(crate) struct Server {
+    pub(crate) service: Arc<Service>,
+    pub(crate) objects: Arc<LocalObjects>,
     audit: Arc<Mutex<Vec<String>>>,
     removed: Arc<Mutex<bool>>,
 }
 
-fn admin() -> Peer {
+pub(crate) fn admin() -> Peer {
     Peer {
         common_name: "admin".to_owned(),
         organizations: vec!["system:masters".to_owned()],
@@ -43,7 +43,7 @@ fn admin() -> Peer {
     }
 }
 
-async fn server() -> Server {
+pub(crate) async fn server() -> Server {
     let clock = Arc::new(FakeClock::at("2026-11-21T12:00:00Z".parse().unwrap()));
     let store = Arc::new(MemoryStore::new(Limits::default()));
     let objects = LocalObjects::new(store, clock.clone(), Settings::default());
@@ -420,6 +420,62 @@ async fn lists_support_pagination_and_tables() {
         "200 \"admin\" deletecollection configmaps default/"
     );
     assert_eq!(audit.len(), 4);
+}
+
+#[tokio::test]
+async fn protobuf_watch_sends_events_that_are_ready_together() {
+    let server = server().await;
+    for name in ["a", "b"] {
+        server
+            .send(
+                Method::POST,
+                CONFIG_MAPS,
+                "application/json",
+                &config_map(name),
+            )
+            .await;
+    }
+    let mut watch = request(Method::GET, &format!("{CONFIG_MAPS}?watch=true"), "", "");
+    watch.headers_mut().insert(
+        "accept",
+        "application/vnd.kubernetes.protobuf".parse().unwrap(),
+    );
+    let mut body = server
+        .service
+        .handle(watch, Some(admin()))
+        .await
+        .into_body();
+    let mut events = 0;
+    while events < 2 {
+        let frame = body.frame().await.unwrap().unwrap().into_data().unwrap();
+        events += frame.windows(5).filter(|bytes| bytes == b"ADDED").count();
+    }
+}
+
+#[tokio::test]
+async fn legacy_watch_path_selects_one_object() {
+    let server = server().await;
+    for name in ["a", "b"] {
+        server
+            .send(
+                Method::POST,
+                CONFIG_MAPS,
+                "application/json",
+                &config_map(name),
+            )
+            .await;
+    }
+    let watch = request(
+        Method::GET,
+        "/api/v1/watch/namespaces/default/configmaps/b",
+        "",
+        "",
+    );
+    let mut response = server.service.handle(watch, Some(admin())).await;
+    assert_eq!(
+        next_event(&mut response).await.unwrap()["object"]["metadata"]["name"],
+        "b"
+    );
 }
 
 async fn next_event(response: &mut HttpResponse) -> Option<Value> {

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "tests may panic")]
 
 mod auth;
+mod behaviours;
 mod cluster;
 mod http;
 mod kubectl;

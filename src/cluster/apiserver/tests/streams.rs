@@ -11,6 +11,7 @@ apiVersion: v1
 kind: Pod
 metadata: { name: web }
 spec:
+  nodeName: n1
   containers: [{ name: one, image: busybox }]
 ";
 
@@ -59,6 +60,39 @@ fn exec() {
             audit.contains("101 \"admin\" create pods/exec default/web"),
             "{audit}"
         );
+    });
+}
+
+#[test]
+fn head_over_http2_has_no_body() {
+    run_isolated(|_| async move {
+        let url = format!("https://127.0.0.1:{}/api", crate::cluster::PORT);
+        let curl = tokio::process::Command::new("curl")
+            .args([
+                "-skI",
+                "--http2",
+                "--noproxy",
+                "*",
+                "-H",
+                "Authorization: Bearer x",
+                &url,
+            ])
+            .output();
+        let output = curl.await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert!(output.stdout.starts_with(b"HTTP/2 401"), "{output:?}");
+    });
+}
+
+#[test]
+fn runs_a_long_command() {
+    run_isolated(|cluster| async move {
+        create_running_pod(&cluster).await;
+        let script = "; ".repeat(10_000);
+        let output = cluster
+            .run("admin", &["exec", "web", "--", "echo", &script], "")
+            .await;
+        assert_eq!(output.code, 0, "{}", output.stderr);
     });
 }
 

@@ -6,7 +6,7 @@ use orc_kube::user::User;
 use orc_kube::{LabelSelector, Object, ObjectKind, Reason, Result, Status, Target, meta};
 use serde_json::{Value, json};
 
-use crate::cel::{self, Scope};
+use crate::cel::Scope;
 use crate::local::admission::request::{Operation, Request};
 use crate::scale;
 
@@ -201,15 +201,6 @@ fn controller_user(manager: &str) -> User {
         "system:apiserver",
         &[orc_kube::pki::identity::ADMIN_GROUP.to_owned()],
     )
-}
-
-/// Sets the variables `object`, `oldObject` and `request`.
-pub(super) fn set_variables(scope: &mut Scope, review: &Value) {
-    let mut request = review.clone();
-    for name in ["object", "oldObject"] {
-        scope.set(name, cel::from_json(&request[name].take(), &Value::Null));
-    }
-    scope.set("request", cel::from_json(&request, &Value::Null));
 }
 
 /// Whether all `matchConditions` are true. A false condition takes precedence over an error in another.

@@ -10,11 +10,13 @@ mod certificates;
 mod classes;
 mod crd_status;
 mod escalation;
+mod evaluate;
 mod extras;
 mod isolation;
 mod limit_range;
 mod matching;
 mod optional;
+mod placement;
 mod pod_security;
 mod policy;
 mod ports;
@@ -25,6 +27,7 @@ mod routes;
 mod service_account;
 mod storage;
 mod subjects;
+mod type_checking;
 mod warnings;
 mod webhook;
 
@@ -32,6 +35,7 @@ use orc_kube::kinds::{CORE_EVENT, LEASE, POD, RESOURCE_QUOTA, VALIDATING_WEBHOOK
 use orc_kube::{FieldValidation, Object, Result, Target, meta};
 
 use crate::local::quota;
+pub(crate) use placement::copy_topology_labels;
 use request::Plugin;
 pub(crate) use request::{Operation, Request};
 
@@ -41,6 +45,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &classes::Priority,
     &classes::RuntimeClass,
     &classes::DefaultClass,
+    &placement::Placement,
     &storage::StorageProtection,
     &storage::ClaimResize,
     &isolation::Isolation,
@@ -54,6 +59,7 @@ const PLUGINS: &[&dyn Plugin] = &[
     &crd_status::CrdStatus,
     &routes::Routes,
     &policy::CelValidation,
+    &type_checking::TypeChecking,
     &subjects::PlainSubjects,
     &warnings::Warnings,
 ];
@@ -108,7 +114,7 @@ impl Request<'_> {
             .await
     }
 
-    /// Runs both phases for a delete, eviction or connect request, which cannot be mutated.
+    /// Runs both phases for a delete, eviction, binding, token or connect request, which cannot be mutated.
     pub(crate) async fn check(&self, target: &Target, object: Option<&Object>) -> Result<()> {
         if self.is_extensible() {
             webhook::mutate(self, target, &mut object.cloned()).await?;

@@ -13,6 +13,7 @@ use orc_store::Consistency;
 use serde_json::{Value, json};
 
 use crate::cel::{self, CelValue, Scope};
+use crate::local::admission::evaluate;
 use crate::local::admission::matching::{self, MatchedRequest};
 use crate::local::admission::request::{Plugin, Request};
 use crate::patch::{self, typed};
@@ -124,15 +125,15 @@ async fn resolve_params(
 
 impl BoundPolicy<'_> {
     /// Runs `work` with the policy's variables, unless its match conditions are false.
-    fn evaluate<T: Default + Send>(
+    async fn evaluate<T: Default + Send>(
         &self,
+        request: &Request<'_>,
         review: &Value,
         params: &Value,
-        work: impl FnOnce(&Scope) -> EvalResult<T> + Send,
+        work: impl Fn(&Scope) -> EvalResult<T> + Sync,
     ) -> EvalResult<T> {
         let spec = self.policy.get(&["spec"]);
-        let evaluated = cel::run(|scope| {
-            matching::set_variables(scope, review);
+        let evaluated = evaluate::with_request(request, review, |scope| {
             scope.set("params", cel::from_json(params, &Value::Null));
             scope.set(
                 "namespaceObject",
@@ -154,7 +155,7 @@ impl BoundPolicy<'_> {
             }
             work(scope)
         });
-        evaluated.map_err(|error| error.to_string())?
+        evaluated.await.map_err(|error| error.to_string())?
     }
 
     fn fails_closed(&self) -> bool {
@@ -218,13 +219,17 @@ pub(super) async fn validate(
             .into_iter()
             .collect();
         for params in bound.params.iter().flatten() {
-            let found = bound.evaluate(&review, params, |scope| {
+            let found = bound.evaluate(request, &review, params, |scope| {
                 Ok(rules
                     .iter()
                     .filter_map(|rule| failure_of(scope, rule))
                     .collect())
             });
-            failures.extend(found.unwrap_or_else(|detail| Vec::from_iter(error(detail))));
+            failures.extend(
+                found
+                    .await
+                    .unwrap_or_else(|detail| Vec::from_iter(error(detail))),
+            );
         }
         for (reason, detail) in &failures {
             let (policy, binding) = (bound.policy.name(), bound.binding.name());
@@ -259,18 +264,21 @@ pub(super) async fn mutate(
     .await?
     {
         let mut review = bound.matched.review(Some(object)).await?;
-        let mutated = bound.params.clone().and_then(|all_params| {
-            for params in &all_params {
+        let mutated: EvalResult<()> = async {
+            for params in &bound.params.clone()? {
                 for mutation in bound.policy.list(&["spec", "mutations"]) {
-                    if let Some(changed) = bound.evaluate(&review, params, |scope| {
+                    let work = |scope: &Scope| {
                         apply(request, scope, mutation, &review["object"]).map(Some)
-                    })? {
+                    };
+                    let changed = bound.evaluate(request, &review, params, work).await?;
+                    if let Some(changed) = changed {
                         review["object"] = changed;
                     }
                 }
             }
             Ok(())
-        });
+        }
+        .await;
         match mutated {
             Ok(()) => {
                 bound
@@ -345,19 +353,13 @@ fn compile_all(scope: &Scope, value: &Value, path: &Path, causes: &mut Causes) {
             "expression" | "messageExpression" | "valueExpression"
         );
         match value.as_str().filter(|_| is_expression).map(|source| {
-            if scope.uses(source, "authorizer")? {
-                return Ok(true);
-            }
-            cel::check_admission(source).map(|()| false)
+            scope.uses(source, "object")?;
+            cel::check_admission(source, &Value::Null)
         }) {
             Some(Err(detail)) => causes.invalid(
                 &path.child(name),
                 value.clone(),
                 &format!("compilation failed: {detail}"),
-            ),
-            Some(Ok(true)) => causes.forbidden(
-                &path.child(name),
-                "the variable `authorizer` is not supported",
             ),
             _ => compile_all(scope, value, &path.child(name), causes),
         }

@@ -12,10 +12,10 @@ use orc_kube::{Object, ObjectKind, Patch, Reason, Result, Status, Target};
 use orc_store::Consistency;
 use serde_json::{Value, json};
 
-use crate::local::admission::matching;
 use crate::local::admission::request::Request;
+use crate::local::admission::{evaluate, matching};
 use crate::outbound::Endpoint;
-use crate::{cel, patch};
+use crate::patch;
 
 async fn configurations(request: &Request<'_>, kind: &ObjectKind) -> Result<Vec<Object>> {
     request
@@ -149,10 +149,10 @@ async fn exchange(
     review: &Value,
 ) -> orc_base::Result<Value> {
     if is_non_empty(webhook, "matchConditions") {
-        let matches = cel::run(|scope| {
-            matching::set_variables(scope, review);
+        let matches = evaluate::with_request(request, review, |scope| {
             matching::conditions_hold(scope, webhook)
-        });
+        })
+        .await;
         if !matches?.map_err(Error::invalid)? {
             return Ok(Value::Null);
         }

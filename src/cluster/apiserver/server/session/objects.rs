@@ -16,6 +16,7 @@ use orc_kube::{
 };
 use orc_swarm::keys::{ALLOWED_NETWORKS, NAME, PART_OF};
 
+use crate::auth::chain;
 use crate::auth::decision::{ADAPTER, Attributes, SESSION};
 use crate::server::audit::Line;
 use crate::server::audit_log::AuditEntry;
@@ -96,7 +97,7 @@ impl Session {
         // Nodes are rejected because their writes need checks that only the HTTP API performs.
         if access.namespace != self.namespace || self.user.node().is_some() {
             let reason = format!("this connection is limited to namespace {}", self.namespace);
-            return Err(authorize::forbidden(access, &reason));
+            return Err(chain::forbidden(access, &reason));
         }
         authorize::check(self.state.objects(), &self.user, access)
             .await
