@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_util::future::join_all;
 use orc_base::Time;
 use orc_kube::kinds::CORE_EVENT;
-use orc_kube::{Object, Objects, Patch, Scope, Target, Write, WriteOptions};
+use orc_kube::{Object, Objects, Patch, Reason, Scope, Target, Write, WriteOptions};
 use orc_swarm::id::hash;
 use serde_json::{Value, json};
 
@@ -29,9 +29,18 @@ pub struct EventQueue {
     counts: BTreeMap<(String, String), u64>,
 }
 
+/// What a kubelet adds to an Event. Empty strings are left out.
+#[derive(Debug, Default)]
+pub struct Origin {
+    pub node: String,
+    /// The part of the object that the Event is about, such as `spec.containers{web}`.
+    pub field_path: String,
+}
+
 #[derive(Debug)]
 struct QueuedEvent {
     source: &'static str,
+    origin: Origin,
     event: EventSpec,
     at: Time,
     /// The time of the last repeat that was merged into this entry, or else `at`.
@@ -42,11 +51,17 @@ struct QueuedEvent {
 impl EventQueue {
     /// Enqueues an Event, and drops the oldest one if the queue is full.
     pub fn push(&mut self, source: &'static str, event: EventSpec, now: Time) {
+        self.push_from(source, Origin::default(), event, now);
+    }
+
+    /// As [`EventQueue::push`], for an Event of a node.
+    pub fn push_from(&mut self, source: &'static str, origin: Origin, event: EventSpec, now: Time) {
         if self.queue.len() == MAX_QUEUED {
             self.queue.pop_front();
         }
         self.queue.push_back(QueuedEvent {
             source,
+            origin,
             event,
             at: now,
             last_at: now,
@@ -64,10 +79,17 @@ impl EventQueue {
         if objects.transact(batch.clone(), &options).await.is_err() {
             // Concurrently, because a large cluster's managers commit the Events of nodes in ticks.
             let writes = batch
-                .into_iter()
-                .map(|write| objects.transact(vec![write], &options));
-            for rejection in join_all(writes).await.into_iter().filter_map(Result::err) {
+                .iter()
+                .map(|write| objects.transact(vec![write.clone()], &options));
+            for (write, result) in batch.iter().zip(join_all(writes).await) {
+                let Err(rejection) = result else { continue };
                 tracing::debug!(status = %rejection.status.message(), "failed to record event");
+                // The Event has expired, so its next occurrence creates it again.
+                if let Write::Patch { target, .. } = write
+                    && rejection.status.reason() == Reason::NotFound
+                {
+                    self.counts.retain(|(_, name), _| *name != target.name);
+                }
             }
         }
         true
@@ -81,10 +103,7 @@ impl EventQueue {
         let count = self.queue.len().min(MAX_BATCH);
         let mut distinct: Vec<((String, String), QueuedEvent)> = Vec::new();
         for queued in self.queue.drain(..count) {
-            let key = (
-                queued.event.involved.namespace.clone(),
-                event_name(&queued.event),
-            );
+            let key = (queued.event.involved.namespace.clone(), event_name(&queued));
             match distinct.iter_mut().find(|(other, _)| *other == key) {
                 Some((_, first)) => {
                     first.occurrences += 1;
@@ -109,10 +128,10 @@ impl EventQueue {
 }
 
 /// Identical Events get the same name.
-fn event_name(event: &EventSpec) -> String {
+fn event_name(QueuedEvent { event, origin, .. }: &QueuedEvent) -> String {
     let text = format!(
-        "{}/{}/{}/{}",
-        event.uid, event.reason, event.message, event.warning
+        "{}{}/{}/{}/{}",
+        event.uid, origin.field_path, event.reason, event.message, event.warning
     );
     format!("{}.{:016x}", event.involved.name, hash(&text))
 }
@@ -128,6 +147,7 @@ fn namespace(event: &EventSpec) -> &str {
 fn create(queued: &QueuedEvent, name: &str) -> Option<Write> {
     let QueuedEvent {
         source,
+        origin,
         event,
         at,
         last_at,
@@ -135,7 +155,7 @@ fn create(queued: &QueuedEvent, name: &str) -> Option<Write> {
     } = queued;
     let namespace = namespace(event);
     let time = to_kube(*at);
-    let object = json!({
+    let mut object = json!({
         "apiVersion": "v1",
         "kind": "Event",
         "metadata": { "name": name, "namespace": namespace },
@@ -145,12 +165,18 @@ fn create(queued: &QueuedEvent, name: &str) -> Option<Write> {
         "type": if event.warning { "Warning" } else { "Normal" },
         "source": { "component": source },
         "reportingComponent": source,
-        "reportingInstance": "",
+        "reportingInstance": origin.node,
         "count": occurrences,
         "eventTime": to_micros(*at),
         "firstTimestamp": time,
         "lastTimestamp": to_kube(*last_at),
     });
+    if !origin.node.is_empty() {
+        object["source"]["host"] = json!(origin.node);
+    }
+    if !origin.field_path.is_empty() {
+        object["involvedObject"]["fieldPath"] = json!(origin.field_path);
+    }
     let object = Object::from_value(object).ok()?;
     Some(Write::Create {
         scope: Scope::namespaced(&CORE_EVENT, namespace),
