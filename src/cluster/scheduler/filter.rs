@@ -312,7 +312,7 @@ impl<'b> Filter<'b> {
             node_info
                 .ports
                 .iter()
-                .any(|taken| ports_conflict(port, taken))
+                .any(|taken| port.conflicts_with(taken))
         };
         let mut conflicting = self.pod_info.ports.iter().filter(conflicts);
         conflicting
@@ -476,9 +476,4 @@ fn tolerates_cordon(pod_info: &PodInfo) -> bool {
 /// Whether a node matches a node affinity term. An empty term matches no node.
 pub(crate) fn node_matches_term(node_info: &NodeInfo, term: &NodeSelectorTerm) -> bool {
     term_matches(&node_info.name, &node_info.labels, term)
-}
-
-fn ports_conflict(a: &HostPort, b: &HostPort) -> bool {
-    let any = |port: &HostPort| matches!(port.address.as_str(), "0.0.0.0" | "::");
-    a.port == b.port && a.protocol == b.protocol && (any(a) || any(b) || a.address == b.address)
 }

@@ -59,6 +59,14 @@ pub struct HostPort {
     pub(crate) port: i32,
 }
 
+impl HostPort {
+    pub fn conflicts_with(&self, other: &Self) -> bool {
+        let any = |port: &Self| matches!(port.address.as_str(), "0.0.0.0" | "::");
+        (self.port, &self.protocol) == (other.port, &other.protocol)
+            && (any(self) || any(other) || self.address == other.address)
+    }
+}
+
 /// A pod affinity or anti-affinity term: the selected pods and the topology key.
 #[derive(Debug, Clone)]
 pub(crate) struct AffinityTerm {
