@@ -396,9 +396,11 @@ fn quantities(cpus: f64, mem: f64, disk: f64) -> Option<BTreeMap<String, Quantit
 }
 
 pub fn command_probe(command: Vec<String>) -> api::Probe {
+    // The kubelet turns `$$` into `$`. A single `$` is not escaped, because nodes of 0.3.0 expand nothing.
+    let command = command.into_iter().map(|arg| arg.replace("$$", "$$$$"));
     api::Probe {
         exec: Some(api::ExecAction {
-            command: Some(command),
+            command: Some(command.collect()),
         }),
         ..Default::default()
     }
