@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use orc_base::{Error, Result};
 
+use crate::container::Resources;
 use crate::container::sandbox::{Connection, Destination, PathType, Sandbox, SandboxSpec};
 
 /// The namespaces that the containers of a pod share.
@@ -18,6 +19,12 @@ pub trait Sandboxes: Send + Sync {
     /// its containers is running. Its exited containers can still be inspected, but not started.
     async fn remove_sandbox(&self, name: &str) -> Result<()> {
         let _ = name;
+        Err(Error::unsupported("this host does not support sandboxes"))
+    }
+
+    /// Replaces the limits of a sandbox. Fails with `Conflict` if it was created without any.
+    async fn resize_sandbox(&self, name: &str, resources: &Resources) -> Result<()> {
+        let _ = (name, resources);
         Err(Error::unsupported("this host does not support sandboxes"))
     }
 

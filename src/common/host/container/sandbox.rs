@@ -70,6 +70,17 @@ pub struct SandboxSpec {
     pub appends_dns: bool,
 }
 
+impl SandboxSpec {
+    /// Replaces the limits. The containers of a sandbox without any are not in a common cgroup.
+    pub fn resize(&mut self, resources: &crate::container::Resources) -> Result<()> {
+        let current = self.resources.as_deref_mut().ok_or_else(|| {
+            Error::conflict("the pod was created without resources of its own: recreate it")
+        })?;
+        current.clone_from(resources);
+        Ok(())
+    }
+}
+
 /// The cgroup of a sandbox that has limits, relative to the daemon's.
 pub fn cgroup(id: &str) -> String {
     format!("pod-{id}")

@@ -319,6 +319,21 @@ impl crate::Sandboxes for FakeHost {
         sandboxes::remove(self, name)
     }
 
+    async fn resize_sandbox(
+        &self,
+        name: &str,
+        resources: &crate::container::Resources,
+    ) -> Result<()> {
+        let mut state = self.lock();
+        let mut sandbox = state.find_sandbox(name)?.clone();
+        sandbox.spec.resize(resources)?;
+        state
+            .calls
+            .push(format!("resize sandbox {}", sandbox.spec.name));
+        state.sandboxes.insert(sandbox.id.clone(), sandbox);
+        Ok(())
+    }
+
     async fn list_sandboxes(&self) -> Result<Vec<Sandbox>> {
         Ok(sandboxes::list(self))
     }

@@ -118,6 +118,22 @@ async fn set_up(core: &Arc<Core>, mut record: SandboxRecord) -> Result<Sandbox> 
     register(core, record).await
 }
 
+/// The record is saved last, so that the caller repeats a resize that a crash has interrupted.
+pub(crate) fn resize(
+    core: &Core,
+    reference: &str,
+    resources: &orc_host::container::Resources,
+) -> Result<()> {
+    let mut record = SandboxRecord::clone(&*core.sandboxes.find(reference)?);
+    record.spec.resize(resources)?;
+    placeholder_cgroup(core, &record.id)?
+        .limit_parent(resources)
+        .context(|| "apply the pod's limits")?;
+    core.store.save_sandbox(&record)?;
+    core.sandboxes.update(record);
+    Ok(())
+}
+
 fn placeholder_cgroup(core: &Core, id: &Id) -> Result<orc_runtime::cgroup::Cgroup> {
     let pod = orc_host::container::sandbox::cgroup(id.as_str());
     core.runtime

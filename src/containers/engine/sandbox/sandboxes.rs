@@ -61,6 +61,13 @@ impl Sandboxes {
         entries.sandboxes.insert(id, entry);
     }
 
+    /// Replaces the record of a sandbox.
+    pub(crate) fn update(&self, record: SandboxRecord) {
+        if let Some(entry) = self.lock().sandboxes.get_mut(&record.id) {
+            entry.record = Arc::new(record);
+        }
+    }
+
     /// Removes a sandbox and releases its name.
     pub(crate) fn remove(&self, id: &Id) {
         let mut entries = self.lock();
