@@ -46,6 +46,10 @@ async fn watch_once(shared: &Shared, pods: &PodWorkers) -> Result<()> {
     let on_object = |kind, object| pod_uids.apply(shared, pods, CacheUpdate::Upsert(kind, object));
     let mut informers = Informers::open(objects, watched, on_object).await?;
     let uids = pod_uids.uids();
+    let mirrors = shared.static_pods.lock().mirrors.clone();
+    shared
+        .allocations
+        .retain(|uid| uids.contains(uid) || mirrors.values().any(|mirror| mirror.uid() == uid));
     pods.retain(|uid| is_static(uid) || uids.contains(uid));
     loop {
         let event = informers.wait().await;
@@ -80,9 +84,12 @@ impl PodUids {
             CacheUpdate::Deleted { target, uid } if target.kind == Kind::of::<Pod>() => {
                 self.on_pod_deleted(shared, pods, &target, !uid.is_empty());
                 let name = (target.namespace, target.name);
-                shared
+                let mirror = shared
                     .static_pods
                     .change(|state| state.mirrors.remove(&name));
+                if let Some(mirror) = mirror {
+                    shared.allocations.release(mirror.uid());
+                }
             }
             CacheUpdate::Deleted { target, .. } => {
                 shared.set_service(&target.namespace, &target.name, None);
@@ -100,6 +107,7 @@ impl PodUids {
             desired.pod.namespace().to_owned(),
             desired.pod.name().to_owned(),
         );
+        shared.allocations.observe(&desired);
         if is_static(&uid) {
             self.on_pod_deleted(shared, pods, &Ref::new::<Pod>(&name.0, &name.1), false);
             let mirror = Object::from_value(desired.object.clone()).unwrap_or_default();
@@ -111,6 +119,7 @@ impl PodUids {
         pods.disk_limited.update(&name, &desired);
         let old_uid = self.0.insert(name, uid.clone());
         if let Some(old_uid) = old_uid.filter(|old_uid| *old_uid != uid) {
+            shared.allocations.release(&old_uid);
             let since = shared.now();
             pods.send_if_present(&old_uid, |inbox| {
                 inbox.desired = Some(DesiredState::Gone {
@@ -134,6 +143,7 @@ impl PodUids {
         let name = (target.namespace.clone(), target.name.clone());
         pods.disk_limited.lock().remove(&name);
         if let Some(uid) = self.0.remove(&name) {
+            shared.allocations.release(&uid);
             let since = shared.now();
             pods.send_if_present(&uid, |inbox| {
                 inbox.desired = Some(DesiredState::Gone { since, is_deleted });

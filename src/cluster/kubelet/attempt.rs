@@ -139,3 +139,14 @@ pub(crate) fn run_duration(exit: &Exit) -> Duration {
     exit.started_at
         .map_or(Duration::ZERO, |start| exit.finished_at.since(start))
 }
+
+/// A container ID as it appears in the pod status.
+pub(crate) fn container_id(id: &str) -> String {
+    format!("orc://{id}")
+}
+
+/// A container ID without its `orc://` prefix.
+pub(crate) fn strip_runtime_prefix(id: Option<&str>) -> &str {
+    let id = id.unwrap_or_default();
+    id.strip_prefix("orc://").unwrap_or(id)
+}

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec, PodStatus};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerStatus, Pod, PodCondition, PodSpec, PodStatus,
+};
 use orc_base::{Context, Result, Time};
 use orc_host::container::RestartTiming;
 use orc_reconcile::object::{ResourceExt, from_kube};
@@ -57,6 +59,16 @@ impl PodContainer {
     /// The image as written in the pod spec.
     pub(crate) fn image(&self) -> &str {
         self.spec.image.as_deref().unwrap_or_default()
+    }
+
+    /// How an Event refers to the container, as in `spec.containers{web}`.
+    pub(crate) fn field_path(&self) -> String {
+        let list = match self.role {
+            Role::Init | Role::Sidecar => "initContainers",
+            Role::Main => "containers",
+            Role::Ephemeral => "ephemeralContainers",
+        };
+        format!("spec.{list}{{{}}}", self.name())
     }
 }
 
@@ -117,6 +129,34 @@ impl DesiredPod {
     pub(crate) fn status(&self) -> &PodStatus {
         static EMPTY: std::sync::LazyLock<PodStatus> = std::sync::LazyLock::new(PodStatus::default);
         self.pod.status.as_ref().unwrap_or(&EMPTY)
+    }
+
+    /// The reported statuses of all the pod's containers.
+    pub(crate) fn container_statuses(&self) -> impl Iterator<Item = &ContainerStatus> {
+        let status = self.status();
+        let lists = [
+            &status.init_container_statuses,
+            &status.container_statuses,
+            &status.ephemeral_container_statuses,
+        ];
+        lists.into_iter().flatten().flatten()
+    }
+
+    /// The reported condition of this type.
+    pub(crate) fn condition(&self, kind: &str) -> Option<&PodCondition> {
+        let mut all = self.status().conditions.iter().flatten();
+        all.find(|condition| condition.type_ == kind)
+    }
+
+    pub(crate) fn is_condition_true(&self, kind: &str) -> bool {
+        self.condition(kind)
+            .is_some_and(|condition| condition.status == "True")
+    }
+
+    pub(crate) fn container(&self, name: &str) -> Option<&PodContainer> {
+        self.containers
+            .iter()
+            .find(|container| container.name() == name)
     }
 
     /// `status.phase`.

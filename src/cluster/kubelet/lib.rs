@@ -13,6 +13,8 @@
 //! `lifecycle` decides what to do, `execute` does it, `status` computes the pod status, and `translate`
 //! converts pods to engine specs.
 
+mod admission;
+mod allocations;
 mod api_watch;
 mod attempt;
 mod claims;
@@ -33,11 +35,13 @@ mod mailbox;
 pub mod metrics;
 mod naming;
 mod node;
+mod pod_events;
 mod pod_state;
 mod pod_workers;
 mod probe;
 mod projected;
 mod reject;
+mod resizer;
 mod restart;
 mod run;
 mod shared;

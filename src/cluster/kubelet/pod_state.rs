@@ -11,6 +11,8 @@ use std::time::Duration;
 use orc_base::Time;
 use orc_host::container::sandbox::Sandbox;
 use orc_host::image::Image;
+use orc_kube::pod_rules::is_static;
+use orc_reconcile::object::ResourceExt as _;
 
 use crate::attempt::Attempt;
 use crate::desired::{DesiredPod, PodContainer};
@@ -56,9 +58,11 @@ pub(crate) enum OperationKey {
     Image(String),
     /// Starting or stopping the container with this name.
     Container(String),
+    /// Stopping the container with this ID along with its pod.
+    Termination(String),
     /// A probe of the container with this ID.
     Probe(String, crate::probe::schedule::ProbeKind),
-    /// Killing, resizing or removing the container with this ID.
+    /// Killing, resizing or removing the container with this ID, or resizing the sandbox with it.
     Attempt(String),
     /// The Pod object in the API.
     Object,
@@ -103,6 +107,14 @@ pub(crate) struct TransientState {
     pub(crate) previous_runs: BTreeMap<String, Attempt>,
     /// Containers whose start or `postStart` hook failed. They are not restarted in place.
     pub(crate) failed_starts: BTreeSet<String>,
+    /// A rule with the action `RestartAllContainers` has matched, and the containers are being stopped.
+    pub(crate) is_restarting_all: bool,
+    /// The IDs of the containers that such a rule has discarded. They count as if they had never run.
+    pub(crate) discarded: BTreeSet<String>,
+    /// Whether this agent has admitted the pod.
+    pub(crate) is_admitted: bool,
+    /// Why the requests in the API are not granted yet. The desired pod then has the previous resources.
+    pub(crate) deferred_resize: Option<String>,
     /// The grace period and the deadline of the pod's deletion.
     pub(crate) termination: Option<(Duration, Time)>,
     /// After a boot, no container starts while this is set.
@@ -135,6 +147,28 @@ impl PodState {
         let all = self.attempts.values();
         all.filter(|attempt| attempt.meta.container == container)
             .max_by_key(|attempt| attempt.meta.restart_count)
+    }
+
+    /// The container's latest attempt, unless a restart of all containers has discarded it.
+    pub(crate) fn current_attempt(&self, container: &str) -> Option<&Attempt> {
+        self.last_attempt(container)
+            .filter(|last| !self.transient.discarded.contains(&last.id))
+    }
+
+    /// Whether the container's start, including its hooks, is still in progress.
+    pub(crate) fn is_starting(&self, container: &PodContainer) -> bool {
+        let key = OperationKey::Container(container.name().to_owned());
+        self.transient.in_flight.get(&key) == Some(&InFlight::Active)
+    }
+
+    /// Whether the node has yet to decide if it runs the pod. A pod is admitted only once. Tasks are placed only
+    /// by the scheduler, and static pods must start without the API.
+    pub(crate) fn needs_admission(&self, desired: &DesiredPod) -> bool {
+        let is_exempt = desired.is_task() || is_static(desired.pod.uid());
+        let is_known = self.transient.is_admitted
+            || desired.container_statuses().next().is_some()
+            || !self.is_cleaned_up();
+        !is_exempt && !is_known
     }
 
     /// The container's latest attempt, if it is running.

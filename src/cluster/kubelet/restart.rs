@@ -1,7 +1,7 @@
 //! Decides whether and when a container restarts. No I/O.
 //!
 //! As in Kubernetes, the first restart is immediate. The backoff then starts at 10 s, doubles up to five
-//! minutes, and resets after ten minutes of running. It is stored in a container label, so it survives an
+//! minutes, and resets after ten minutes of running or with a new image. It is stored in a container label, so it survives an
 //! agent restart. Swarm tasks and Compose containers have their own timing.
 
 use std::time::Duration;
@@ -17,6 +17,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(300);
 /// A run of this length resets the backoff.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(600);
+
+/// The action of a rule that restarts the whole pod.
+pub(crate) const RESTART_ALL: &str = "RestartAllContainers";
 
 /// Swarm's restart delay for tasks that specify none.
 const SWARM_DEFAULT_DELAY: Duration = Duration::from_secs(5);
@@ -76,7 +79,6 @@ pub(crate) fn decide(
     let is_exhausted = container.restart_timing.is_some_and(|timing| {
         has_exhausted_attempts(timing, last.meta.restart_count, run_duration(exit))
     });
-    let is_forced = is_forced && pod_policy != RestartPolicy::Never;
     if !is_forced && (is_exhausted || !should_restart(container, pod_policy, exit)) {
         return RestartDecision::Finished {
             succeeded: exit.code == 0,
@@ -93,6 +95,7 @@ pub(crate) fn decide(
             (backoff, (backoff * 2).min(longest))
         }
         Some(timing) => (timing.delay.unwrap_or(SWARM_DEFAULT_DELAY), Duration::ZERO),
+        None if last.meta.image != container.image() => (Duration::ZERO, INITIAL_BACKOFF),
         None => next_backoff(last.meta.backoff, run_duration(exit)),
     };
     RestartDecision::Start {
@@ -118,37 +121,42 @@ fn has_exhausted_attempts(timing: RestartTiming, restarts: u32, run_time: Durati
     !has_succeeded && max_attempts.is_some_and(|max_attempts| restarts >= max_attempts)
 }
 
+/// The container's own restart policy, or else the pod's.
+pub(crate) fn policy(container: &PodContainer, pod_policy: RestartPolicy) -> RestartPolicy {
+    parse_restart_policy(container.spec.restart_policy.as_deref()).unwrap_or(pod_policy)
+}
+
 fn should_restart(container: &PodContainer, pod_policy: RestartPolicy, exit: &Exit) -> bool {
     let failed = exit.code != 0;
-    match container.role {
-        Role::Sidecar => true,
-        Role::Ephemeral => false,
-        Role::Init | Role::Main => {
-            let rules = container.spec.restart_policy_rules.iter().flatten();
-            if rules.into_iter().any(|rule| rule_matches(rule, exit.code)) {
-                return true;
-            }
-            match parse_restart_policy(container.spec.restart_policy.as_deref())
-                .unwrap_or(pod_policy)
-            {
-                RestartPolicy::Always => container.role == Role::Main || failed,
-                RestartPolicy::OnFailure => failed,
-                RestartPolicy::Never => false,
-            }
-        }
+    match (container.role, matching_action(container, exit.code)) {
+        (Role::Ephemeral, _) => false,
+        (Role::Sidecar, _) | (_, Some(RESTART_ALL)) => true,
+        (Role::Init, _) if !failed => false,
+        (_, Some(_)) => true,
+        (_, None) => match policy(container, pod_policy) {
+            RestartPolicy::Always => true,
+            RestartPolicy::OnFailure => failed,
+            RestartPolicy::Never => false,
+        },
     }
 }
 
+/// The action of the first of the container's `restartPolicyRules` that matches an exit code.
+pub(crate) fn matching_action(container: &PodContainer, code: i32) -> Option<&str> {
+    let mut rules = container.spec.restart_policy_rules.iter().flatten();
+    let rule = rules.find(|rule| rule_matches(rule, code))?;
+    Some(&rule.action)
+}
+
 fn rule_matches(rule: &ContainerRestartRule, code: i32) -> bool {
-    rule.action == "Restart"
-        && rule.exit_codes.as_ref().is_some_and(|codes| {
-            let is_listed = codes.values.iter().flatten().any(|value| *value == code);
-            match codes.operator.as_str() {
-                "In" => is_listed,
-                "NotIn" => !is_listed,
-                _ => false,
-            }
-        })
+    rule.exit_codes.as_ref().is_some_and(|codes| {
+        let is_listed = codes.values.iter().flatten().any(|value| *value == code);
+        match codes.operator.as_str() {
+            "In" => is_listed,
+            "NotIn" => !is_listed,
+            _ => false,
+        }
+    })
 }
 
 #[cfg(test)]

@@ -8,12 +8,11 @@ use orc_base::task::Tasks;
 use orc_base::{Error, Result, Time};
 use orc_host::Host;
 use orc_reconcile::events::EventQueue;
-use orc_reconcile::operation::EventSpec;
 use tokio::sync::{Notify, mpsc};
 
 use crate::config::{AgentDeps, Manifests};
 use crate::pod_workers::PodWorkers;
-use crate::shared::Shared;
+use crate::shared::{RecordedEvent, Shared};
 use crate::snapshot::PodSnapshot;
 use crate::{api_watch, engine_state, engine_watch, eviction, node, statics};
 
@@ -25,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The node agent.
 pub struct Agent {
     shared: Arc<Shared>,
-    event_receiver: Mutex<Option<mpsc::Receiver<(EventSpec, Time)>>>,
+    event_receiver: Mutex<Option<mpsc::Receiver<RecordedEvent>>>,
 }
 
 impl Agent {
@@ -157,16 +156,16 @@ type InitialState = (
 );
 
 /// Writes Events to the API in batches.
-async fn write_events(shared: Arc<Shared>, mut event_receiver: mpsc::Receiver<(EventSpec, Time)>) {
+async fn write_events(shared: Arc<Shared>, mut event_receiver: mpsc::Receiver<RecordedEvent>) {
     let mut duty = Duty::new("node-events", RETRY_DELAY);
     loop {
         let write = async {
             let mut queue = EventQueue::default();
-            while let Some((event, at)) = event_receiver.recv().await {
-                queue.push("kubelet", event, at);
+            while let Some((origin, event, at)) = event_receiver.recv().await {
+                queue.push_from("kubelet", origin, event, at);
                 tokio::time::sleep(EVENT_BATCH_DELAY).await;
-                while let Ok((event, at)) = event_receiver.try_recv() {
-                    queue.push("kubelet", event, at);
+                while let Ok((origin, event, at)) = event_receiver.try_recv() {
+                    queue.push_from("kubelet", origin, event, at);
                 }
                 while queue.flush(&*shared.deps.objects).await {}
             }

@@ -7,14 +7,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use orc_base::Time;
 use orc_host::system::Info;
+use orc_reconcile::events::Origin;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::EventSpec;
 use orc_reconcile::reference::Ref;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::Instant;
 
+use crate::allocations::Allocations;
 use crate::config::AgentDeps;
-use crate::desired::DesiredPod;
+use crate::desired::{DesiredPod, PodContainer};
 use crate::images::pull::ImagePuller;
 use crate::node::limits::Resource;
 use crate::snapshot::PodSnapshot;
@@ -23,6 +25,8 @@ use crate::translate::links::service_links;
 
 /// Further Events are dropped when the queue is full. No decision depends on them.
 const MAX_QUEUED_EVENTS: usize = 1000;
+
+pub(crate) type RecordedEvent = (Origin, EventSpec, Time);
 
 /// The node's capacity.
 #[derive(Debug, Clone, Copy, Default)]
@@ -38,6 +42,7 @@ pub(crate) struct Shared {
     /// Limits concurrent sandbox and container creations.
     pub(crate) create_permits: Semaphore,
     pub(crate) static_pods: StaticPods,
+    pub(crate) allocations: Allocations,
     /// The last measurement of the host.
     pub(crate) host_info: watch::Sender<Info>,
     /// Signals that a pod has mounted the kubelet's directory, so that a CSI driver may register.
@@ -46,17 +51,18 @@ pub(crate) struct Shared {
     services: Mutex<BTreeMap<(String, String), Arc<Service>>>,
     capacity: Mutex<Capacity>,
     pods: Mutex<BTreeMap<String, PodSnapshot>>,
-    events: mpsc::Sender<(EventSpec, Time)>,
+    events: mpsc::Sender<RecordedEvent>,
 }
 
 impl Shared {
     /// Also returns the receiver of the recorded Events.
-    pub(crate) fn new(deps: AgentDeps) -> (Self, mpsc::Receiver<(EventSpec, Time)>) {
+    pub(crate) fn new(deps: AgentDeps) -> (Self, mpsc::Receiver<RecordedEvent>) {
         let (events, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
         let shared = Self {
             images: ImagePuller::new(deps.clone()),
             create_permits: Semaphore::new(deps.settings.max_concurrent_creates.max(1)),
             static_pods: StaticPods::default(),
+            allocations: Allocations::default(),
             host_info: watch::Sender::new(Info::default()),
             kubelet_dir_used: Notify::new(),
             held_pressure: Mutex::default(),
@@ -151,7 +157,7 @@ impl Shared {
             reason: reason.to_owned(),
             message,
         };
-        let _ = self.events.try_send((event, self.now()));
+        self.send_event(String::new(), event);
     }
 
     /// Records an Event for a pod.
@@ -162,13 +168,35 @@ impl Shared {
         reason: &str,
         message: impl Into<String>,
     ) {
-        let event = EventSpec {
-            involved: Ref::new::<Pod>(pod.namespace(), pod.name()),
-            uid: pod.uid().to_owned(),
-            warning,
-            reason: reason.to_owned(),
-            message: orc_base::redact::logins(message),
-        };
-        let _ = self.events.try_send((event, self.now()));
+        self.send_event(String::new(), pod_event(pod, warning, reason, message));
+    }
+
+    /// Records an Event for one container of a pod.
+    pub(crate) fn record_container_event(
+        &self,
+        pod: &Pod,
+        container: &PodContainer,
+        warning: bool,
+        reason: &str,
+        message: impl Into<String>,
+    ) {
+        let event = pod_event(pod, warning, reason, message);
+        self.send_event(container.field_path(), event);
+    }
+
+    fn send_event(&self, field_path: String, event: EventSpec) {
+        let node = self.deps.node.clone();
+        let origin = Origin { node, field_path };
+        let _ = self.events.try_send((origin, event, self.now()));
+    }
+}
+
+fn pod_event(pod: &Pod, warning: bool, reason: &str, message: impl Into<String>) -> EventSpec {
+    EventSpec {
+        involved: Ref::new::<Pod>(pod.namespace(), pod.name()),
+        uid: pod.uid().to_owned(),
+        warning,
+        reason: reason.to_owned(),
+        message: orc_base::redact::logins(message),
     }
 }

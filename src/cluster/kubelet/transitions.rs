@@ -6,15 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
+use k8s_openapi::api::core::v1::ContainerStateTerminated;
 use orc_base::{Error, Time};
 use orc_host::container::Exit;
 use orc_reconcile::object::ResourceExt as _;
 
-use crate::attempt::{Attempt, AttemptState, Health};
-use crate::desired::DesiredPod;
+use crate::allocations::is_resized;
+use crate::attempt::{Attempt, AttemptState, Health, strip_runtime_prefix};
+use crate::desired::{DesiredPod, PodContainer};
 use crate::execute::outcome::{Failure, Outcome};
-use crate::lifecycle::operation::Operation;
+use crate::lifecycle::operation::{Operation, StopKind};
 use crate::naming::AttemptMeta;
 use crate::pod_state::{Backoff, InFlight, OperationKey, PodState};
 use crate::probe::schedule::ProbeState;
@@ -25,15 +26,17 @@ use crate::translate::volumes;
 const PULL_BACKOFF: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 /// Initial and maximum backoff after any other failure.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The termination reason of a container that disappeared while it ran.
+const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 
 impl PodState {
     /// Records that an operation has started.
     pub(crate) fn on_operation_started(&mut self, operation: &Operation) {
         let in_flight = match operation {
             Operation::Stop {
-                until, restart, id, ..
+                until, kind, id, ..
             } => {
-                if *restart {
+                if *kind == StopKind::Restart {
                     self.transient.forced_restarts.insert(id.clone());
                 }
                 InFlight::Stopping(*until)
@@ -74,6 +77,13 @@ impl PodState {
         self.transient.in_flight.remove(&key);
         let failure = match (outcome, operation) {
             (None, _) => None,
+            (Some(Outcome::Admission(result)), _) => {
+                self.transient.is_admitted = matches!(result, Ok(true));
+                // The backoff of a rejected pod lasts until its new phase has arrived.
+                let rejected = || Error::conflict("the pod was rejected");
+                let error = result.map_or_else(Some, |is_admitted| (!is_admitted).then(rejected));
+                error.map(Failure::with_reason("UnexpectedAdmissionError"))
+            }
             (Some(Outcome::Sandbox(result)), _) => {
                 result.map(|sandbox| self.sandbox = Some(sandbox)).err()
             }
@@ -109,6 +119,12 @@ impl PodState {
             (Some(Outcome::Resized(result)), Operation::Resize { id, resources, .. }) => {
                 if let (Ok(()), Some(attempt)) = (&result, self.attempts.get_mut(id)) {
                     attempt.resources.clone_from(resources);
+                }
+                result.err().map(Failure::with_reason("ResizeError"))
+            }
+            (Some(Outcome::Resized(result)), Operation::ResizeSandbox { resources, .. }) => {
+                if let (Ok(()), Some(sandbox)) = (&result, &mut self.sandbox) {
+                    sandbox.spec.resources = Some(resources.clone());
                 }
                 result.err().map(Failure::with_reason("ResizeError"))
             }
@@ -161,18 +177,9 @@ impl PodState {
             _ => RETRY_BACKOFF,
         };
         let delay = (initial * 2_u32.saturating_pow(failures - 1)).min(max);
-        let error = &failure.error;
-        let (reason, message) = match (&key, failures) {
-            // The first failure is reported as `ErrImagePull`, later ones as `ImagePullBackOff`.
-            (OperationKey::Image(_), 2..) if failure.reason == "ErrImagePull" => (
-                "ImagePullBackOff",
-                format!("Back-off pulling image: {error}"),
-            ),
-            _ => (failure.reason, error.to_string()),
-        };
         let backoff = Backoff {
-            reason: reason.to_owned(),
-            message,
+            reason: failure.reason.to_owned(),
+            message: failure.error.to_string(),
             failures,
             until: now.plus(delay),
         };
@@ -209,6 +216,8 @@ impl PodState {
             let mut probes = ProbeState::new(&container.spec, since, previous, now);
             if desired.is_task() {
                 probes.delay_first_failure(&container.spec);
+            } else {
+                probes.spare_first_period(&container.spec, since.min(now));
             }
             self.transient.probes.insert(attempt.id.clone(), probes);
         }
@@ -218,23 +227,27 @@ impl PodState {
         self.attempts.insert(attempt.id.clone(), attempt);
     }
 
-    /// Records that a container was removed externally. If it was not going to restart, its result is kept so
-    /// that it does not run again.
-    pub(crate) fn on_container_removed(&mut self, id: &str) {
-        let is_final = self.desired_pod().is_some_and(|desired| {
+    /// Records that a container was removed externally. The latest attempt is remembered, so that it counts as a
+    /// run. For a task, that is only necessary if it must not run again.
+    pub(crate) fn on_container_removed(&mut self, id: &str, now: Time) {
+        let is_kept = self.desired_pod().is_some_and(|desired| {
             desired.containers.iter().any(|container| {
                 let last = self
                     .last_attempt(container.name())
-                    .filter(|last| last.id == id);
+                    .filter(|last| last.id == id && last.state != AttemptState::Created);
+                let next = restart::decide(container, desired.restart_policy(), last, false);
                 last.is_some()
-                    && matches!(
-                        restart::decide(container, desired.restart_policy(), last, false),
-                        RestartDecision::Finished { .. }
-                    )
+                    && (!desired.is_task() || matches!(next, RestartDecision::Finished { .. }))
             })
         });
         match self.attempts.get_mut(id) {
-            Some(attempt) if is_final => attempt.sandbox.clear(),
+            Some(attempt) if is_kept => {
+                attempt.sandbox.clear();
+                if attempt.is_running() {
+                    attempt.state = AttemptState::Exited(lost_exit(now));
+                    attempt.reported_reason = Some(STATUS_UNKNOWN.to_owned());
+                }
+            }
             _ => self.forget(id),
         }
     }
@@ -246,6 +259,7 @@ impl PodState {
         self.transient.forced_restarts.remove(id);
         self.transient.previous_runs.remove(id);
         self.transient.failed_starts.remove(id);
+        self.transient.discarded.remove(id);
     }
 
     /// Applies the effects of a new version of the Pod object.
@@ -256,14 +270,24 @@ impl PodState {
                 desired.pod.annotations().clone(),
             )
         };
-        let changed = self
-            .desired_pod()
-            .is_some_and(|previous| metadata(previous) != metadata(desired));
+        let changed = self.desired_pod().is_some_and(|previous| {
+            metadata(previous) != metadata(desired) || is_resized(previous, desired)
+        });
         if let Some(projected) = self.transient.projected.as_mut().filter(|_| changed) {
             // Downward API files may expose the change, and users also change annotations to force a volume
             // refresh.
             let projected = Arc::make_mut(projected);
             projected.next_refresh = projected.next_refresh.map(|_| now);
+        }
+        let previous = self.desired_pod().cloned();
+        for old in previous.iter().flat_map(|previous| &previous.containers) {
+            // A new image does not wait for the backoff of the old one.
+            if desired.container(old.name()).map(PodContainer::image) != Some(old.image()) {
+                self.transient.images.remove(old.name());
+                for key in [OperationKey::Image, OperationKey::Container] {
+                    self.transient.backoffs.remove(&key(old.name().to_owned()));
+                }
+            }
         }
         if let Some(grace) = desired.deletion_grace_period() {
             let until = now.plus(grace);
@@ -285,7 +309,7 @@ impl PodState {
         let terminated = self.attempts.values().filter(terminated);
         let mut unreported: BTreeSet<String> =
             terminated.map(|attempt| attempt.id.clone()).collect();
-        for reported in container_statuses(desired) {
+        for reported in desired.container_statuses() {
             if let Some(attempt) = self
                 .attempts
                 .get_mut(strip_runtime_prefix(reported.container_id.as_deref()))
@@ -326,7 +350,7 @@ impl PodState {
     /// Adds the containers that the pod status lists but the engine no longer has, because the node was
     /// reinstalled or a user removed them.
     pub(crate) fn add_lost_containers(&mut self, desired: &DesiredPod, now: Time) {
-        for reported in container_statuses(desired) {
+        for reported in desired.container_statuses() {
             let id = strip_runtime_prefix(reported.container_id.as_deref());
             if id.is_empty() || self.last_attempt(&reported.name).is_some() {
                 continue;
@@ -336,16 +360,10 @@ impl PodState {
                 .as_ref()
                 .and_then(|state| state.terminated.as_ref());
             let exit = terminated.map_or_else(
-                || Exit {
-                    code: 137,
-                    error: Some("The container could not be located on its node".to_owned()),
-                    oom_killed: false,
-                    started_at: None,
-                    finished_at: now,
-                },
+                || lost_exit(now),
                 |terminated| reported_exit(terminated, now),
             );
-            let reason = terminated.map_or(Some("ContainerStatusUnknown"), |terminated| {
+            let reason = terminated.map_or(Some(STATUS_UNKNOWN), |terminated| {
                 terminated.reason.as_deref()
             });
             let attempt = Attempt {
@@ -381,26 +399,20 @@ fn reported_exit(terminated: &ContainerStateTerminated, default_end: Time) -> Ex
     }
 }
 
-/// The reported statuses of all the pod's containers.
-fn container_statuses(desired: &DesiredPod) -> impl Iterator<Item = &ContainerStatus> {
-    let status = desired.status();
-    let lists = [
-        &status.init_container_statuses,
-        &status.container_statuses,
-        &status.ephemeral_container_statuses,
-    ];
-    lists.into_iter().flatten().flatten()
-}
-
-/// A container ID without its `orc://` prefix.
-fn strip_runtime_prefix(id: Option<&str>) -> &str {
-    let id = id.unwrap_or_default();
-    id.strip_prefix("orc://").unwrap_or(id)
+fn lost_exit(now: Time) -> Exit {
+    Exit {
+        code: 137,
+        error: Some("The container could not be located on its node".to_owned()),
+        oom_killed: false,
+        started_at: None,
+        finished_at: now,
+    }
 }
 
 /// The reported `started` and `ready` of the container with this ID, if it is reported as running.
 fn reported_probe_state(desired: &DesiredPod, id: &str) -> Option<(bool, bool)> {
-    let reported = container_statuses(desired)
+    let reported = desired
+        .container_statuses()
         .find(|reported| strip_runtime_prefix(reported.container_id.as_deref()) == id)?;
     let runs = reported.state.as_ref()?.running.is_some();
     runs.then_some((reported.started == Some(true), reported.ready))

@@ -22,7 +22,6 @@ use orc_reconcile::informer::into_cached_value;
 use orc_reconcile::object::ResourceExt;
 use serde_json::{Value, json};
 
-use crate::attempt::Attempt;
 use crate::dependencies;
 use crate::desired::DesiredPod;
 use crate::execute::context::OperationContext;
@@ -31,10 +30,14 @@ use crate::execute::outcome::Outcome;
 use crate::execute::run::execute;
 use crate::lifecycle::decide::decide;
 use crate::lifecycle::operation::{Operation, Step};
+use crate::lifecycle::restart_all;
 use crate::mailbox::Mailbox;
 use crate::metrics;
+use crate::pod_events::{self, ResizeStep};
 use crate::pod_state::{DesiredState, PodState};
-use crate::restart::RestartDecision;
+use crate::probe::handler::ProbeResult;
+use crate::probe::schedule::ProbeKind;
+use crate::resizer::Resizer;
 use crate::shared::Shared;
 use crate::snapshot::{PodSnapshot, ProbeCounts};
 use crate::status::{patch, phase};
@@ -60,6 +63,7 @@ pub(crate) struct Worker {
     uid: String,
     mailbox: Arc<Mailbox>,
     state: PodState,
+    resizer: Resizer,
     tasks: FuturesUnordered<BoxFuture<'static, Completion>>,
     /// A status update is in progress.
     is_updating_status: bool,
@@ -84,6 +88,7 @@ impl Worker {
             uid,
             mailbox,
             state: PodState::default(),
+            resizer: Resizer::default(),
             tasks: FuturesUnordered::new(),
             is_updating_status: false,
             dirty_since: None,
@@ -96,6 +101,10 @@ impl Worker {
         loop {
             self.process_inbox().await;
             let now = self.shared.now();
+            let resize_delay = self.resizer.sync(&self.shared, &mut self.state);
+            if let Some(desired) = self.state.desired_pod().cloned() {
+                restart_all::advance(&mut self.state, &desired, now);
+            }
             // The status comes first: some operations wait until the preceding state has been reported.
             let status_due = self.sync_status(now);
             self.publish_snapshot();
@@ -106,10 +115,14 @@ impl Worker {
             for step in decision.steps {
                 self.spawn_operation(step);
             }
-            let next = [decision.requeue_at, status_due]
-                .into_iter()
-                .flatten()
-                .min();
+            let next = [
+                decision.requeue_at,
+                status_due,
+                resize_delay.map(|delay| now.plus(delay)),
+            ]
+            .into_iter()
+            .flatten()
+            .min();
             let wait = next.map_or(IDLE_SLEEP, |next| next.since(now).min(MAX_SLEEP));
             tokio::select! {
                 () = self.mailbox.arrived() => {}
@@ -180,10 +193,12 @@ impl Worker {
             return;
         }
         let is_first = previous.is_none();
+        let desired = &self.resizer.on_pod_updated(&mut self.state, desired);
         self.state.on_pod_updated(desired, now);
         self.state.desired = DesiredState::Pod(desired.clone());
         if is_first {
             self.state.add_lost_containers(desired, now);
+            restart_all::restore(&mut self.state, desired);
             let unreported = self.state.restore_from_status(desired);
             self.mailbox.put(|inbox| inbox.changed.extend(unreported));
             // Observe the containers again: setting up their probes needs the pod spec.
@@ -206,61 +221,28 @@ impl Worker {
         let host = &*self.shared.deps.host;
         match inspect_attempt(host, &self.uid, id, desired.as_deref()).await {
             Ok(Some(attempt)) => {
-                self.record_backoff_event(&attempt, now);
+                pod_events::on_container_seen(&self.shared, &self.state, &attempt, now);
                 self.state.observe(attempt, now);
             }
-            Ok(None) => self.state.on_container_removed(id),
+            Ok(None) => self.state.on_container_removed(id, now),
             Err(error) => tracing::warn!(%error, container = id, "failed to inspect the container"),
-        }
-    }
-
-    /// Records a `BackOff` event if a container that has just exited must wait before it restarts.
-    fn record_backoff_event(&self, attempt: &Attempt, now: Time) {
-        let previous = self.state.attempts.get(&attempt.id);
-        if attempt.exit().is_none() || previous.is_some_and(|previous| previous.exit().is_some()) {
-            return;
-        }
-        let Some(desired) = self.state.desired_pod() else {
-            return;
-        };
-        let mut containers = desired.containers.iter();
-        let Some(container) =
-            containers.find(|container| container.name() == attempt.meta.container)
-        else {
-            return;
-        };
-        let next =
-            crate::restart::decide(container, desired.restart_policy(), Some(attempt), false);
-        if matches!(next, RestartDecision::Start { at, .. } if at > now)
-            && desired.deletion_grace_period().is_none()
-        {
-            let (name, pod) = (container.name(), &desired.pod);
-            let message = format!(
-                "Back-off restarting failed container {name} in pod {}_{}({})",
-                pod.name(),
-                pod.namespace(),
-                pod.uid()
-            );
-            self.shared.record_event(pod, true, "BackOff", message);
         }
     }
 
     fn spawn_operation(&mut self, step: Step) {
         tracing::debug!(pod = %self.uid, %step, "agent");
         let operation = step.operation;
-        if let (
-            Operation::Stop {
-                container, restart, ..
-            },
-            Some(desired),
-        ) = (&operation, self.state.desired_pod())
+        if let Operation::Stop { container, .. } = &operation
+            && let Some(desired) = self.state.desired_pod()
+            && let Some(container) = desired.container(container)
         {
-            let message = match restart {
-                true => format!("Container {container} will be restarted: {}", step.cause),
-                false => format!("Stopping container {container}"),
-            };
-            self.shared
-                .record_event(&desired.pod, false, "Killing", message);
+            self.shared.record_container_event(
+                &desired.pod,
+                container,
+                false,
+                "Killing",
+                step.cause,
+            );
         }
         let ctx = OperationContext {
             shared: self.shared.clone(),
@@ -302,10 +284,16 @@ impl Worker {
                     ..
                 }) = &outcome
                 {
-                    self.record_backoff_event(attempt, now);
+                    pod_events::on_container_seen(&self.shared, &self.state, attempt, now);
                     // The container may have exited since the operation inspected it, and that
                     // event may be handled already. Inspect it again before deciding anything.
                     self.mailbox.put(|inbox| inbox.mark_changed(&attempt.id));
+                }
+                if let Some(Outcome::Resized(Err(error))) = &outcome
+                    && let Some(desired) = self.state.desired_pod()
+                {
+                    let error = error.to_string();
+                    pod_events::on_resize(&self.shared, desired, ResizeStep::Failed(&error));
                 }
                 self.state.on_operation_finished(&operation, outcome, now);
             }
@@ -318,32 +306,32 @@ impl Worker {
         &mut self,
         container: &str,
         id: &str,
-        kind: crate::probe::schedule::ProbeKind,
-        probe_result: &Result<()>,
+        kind: ProbeKind,
+        result: &ProbeResult,
         started_at: Time,
         now: Time,
     ) {
         let Some(desired) = self.state.desired_pod().cloned() else {
             return;
         };
-        let mut containers = desired.containers.iter();
-        let Some(container) = containers.find(|candidate| candidate.name() == container) else {
+        let Some(container) = desired.container(container) else {
             return;
         };
         let Some(probes) = self.state.transient.probes.get_mut(id) else {
             return;
         };
-        let counted = probes.record(kind, &container.spec, probe_result.is_ok(), started_at, now);
-        if counted || probe_result.is_ok() {
+        if let ProbeResult::Unknown(_) = result {
+            probes.skip(kind, &container.spec, now);
+        } else {
+            let success = !matches!(result, ProbeResult::Failure(_));
+            if !probes.record(kind, &container.spec, success, started_at, now) && !success {
+                return;
+            }
             *Arc::make_mut(&mut self.probe_counts)
-                .entry((container.name().to_owned(), kind.name(), !counted))
+                .entry((container.name().to_owned(), kind.name(), success))
                 .or_default() += 1;
         }
-        if let (true, Err(error)) = (counted, probe_result) {
-            let message = format!("{} probe failed: {error}", kind.name());
-            self.shared
-                .record_event(&desired.pod, true, "Unhealthy", message);
-        }
+        pod_events::on_probe(&self.shared, &desired, container, kind, result);
     }
 
     /// Starts a status update if one is due. If one is pending but not due yet, returns when it will be.
@@ -390,6 +378,12 @@ impl Worker {
             .max(self.retry_status_at);
         if due > now {
             return Some(due);
+        }
+        if let (Some(reason), Some(message)) =
+            (changed["reason"].as_str(), status["message"].as_str())
+        {
+            self.shared
+                .record_event(&desired.pod, false, reason, message);
         }
         self.is_updating_status = true;
         self.dirty_since = None;

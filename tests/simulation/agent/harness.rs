@@ -265,6 +265,45 @@ impl Harness {
         self.write(target, patch).await;
     }
 
+    /// Applies a strategic merge patch to a subresource of a pod.
+    pub(super) async fn patch_pod(&self, name: &str, subresource: Subresource, patch: Value) {
+        let target = Target::new(&POD, "default", name).with_subresource(subresource);
+        let (patch, options) = (Patch::Strategic(patch), WriteOptions::by("test"));
+        self.objects.patch(&target, &patch, &options).await.unwrap();
+    }
+
+    /// Creates a pod, and waits until it is ready.
+    pub(super) async fn run_pod(&self, name: &str, spec: Value) -> Object {
+        self.create_pod(name, spec).await;
+        self.wait_for_pod(name, |pod| has_condition(pod, "Ready"))
+            .await
+    }
+
+    pub(super) async fn wait_for_phase(&self, name: &str, phase: &str) -> Object {
+        self.wait_for_pod(name, |pod| pod.text(&["status", "phase"]) == phase)
+            .await
+    }
+
+    /// The pod after this many seconds.
+    pub(super) async fn pod_after(&self, name: &str, seconds: u64) -> Object {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        self.get(name).await.unwrap()
+    }
+
+    /// Makes a container exit, as soon as it runs.
+    pub(super) async fn exit(&self, pod: &str, name: &str, code: i32) {
+        let is_running = |pod: &Object| container(pod, name)["state"]["running"].is_object();
+        let pod = self.wait_for_pod(pod, is_running).await;
+        self.host.exit(container_id(&pod, name), code).unwrap();
+    }
+
+    /// The host calls with this verb, as in `web#0`.
+    pub(super) fn calls_of(&self, verb: &str, pod: &str) -> Vec<String> {
+        let (calls, prefix) = (self.calls(), format!("{verb} {pod}/"));
+        let names = calls.iter().filter_map(|call| call.strip_prefix(&prefix));
+        names.map(str::to_owned).collect()
+    }
+
     async fn write(&self, target: Target, patch: Value) {
         let options = WriteOptions::by("test");
         let patch = Patch::Merge(patch);
@@ -314,14 +353,20 @@ impl Harness {
         panic!("timed out waiting for host calls: {:#?}", self.calls());
     }
 
-    /// The recorded Events, as in `Normal Started Started container web`.
+    /// The recorded Events, as in `spec.containers{web} Normal Started Container started`.
     pub(super) async fn events(&self) -> Vec<String> {
         let scope = Scope::namespaced(&CORE_EVENT, "default");
         let all = self.objects.list(&scope, &ListOptions::default()).await;
         let all = all.unwrap().items.into_iter();
         all.map(|event| {
             let text = |field| event.text(&[field]).to_owned();
-            format!("{} {} {}", text("type"), text("reason"), text("message"))
+            let path = event.text(&["involvedObject", "fieldPath"]);
+            format!(
+                "{path} {} {} {}",
+                text("type"),
+                text("reason"),
+                text("message")
+            )
         })
         .collect()
     }
@@ -370,4 +415,49 @@ impl Drop for Harness {
 pub(super) fn has_condition(object: &Object, condition: &str) -> bool {
     let mut all = object.list(&["status", "conditions"]).iter();
     all.any(|entry| entry["type"] == condition && entry["status"] == "True")
+}
+
+/// A pod's condition, or null.
+pub(super) fn condition<'p>(pod: &'p Object, kind: &str) -> &'p Value {
+    let mut all = pod.list(&["status", "conditions"]).iter();
+    all.find(|entry| entry["type"] == kind)
+        .unwrap_or(&Value::Null)
+}
+
+/// The status of a container.
+pub(super) fn container<'p>(pod: &'p Object, name: &str) -> &'p Value {
+    let lists = [
+        "initContainerStatuses",
+        "containerStatuses",
+        "ephemeralContainerStatuses",
+    ];
+    let mut all = lists.iter().flat_map(|list| pod.list(&["status", list]));
+    all.find(|status| status["name"] == name)
+        .unwrap_or(&Value::Null)
+}
+
+/// The engine's ID of a container.
+pub(super) fn container_id<'p>(pod: &'p Object, name: &str) -> &'p str {
+    let id = container(pod, name)["containerID"].as_str().unwrap();
+    id.trim_start_matches("orc://")
+}
+
+/// Whether a container is waiting with this reason.
+pub(super) fn is_waiting(pod: &Object, name: &str, reason: &str) -> bool {
+    container(pod, name)["state"]["waiting"]["reason"] == reason
+}
+
+/// A container that runs until it is stopped, with further fields.
+pub(super) fn container_with(name: &str, mut fields: Value) -> Value {
+    for (key, value) in sleep_container(name).as_object().unwrap() {
+        if fields[key].is_null() {
+            fields[key] = value.clone();
+        }
+    }
+    fields
+}
+
+/// The spec of a pod with one such container, `web`.
+pub(super) fn web_with(fields: Value) -> Value {
+    json!({ "containers": [container_with("web", fields)] })
 }

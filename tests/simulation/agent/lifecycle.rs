@@ -7,29 +7,13 @@ use orc_base::Time;
 use orc_host::image::ImageConfig;
 use orc_kube::Object;
 use orc_kube::kinds::{CONFIG_MAP, LEASE, NODE, POD, SECRET, SERVICE};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::harness::{
-    Harness, NODE_NAME, has_condition, running_containers, shell_container, sleep_container,
+    Harness, NODE_NAME, container, has_condition, is_waiting, running_containers, shell_container,
+    sleep_container,
 };
 use crate::sim::chaos::Chaos;
-
-/// The status of a container.
-fn container<'p>(pod: &'p Object, name: &str) -> &'p Value {
-    let lists = [
-        "initContainerStatuses",
-        "containerStatuses",
-        "ephemeralContainerStatuses",
-    ];
-    let mut all = lists.iter().flat_map(|list| pod.list(&["status", list]));
-    all.find(|status| status["name"] == name)
-        .unwrap_or(&Value::Null)
-}
-
-/// Whether a container is waiting with this reason.
-fn is_waiting(pod: &Object, name: &str, reason: &str) -> bool {
-    container(pod, name)["state"]["waiting"]["reason"] == reason
-}
 
 #[tokio::test(start_paused = true)]
 async fn pod_runs_and_is_deleted() {
@@ -340,7 +324,7 @@ async fn probes_control_readiness_and_restarts() {
         .wait_for_event("Unhealthy Liveness probe failed")
         .await;
     harness
-        .wait_for_event("Killing Container web will be restarted")
+        .wait_for_event("Killing Container web failed liveness probe, will be restarted")
         .await;
 }
 

@@ -26,11 +26,7 @@ impl OperationContext {
     /// The pod and its container with this name.
     pub(crate) fn container(&self, name: &str) -> Option<(&Arc<DesiredPod>, &PodContainer)> {
         let desired = self.desired_pod()?;
-        let mut containers = desired.containers.iter();
-        Some((
-            desired,
-            containers.find(|container| container.name() == name)?,
-        ))
+        Some((desired, desired.container(name)?))
     }
 
     /// The resolved image for the container's next attempt.

@@ -21,10 +21,9 @@ use crate::execute::hooks::Hooks;
 use crate::execute::inputs::gather_inputs;
 use crate::execute::inspect::inspect_attempt;
 use crate::execute::outcome::{Failure, Outcome};
-use crate::execute::{anonymous_volumes, orphans, owners, restored};
+use crate::execute::{anonymous_volumes, orphans, owners, restored, stop};
 use crate::images::mounted;
 use crate::naming;
-use crate::probe::handler::HandlerTarget;
 use crate::translate::container::{ContainerContext, TranslatedContainer};
 use crate::translate::{container, devices, env};
 
@@ -65,7 +64,7 @@ pub(crate) async fn start(
     if let Err(failure) = &result {
         let message = format!("Error: {}", failure.error);
         ctx.shared
-            .record_event(&desired.pod, true, "Failed", message);
+            .record_container_event(&desired.pod, container, true, "Failed", message);
     }
     Some(Outcome::Started { attempt, result })
 }
@@ -169,12 +168,13 @@ async fn create_and_start(
     };
     let created: Result<String> = created.await;
     let id = created.map_err(Failure::with_reason("CreateContainerError"))?;
-    let message = format!("Created container: {}", container.name());
-    shared.record_event(&desired.pod, false, "Created", message);
+    let record = |reason, message| {
+        shared.record_container_event(&desired.pod, container, false, reason, message);
+    };
+    record("Created", "Container created");
     let started = shared.deps.host.start_container(&id).await;
     if started.is_ok() {
-        let message = format!("Started container {}", container.name());
-        shared.record_event(&desired.pod, false, "Started", message);
+        record("Started", "Container started");
     }
     let attempt = inspect_attempt(&*shared.deps.host, &ctx.uid, &id, Some(desired)).await;
     let gone = || Error::not_found("the container was removed while starting");
@@ -295,30 +295,30 @@ async fn create_container(
     Ok(created.id)
 }
 
-/// Runs the `postStart` hooks, and kills the container if one fails.
+/// Runs the `postStart` hooks, and stops the container if one fails.
 async fn run_post_start(
     ctx: &OperationContext,
     desired: &DesiredPod,
     container: &PodContainer,
     attempt: &Attempt,
 ) -> Result<(), Failure> {
-    let host = &*ctx.shared.deps.host;
-    let target = HandlerTarget {
-        host,
-        sandbox: &attempt.sandbox,
-        id: &attempt.id,
-        container: &container.spec,
-    };
-    let hooks = Hooks::post_start(desired, container);
-    let Err(error) = hooks.run(target).await else {
+    let (shared, id) = (&ctx.shared, &attempt.id);
+    let Err(error) = Hooks::post_start(desired, container).run(ctx, id).await else {
         return Ok(());
     };
+    let (pod, reason) = (&desired.pod, "FailedPostStartHook");
     let message = format!("PostStartHook failed: {error}");
-    ctx.shared
-        .record_event(&desired.pod, true, "FailedPostStartHook", message);
-    let killed = host.kill_container(&attempt.id, None).await;
-    if let Err(error) = killed {
-        tracing::debug!(%error, "failed to kill the container after its postStart hook failed");
+    shared.record_container_event(pod, container, true, reason, message);
+    let inspected = shared.deps.host.inspect_container(id).await;
+    let stopped = if desired.is_task() || inspected.is_ok_and(|found| !found.state.is_running()) {
+        stop::kill(ctx, id).await
+    } else {
+        shared.record_container_event(pod, container, false, "Killing", reason);
+        let until = shared.now().plus(desired.grace_period());
+        stop::stop(ctx, container.name(), id, until, &[]).await
+    };
+    if let Err(error) = stopped {
+        tracing::debug!(%error, "failed to stop the container after its postStart hook failed");
     }
     let failed = Err(error).context(|| "run the postStart hook");
     failed.map_err(Failure::with_reason("PostStartHookError"))

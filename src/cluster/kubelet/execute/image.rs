@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_host::image::Image;
+use orc_notation::reference::Reference;
 use orc_reconcile::object::ResourceExt;
 
 use crate::desired::DesiredPod;
@@ -26,6 +27,9 @@ pub(crate) async fn image(
     let name = container.image();
     let policy = container.spec.image_pull_policy.as_deref();
     let policy = policy.unwrap_or("IfNotPresent");
+    let record = |warning, reason: &str, message: String| {
+        shared.record_container_event(pod, container, warning, reason, message);
+    };
     let result = async {
         mounted::fetch(
             &shared.images,
@@ -34,12 +38,12 @@ pub(crate) async fn image(
         .await?;
         if let Some(image) = shared.images.find_local(name, policy).await? {
             let message = format!("Container image {name:?} already present on machine");
-            shared.record_event(pod, false, "Pulled", message);
+            record(false, "Pulled", message);
             return Ok(image);
         }
         let credentials = pull_credentials(ctx, desired, name).await?;
         if policy != "Never" {
-            shared.record_event(pod, false, "Pulling", format!("Pulling image {name:?}"));
+            record(false, "Pulling", format!("Pulling image {name:?}"));
         }
         let pulled = shared.images.pull(name, policy, credentials).await?;
         if let Some((source, elapsed)) = &pulled.from {
@@ -51,20 +55,33 @@ pub(crate) async fn image(
             let message = format!(
                 "Successfully pulled image {name:?}{origin} in {elapsed:.3?}. Image size: {size} bytes."
             );
-            shared.record_event(pod, false, "Pulled", message);
+            record(false, "Pulled", message);
         }
         Ok(pulled.image)
     };
-    let result: Result<Arc<Image>> = result.await;
-    let reason = match policy {
-        "Never" => "ErrImageNeverPull",
-        _ => "ErrImagePull",
+    let error = match result.await {
+        Ok::<_, Error>(image) => return Some(Ok(image)),
+        Err(error) => error,
     };
-    if let Err(error) = &result {
+    // A task's image may also be an ID, which is no reference.
+    let reason = if !desired.is_task() && Reference::parse(name).is_err() {
+        let message = format!("Failed to apply default image tag {name:?}: {error}");
+        record(true, "InspectFailed", message);
+        "InvalidImageName"
+    } else if policy == "Never" {
+        record(true, "ErrImageNeverPull", error.to_string());
+        "ErrImageNeverPull"
+    } else {
         let message = format!("Failed to pull image {name:?}: {error}");
-        shared.record_event(pod, true, "Failed", message);
+        record(true, "Failed", message);
+        "ErrImagePull"
+    };
+    record(true, "Failed", format!("Error: {reason}"));
+    if reason == "ErrImagePull" {
+        record(false, "BackOff", format!("Back-off pulling image {name:?}"));
+        record(true, "Failed", "Error: ImagePullBackOff".to_owned());
     }
-    Some(result.map_err(Failure::with_reason(reason)))
+    Some(Err(Failure { reason, error }))
 }
 
 /// The credentials for the image's registry from the pod's `imagePullSecrets`.
@@ -75,10 +92,21 @@ async fn pull_credentials(
 ) -> Result<Vec<orc_host::image::Credentials>> {
     let secrets = desired.spec().image_pull_secrets.iter().flatten();
     let names: BTreeSet<(SourceKind, String)> = secrets
+        .filter(|secret| !secret.name.is_empty())
         .map(|secret| (SourceKind::Secret, secret.name.clone()))
         .collect();
     let objects = &*ctx.shared.deps.objects;
     // A missing Secret is not an error: the image may be public.
     let found = sources::read(objects, desired.pod.namespace(), names).await?;
+    let missing = found.iter().filter(|(_, data)| data.is_none());
+    let missing = Vec::from_iter(missing.map(|((_, name), _)| name.as_str()));
+    if !missing.is_empty() {
+        let message = format!(
+            "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+            missing.join(", ")
+        );
+        let reason = "FailedToRetrieveImagePullSecret";
+        ctx.shared.record_event(&desired.pod, true, reason, message);
+    }
     Ok(credentials(found.values().flatten(), image))
 }

@@ -4,10 +4,11 @@
 //! The files form layers, and each imports only from the layers before its own:
 //!
 //! 1. `context`, `outcome`, `hooks`, `identity`, `inspect` and `token`: types and helpers.
-//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `orphans`, `owners`, `restored` and `storage`: steps of operations.
-//! 3. `sandbox`, `projection`, `image`, `create`, `probe`, `stop` and `remove`: the operations.
+//! 2. `anonymous_volumes`, `csi`, `drain`, `inputs`, `orphans`, `owners`, `restored`, `stop` and `storage`: steps of operations.
+//! 3. `admit`, `sandbox`, `projection`, `image`, `create`, `probe`, `resize` and `remove`: the operations.
 //! 4. `run`: dispatches an operation.
 
+mod admit;
 pub(crate) mod anonymous_volumes;
 pub(crate) mod context;
 pub(crate) mod create;
@@ -25,6 +26,7 @@ mod owners;
 mod probe;
 pub(crate) mod projection;
 pub(crate) mod remove;
+mod resize;
 mod restored;
 pub(crate) mod run;
 mod sandbox;

@@ -7,6 +7,7 @@ use orc_host::container::sandbox::Sandbox;
 use orc_host::image::Image;
 
 use crate::attempt::Attempt;
+use crate::probe::handler::ProbeResult;
 use crate::projected::Projected;
 
 /// A failed operation, with the reason to report in the pod status.
@@ -27,6 +28,8 @@ impl Failure {
 /// The result of one operation.
 #[derive(Debug)]
 pub(crate) enum Outcome {
+    /// Whether the node runs the pod. If not, it has failed it.
+    Admission(Result<bool>),
     Sandbox(Result<Sandbox, Failure>),
     Image(Result<Arc<Image>, Failure>),
     Projected(Result<Projected, Failure>),
@@ -39,12 +42,12 @@ pub(crate) enum Outcome {
     },
     /// Of stopping or killing a container.
     Stopped(Result<()>),
-    /// Of changing a running container's limits.
+    /// Of changing the limits of a running container or of the sandbox.
     Resized(Result<()>),
     /// Of removing an old container.
     Removed(Result<()>),
     Probed {
-        probe_result: Result<()>,
+        probe_result: ProbeResult,
         /// When the probe started.
         started_at: Time,
     },

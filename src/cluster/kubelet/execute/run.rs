@@ -2,12 +2,13 @@
 
 use crate::execute::context::OperationContext;
 use crate::execute::outcome::Outcome;
-use crate::execute::{create, image, probe, projection, remove, sandbox, stop};
+use crate::execute::{admit, create, image, probe, projection, remove, resize, sandbox, stop};
 use crate::lifecycle::operation::Operation;
 
 /// Executes an operation. Returns `None` if it is no longer needed.
 pub(crate) async fn execute(ctx: OperationContext, operation: &Operation) -> Option<Outcome> {
     Some(match operation {
+        Operation::Admit => Outcome::Admission(admit::admit(&ctx).await?),
         Operation::CreateSandbox => Outcome::Sandbox(sandbox::sandbox(&ctx).await?),
         Operation::PullImage { container } => Outcome::Image(image::image(&ctx, container).await?),
         Operation::SyncVolumes => Outcome::Projected(projection::volumes(&ctx).await?),
@@ -20,21 +21,14 @@ pub(crate) async fn execute(ctx: OperationContext, operation: &Operation) -> Opt
             container,
             id,
             until,
+            after,
             ..
-        } => Outcome::Stopped(stop::stop(&ctx, container, id, *until).await),
+        } => Outcome::Stopped(stop::stop(&ctx, container, id, *until, after).await),
         Operation::Resize { id, resources, .. } => {
-            let update = orc_host::container::update::ContainerUpdate {
-                resources: (**resources).clone(),
-                restart: None,
-            };
-            Outcome::Resized(
-                ctx.shared
-                    .deps
-                    .host
-                    .update_container(id, &update)
-                    .await
-                    .map(drop),
-            )
+            Outcome::Resized(resize::resize(&ctx, id, resources).await)
+        }
+        Operation::ResizeSandbox { id, resources } => {
+            Outcome::Resized(resize::resize_sandbox(&ctx, id, resources).await)
         }
         Operation::Kill { id, .. } => Outcome::Stopped(stop::kill(&ctx, id).await),
         Operation::Probe {

@@ -5,13 +5,16 @@ use orc_host::container::sandbox::Sandbox;
 
 use crate::execute::context::OperationContext;
 use crate::execute::outcome::Failure;
-use crate::reject;
 use crate::translate::sandbox;
 
 /// Creates the pod's sandbox, or reuses the one left by an interrupted start.
 pub(crate) async fn sandbox(ctx: &OperationContext) -> Option<Result<Sandbox, Failure>> {
     let desired = ctx.desired_pod()?;
     let shared = &ctx.shared;
+    if !ctx.state.attempts.is_empty() {
+        let message = "Pod sandbox changed, it will be killed and re-created.";
+        shared.record_event(&desired.pod, false, "SandboxChanged", message);
+    }
     let created = async {
         let _permit = shared.create_permits.acquire().await;
         let spec = sandbox::sandbox(desired, &shared.deps.node, &shared.deps.settings)?;
@@ -29,9 +32,6 @@ pub(crate) async fn sandbox(ctx: &OperationContext) -> Option<Result<Sandbox, Fa
     if let Err(error) = &created {
         let message = format!("Failed to create pod sandbox: {error}");
         shared.record_event(&desired.pod, true, "FailedCreatePodSandBox", message);
-        if let Err(error) = reject::on_port_conflict(shared, desired).await {
-            tracing::debug!(%error, "cannot check for a conflict of host ports");
-        }
     }
     Some(created.map_err(Failure::with_reason("FailedCreatePodSandBox")))
 }

@@ -19,6 +19,9 @@ pub(crate) fn decide(state: &PodState, now: Time) -> Decision {
             terminate::sync_deleted_pod(state, desired, now, &mut decision);
         }
         DesiredState::Pod(desired) => match outcome(state, desired, now) {
+            PodOutcome::Active if state.transient.is_restarting_all => {
+                terminate::sync_restarting_pod(state, now, &mut decision);
+            }
             PodOutcome::Active => sync::sync_pod(state, desired, now, &mut decision),
             _ => terminate::sync_completed_pod(state, desired, now, &mut decision),
         },

@@ -12,6 +12,8 @@ use crate::probe::schedule::ProbeKind;
 /// ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Operation {
+    /// Checks that the pod fits the node, and fails it otherwise.
+    Admit,
     CreateSandbox,
     PullImage {
         container: String,
@@ -31,8 +33,9 @@ pub(crate) enum Operation {
         id: String,
         /// The kill deadline.
         until: Time,
-        /// Whether the container restarts afterwards, regardless of its exit code.
-        restart: bool,
+        /// The IDs of the containers that must exit before this one gets the signal.
+        after: Vec<String>,
+        kind: StopKind,
     },
     Kill {
         container: String,
@@ -55,12 +58,28 @@ pub(crate) enum Operation {
         id: String,
         resources: Box<orc_host::container::Resources>,
     },
+    /// Changes the limits of the pod's own cgroup.
+    ResizeSandbox {
+        id: String,
+        resources: Box<orc_host::container::Resources>,
+    },
     /// Removes the sandbox. The exited containers remain for inspection.
     RemoveSandbox,
     /// Removes all containers, the sandbox and the volumes.
     CleanUp,
     /// Deletes the Pod object, after cleanup.
     Delete,
+}
+
+/// What follows the stop of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StopKind {
+    /// It restarts, regardless of its exit code.
+    Restart,
+    /// Its restart policy and rules decide.
+    ByPolicy,
+    /// The whole pod stops. This does not wait for a `postStart` hook.
+    Terminate,
 }
 
 impl Operation {
@@ -70,14 +89,20 @@ impl Operation {
             Self::CreateSandbox | Self::RemoveSandbox | Self::CleanUp => OperationKey::Sandbox,
             Self::SyncVolumes => OperationKey::Volumes,
             Self::PullImage { container } => OperationKey::Image(container.clone()),
+            Self::Stop {
+                id,
+                kind: StopKind::Terminate,
+                ..
+            } => OperationKey::Termination(id.clone()),
             Self::Start { container, .. } | Self::Stop { container, .. } => {
                 OperationKey::Container(container.clone())
             }
-            Self::Kill { id, .. } | Self::Resize { id, .. } | Self::Remove { id, .. } => {
-                OperationKey::Attempt(id.clone())
-            }
+            Self::Kill { id, .. }
+            | Self::Resize { id, .. }
+            | Self::ResizeSandbox { id, .. }
+            | Self::Remove { id, .. } => OperationKey::Attempt(id.clone()),
             Self::Probe { id, kind, .. } => OperationKey::Probe(id.clone(), *kind),
-            Self::Delete => OperationKey::Object,
+            Self::Admit | Self::Delete => OperationKey::Object,
         }
     }
 }
@@ -85,6 +110,7 @@ impl Operation {
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Admit => f.write_str("admit pod"),
             Self::CreateSandbox => f.write_str("create sandbox"),
             Self::PullImage { container } => write!(f, "pull image for {container}"),
             Self::Start {
@@ -99,12 +125,13 @@ impl fmt::Display for Operation {
                 }
             }
             Self::Stop {
-                container, restart, ..
-            } => {
-                let verb = if *restart { "restart" } else { "stop" };
-                write!(f, "{verb} {container}")
-            }
+                container, kind, ..
+            } => match kind {
+                StopKind::Restart => write!(f, "restart {container}"),
+                StopKind::ByPolicy | StopKind::Terminate => write!(f, "stop {container}"),
+            },
             Self::Resize { container, .. } => write!(f, "resize {container}"),
+            Self::ResizeSandbox { .. } => f.write_str("resize sandbox"),
             Self::Kill { container, .. } => write!(f, "kill {container}"),
             Self::Probe {
                 container, kind, ..

@@ -2,11 +2,16 @@
 //!
 //! Both the lifecycle decisions and the reported phase use this result, so they always agree.
 
+use std::time::Duration;
+
 use orc_base::Time;
 
 use crate::desired::{DesiredPod, PodContainer, Role, duration_from_secs};
 use crate::pod_state::PodState;
 use crate::restart::{self, RestartDecision};
+
+/// Keeps a pod whose rule matches at every start from restarting in a tight loop.
+const RESTART_ALL_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PodOutcome {
@@ -63,6 +68,15 @@ pub(crate) fn restart_decision(
     container: &PodContainer,
 ) -> RestartDecision {
     let last = state.last_attempt(container.name());
+    if let Some(last) = last.filter(|last| state.transient.discarded.contains(&last.id))
+        && let Some(exit) = last.exit()
+    {
+        return RestartDecision::Start {
+            at: exit.finished_at.plus(RESTART_ALL_DELAY),
+            restart_count: last.meta.restart_count + 1,
+            backoff: Duration::ZERO,
+        };
+    }
     let is_forced = last.is_some_and(|last| state.transient.forced_restarts.contains(&last.id));
     restart::decide(container, desired.restart_policy(), last, is_forced)
 }

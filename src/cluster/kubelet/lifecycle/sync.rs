@@ -7,13 +7,13 @@ use orc_base::Time;
 use orc_host::container::sandbox::Sandbox;
 
 use crate::attempt::{Attempt, Health};
-use crate::desired::{DesiredPod, PodContainer, Role, duration_from_secs};
-use crate::lifecycle::operation::{Decision, Operation};
+use crate::desired::{DesiredPod, PodContainer, RestartPolicy, Role, duration_from_secs};
+use crate::lifecycle::operation::{Decision, Operation, StopKind};
 use crate::lifecycle::outcome::{self, deadline};
 use crate::lifecycle::resize;
 use crate::pod_state::{InFlight, OperationKey, PodState};
 use crate::probe::schedule::ProbeKind;
-use crate::restart::RestartDecision;
+use crate::restart::{self, RestartDecision};
 use crate::translate::volumes;
 
 /// Attempts kept per container: the latest, and the previous one for its logs.
@@ -21,6 +21,9 @@ const MAX_KEPT_ATTEMPTS: usize = 2;
 
 /// Adds the operations that the pod needs next.
 pub(crate) fn sync_pod(state: &PodState, desired: &DesiredPod, now: Time, decision: &mut Decision) {
+    if state.needs_admission(desired) {
+        return ensure(state, Operation::Admit, "the pod is new", now, decision);
+    }
     if let Some(deadline_at) = deadline(desired) {
         decision.requeue(deadline_at);
     }
@@ -29,8 +32,23 @@ pub(crate) fn sync_pod(state: &PodState, desired: &DesiredPod, now: Time, decisi
     }
     let volumes_ready = ensure_volumes(state, desired, now, decision);
     let Some(sandbox) = &state.sandbox else {
-        return ensure_sandbox(state, now, decision);
+        let create = Operation::CreateSandbox;
+        return ensure(state, create, "the pod has no sandbox", now, decision);
     };
+    if let Some(resize) = resize::pending_for_sandbox(state, desired)
+        && (resize.is_growing || !resize::is_any_container_pending(state, desired))
+    {
+        let operation = Operation::ResizeSandbox {
+            id: sandbox.id.clone(),
+            resources: resize.resources,
+        };
+        // The containers wait for the first try only, because another limit may have to fall first.
+        let is_first_try = !state.transient.backoffs.contains_key(&operation.key());
+        ensure(state, operation, "resources changed", now, decision);
+        if is_first_try {
+            return;
+        }
+    }
     for container in &desired.containers {
         if let Some(attempt) = state.running_attempt(container) {
             supervise(state, desired, container, attempt, now, decision);
@@ -55,14 +73,20 @@ pub(crate) fn sync_pod(state: &PodState, desired: &DesiredPod, now: Time, decisi
     }
 }
 
-fn ensure_sandbox(state: &PodState, now: Time, decision: &mut Decision) {
-    if state.is_in_flight(&OperationKey::Sandbox) {
-        return;
-    }
-    match state.backoff_until(&OperationKey::Sandbox, now) {
+/// Starts an operation, unless it is in progress or has just failed.
+fn ensure(state: &PodState, operation: Operation, cause: &str, now: Time, decision: &mut Decision) {
+    let key = operation.key();
+    match state.backoff_until(&key, now) {
+        _ if state.is_in_flight(&key) => {}
         Some(until) => decision.requeue(until),
-        None => decision.push(Operation::CreateSandbox, "the pod has no sandbox"),
+        None => decision.push(operation, cause),
     }
+}
+
+pub(crate) fn are_volumes_set_up(state: &PodState, desired: &DesiredPod) -> bool {
+    let projected = state.transient.projected.as_deref();
+    volumes::mounted_volumes(desired)
+        .all(|volume| projected.is_some_and(|projected| projected.volumes.contains(&volume.name)))
 }
 
 /// Sets up the volumes and refreshes them periodically. Returns whether all are set up.
@@ -72,13 +96,8 @@ fn ensure_volumes(
     now: Time,
     decision: &mut Decision,
 ) -> bool {
-    let mut used = volumes::mounted_volumes(desired).peekable();
-    if used.peek().is_none() {
-        return true;
-    }
     let projected = state.transient.projected.as_deref();
-    let is_complete = projected
-        .is_some_and(|projected| used.all(|volume| projected.volumes.contains(&volume.name)));
+    let is_complete = are_volumes_set_up(state, desired);
     let next = projected.and_then(|projected| projected.next_refresh);
     let (due, cause) = match (is_complete, next) {
         (false, _) => (now, "volumes are not set up"),
@@ -128,7 +147,7 @@ fn has_main_started(state: &PodState, desired: &DesiredPod) -> bool {
     let sandbox_id = state.sandbox.as_ref().map(|sandbox| sandbox.id.as_str());
     let mut attempts = desired
         .with_role(Role::Main)
-        .filter_map(|container| state.last_attempt(container.name()));
+        .filter_map(|container| state.current_attempt(container.name()));
     attempts.any(|last| Some(last.sandbox.as_str()) == sandbox_id)
 }
 
@@ -176,7 +195,7 @@ fn run_init_containers(
     }
     for container in desired.init_containers() {
         ensure_started(state, desired, container, now, decision);
-        let last = state.last_attempt(container.name());
+        let last = state.current_attempt(container.name());
         let last = last.filter(|last| last.sandbox == sandbox.id);
         let is_done = last.is_some_and(|last| match container.role {
             Role::Sidecar => has_started(state, container, last),
@@ -267,28 +286,21 @@ fn supervise(
     decision: &mut Decision,
 ) {
     let key = OperationKey::Container(container.name().to_owned());
-    if state.is_in_flight(&key) {
-        return;
+    match state.transient.in_flight.get(&key) {
+        Some(InFlight::Active) => return,
+        Some(InFlight::Stopping(_)) => {
+            return run_probes(state, container, &[ProbeKind::Readiness], now, decision);
+        }
+        None => {}
     }
     if let Some(until) = state.backoff_until(&key, now) {
         return decision.requeue(until);
     }
     let probes = state.transient.probes.get(&attempt.id);
     let failed = probes.and_then(|probes| probes.failed);
-    let image_changed =
-        attempt.meta.image != container.image() && container.role != Role::Ephemeral;
     let resize = resize::pending(desired, container, attempt);
-    let is_unhealthy = matches!(
-        attempt.health,
-        Health::Failing {
-            should_restart: true,
-            ..
-        }
-    );
-    if failed.is_some()
-        || is_unhealthy
-        || image_changed
-        || resize.as_ref().is_some_and(|resize| resize.needs_restart)
+    let needs_restart = resize.as_ref().is_some_and(|resize| resize.needs_restart);
+    if let Some((kind, cause)) = reason_to_stop(desired, container, attempt, failed, needs_restart)
     {
         let probe = failed.and_then(|kind| kind.probe(&container.spec));
         let probe_grace = probe.and_then(|probe| probe.termination_grace_period_seconds);
@@ -297,13 +309,8 @@ fn supervise(
             container: container.name().to_owned(),
             id: attempt.id.clone(),
             until: now.plus(grace),
-            restart: true,
-        };
-        let cause = match failed {
-            Some(kind) => format!("{} probe failed", kind.name().to_lowercase()),
-            None if is_unhealthy => "health check failed".to_owned(),
-            None if image_changed => "image changed".to_owned(),
-            None => "resources changed".to_owned(),
+            after: Vec::new(),
+            kind,
         };
         return decision.push(stop, cause);
     }
@@ -313,13 +320,49 @@ fn supervise(
             id: attempt.id.clone(),
             resources: resize.resources.into(),
         };
-        match state.backoff_until(&resize.key(), now) {
-            Some(until) => decision.requeue(until),
-            None if state.is_in_flight(&resize.key()) => {}
-            None => decision.push(resize, "resources changed"),
-        }
+        ensure(state, resize, "resources changed", now, decision);
     }
     run_probes(state, container, &ProbeKind::ALL, now, decision);
+}
+
+/// How a running container must be stopped, if at all, with the message for the `Killing` Event.
+fn reason_to_stop(
+    desired: &DesiredPod,
+    container: &PodContainer,
+    attempt: &Attempt,
+    failed_probe: Option<ProbeKind>,
+    is_resized: bool,
+) -> Option<(StopKind, String)> {
+    let name = container.name();
+    let if_unhealthy = match restart::policy(container, desired.restart_policy()) {
+        RestartPolicy::Never => StopKind::ByPolicy,
+        RestartPolicy::Always | RestartPolicy::OnFailure => StopKind::Restart,
+    };
+    let is_unhealthy = matches!(
+        attempt.health,
+        Health::Failing {
+            should_restart: true,
+            ..
+        }
+    );
+    let is_long_running = matches!(container.role, Role::Main | Role::Sidecar);
+    let (kind, what) = if is_long_running && attempt.meta.image != container.image() {
+        (StopKind::Restart, "definition changed".to_owned())
+    } else if let Some(probe) = failed_probe {
+        let probe = probe.name().to_lowercase();
+        (if_unhealthy, format!("failed {probe} probe"))
+    } else if is_unhealthy {
+        (if_unhealthy, "failed its health check".to_owned())
+    } else {
+        let message = format!("Container {name} resize requires restart");
+        return is_resized.then_some((StopKind::Restart, message));
+    };
+    let message = match (container.role, kind) {
+        (Role::Sidecar, _) => format!("Init container {name} {what}"),
+        (_, StopKind::Restart) => format!("Container {name} {what}, will be restarted"),
+        _ => format!("Container {name} {what}"),
+    };
+    Some((kind, message))
 }
 
 /// Starts those of a running container's probes that are due.

@@ -1,12 +1,16 @@
-//! Pod termination: stops the main containers, then the sidecars, and then cleans up.
+//! Pod termination: stops the containers, and then cleans up.
+//!
+//! All `preStop` hooks start at once. A sidecar gets its signal after the main containers and the later sidecars
+//! have exited.
 
 use std::time::Duration;
 
 use orc_base::Time;
+use orc_reconcile::pods::is_evicted;
 
 use crate::attempt::Attempt;
 use crate::desired::{DesiredPod, Role};
-use crate::lifecycle::operation::{Decision, Operation};
+use crate::lifecycle::operation::{Decision, Operation, StopKind};
 use crate::lifecycle::sync;
 use crate::pod_state::{InFlight, OperationKey, PodState};
 use crate::probe::schedule::ProbeKind;
@@ -21,13 +25,13 @@ pub(crate) fn sync_completed_pod(
     now: Time,
     decision: &mut Decision,
 ) {
-    let all_stopped = stop_all(
-        state,
-        Some(desired),
-        now.plus(desired.grace_period()),
-        now,
-        decision,
-    );
+    // The node is short of what an evicted pod uses.
+    let until = if is_evicted(&desired.pod) && !desired.is_task() {
+        now
+    } else {
+        now.plus(desired.grace_period())
+    };
+    let all_stopped = stop_all(state, Some(desired), until, now, decision);
     if !all_stopped || state.sandbox.is_none() && !state.has_csi_volumes || is_busy(state) {
         return;
     }
@@ -68,6 +72,15 @@ pub(crate) fn sync_deleted_pod(
     }
 }
 
+/// Stops the containers that a `RestartAllContainers` rule has discarded, without hooks or a grace period.
+pub(crate) fn sync_restarting_pod(state: &PodState, now: Time, decision: &mut Decision) {
+    for attempt in state.attempts.values() {
+        if attempt.is_running() && state.transient.discarded.contains(&attempt.id) {
+            stop_container(state, attempt, now, Vec::new(), now, decision);
+        }
+    }
+}
+
 /// Terminates a pod that is gone from the API.
 pub(crate) fn sync_orphaned_pod(state: &PodState, since: Time, now: Time, decision: &mut Decision) {
     if stop_all(state, None, since.plus(FORCED_GRACE_PERIOD), now, decision) {
@@ -88,66 +101,76 @@ fn stop_all(
         .values()
         .filter(|attempt| attempt.is_running())
         .collect();
-    let sidecar_index = |attempt: &Attempt| {
-        let mut sidecars = desired
-            .into_iter()
-            .flat_map(|desired| desired.with_role(Role::Sidecar));
-        sidecars.position(|container| container.name() == attempt.meta.container)
-    };
-    // Sidecars stop after all other containers, in reverse start order.
-    let next_index = match running
-        .iter()
-        .any(|attempt| sidecar_index(attempt).is_none())
-    {
-        true => None,
-        false => running
-            .iter()
-            .filter_map(|attempt| sidecar_index(attempt))
-            .max(),
-    };
-    for attempt in running
-        .iter()
-        .filter(|attempt| sidecar_index(attempt) == next_index)
-    {
-        stop_container(state, attempt, until, now, decision);
+    for attempt in &running {
+        let after = desired.map(|desired| stopped_earlier(state, desired, attempt));
+        stop_container(
+            state,
+            attempt,
+            until,
+            after.unwrap_or_default(),
+            now,
+            decision,
+        );
     }
-    let is_container_key =
-        |key: &OperationKey| matches!(key, OperationKey::Container(_) | OperationKey::Attempt(_));
+    let is_container_key = |key: &OperationKey| {
+        matches!(
+            key,
+            OperationKey::Container(_) | OperationKey::Termination(_) | OperationKey::Attempt(_)
+        )
+    };
     running.is_empty() && !state.transient.in_flight.keys().any(is_container_key)
+}
+
+/// For a sidecar, the IDs of the running main containers and later sidecars.
+fn stopped_earlier(state: &PodState, desired: &DesiredPod, attempt: &Attempt) -> Vec<String> {
+    let sidecars = desired.with_role(Role::Sidecar);
+    let mut later = sidecars.skip_while(|sidecar| sidecar.name() != attempt.meta.container);
+    if later.next().is_none() {
+        return Vec::new();
+    }
+    later
+        .chain(desired.with_role(Role::Main))
+        .filter_map(|container| Some(state.running_attempt(container)?.id.clone()))
+        .collect()
 }
 
 fn stop_container(
     state: &PodState,
     attempt: &Attempt,
     until: Time,
+    after: Vec<String>,
     now: Time,
     decision: &mut Decision,
 ) {
     let (container, id) = (attempt.meta.container.clone(), attempt.id.clone());
-    let key = OperationKey::Container(container.clone());
-    let Some(in_flight) = state.transient.in_flight.get(&key) else {
+    let key = OperationKey::Termination(id.clone());
+    let stopping_until = [&key, &OperationKey::Container(container.clone())]
+        .into_iter()
+        .find_map(|key| match state.transient.in_flight.get(key)? {
+            InFlight::Stopping(kill_at) => Some(*kill_at),
+            InFlight::Active => None,
+        });
+    let Some(kill_at) = stopping_until else {
         return match state.backoff_until(&key, now) {
             Some(retry_at) => decision.requeue(retry_at),
             None => {
+                let cause = format!("Stopping container {container}");
                 let stop = Operation::Stop {
                     container,
                     id,
                     until,
-                    restart: false,
+                    after,
+                    kind: StopKind::Terminate,
                 };
-                decision.push(stop, "the pod is terminating");
+                decision.push(stop, cause);
             }
         };
     };
-    // A graceful stop or a `postStart` hook is still in progress.
-    let needs_kill = match in_flight {
-        InFlight::Stopping(kill_at) => until < *kill_at,
-        InFlight::Active => true,
-    };
+    // The grace period may have been shortened since the stop began.
     let kill = Operation::Kill { container, id };
-    if needs_kill && until > now {
+    if until < kill_at && until > now {
         decision.requeue(until);
-    } else if needs_kill && !state.is_in_flight(&kill.key()) {
+    } else if until < kill_at && !state.is_in_flight(&kill.key()) {
         decision.push(kill, "grace period expired");
     }
 }

@@ -77,7 +77,7 @@ pub(crate) async fn evict(shared: &Shared, resource: Resource) -> Result<bool> {
         "The node was low on resource: {name}. Threshold quantity: {threshold}, available: {free}. The pod was using {used}, request is {requested}."
     );
     let pod = &running[index].pod;
-    reject::fail(shared, pod, pods::EVICTED, &message).await?;
+    reject::evict(shared, pod, &message).await?;
     tracing::warn!(pod = pod.name(), "evicted: {message}");
     Ok(true)
 }

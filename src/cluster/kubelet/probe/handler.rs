@@ -1,8 +1,8 @@
 //! Runs the handler of a probe or lifecycle hook: exec, HTTP GET, TCP connect, gRPC or sleep.
 //!
-//! All connections go through the engine, because the cluster layer opens none itself. Output is bounded, and
-//! redirects are never followed.
+//! All connections go through the engine, because the cluster layer opens none itself. Output is bounded.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -10,12 +10,13 @@ use k8s_openapi::api::core::v1::{
     Container, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Kind, Result};
 use orc_host::Host;
+use orc_host::container::WaitFor;
 use orc_host::container::sandbox::{Connection, Destination};
 use orc_host::exec::ExecSpec;
 
-use crate::probe::http;
+use crate::probe::http::{self, Client};
 
 /// How much of a command's output is kept.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
@@ -32,7 +33,7 @@ pub(crate) enum Handler<'q> {
     TcpSocket(&'q TCPSocketAction),
     /// A gRPC health check, with the port and the service name.
     Grpc(i32, &'q str),
-    /// Sleeps for this many seconds.
+    /// Sleeps for this many seconds, or until the container exits.
     Sleep(i64),
 }
 
@@ -67,50 +68,130 @@ pub(crate) struct HandlerTarget<'a> {
     pub(crate) host: &'a dyn Host,
     /// The sandbox ID.
     pub(crate) sandbox: &'a str,
+    /// The pod's primary address.
+    pub(crate) address: IpAddr,
+    pub(crate) host_network: bool,
     /// The engine's container ID.
     pub(crate) id: &'a str,
     /// The container in the pod spec.
     pub(crate) container: &'a Container,
 }
 
-/// Runs a handler. The error describes the failure. An exec process is killed after `timeout`.
-pub(crate) async fn run_handler(
+/// The result of one probe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ProbeResult {
+    Success,
+    /// A success that is worth an Event.
+    Warning(String),
+    Failure(String),
+    /// The probe could not be run, which says nothing about the container.
+    Unknown(String),
+}
+
+/// Runs the handler of a probe. An exec process is killed after `timeout`.
+pub(crate) async fn run_probe(
     target: HandlerTarget<'_>,
     handler: Handler<'_>,
-    timeout: Option<Duration>,
-) -> Result<()> {
-    match handler {
-        Handler::Exec(command) => {
-            let spec = ExecSpec {
-                command: command.to_vec(),
-                stdout: true,
-                stderr: true,
-                timeout,
-                ..ExecSpec::default()
-            };
-            run_exec(target, &spec).await
+    timeout: Duration,
+) -> ProbeResult {
+    let run = async {
+        let (outcome, port);
+        match handler {
+            Handler::Exec(command) => {
+                outcome = exec(target, &exec_spec(command, Some(timeout))).await?;
+            }
+            Handler::TcpSocket(socket) => {
+                port = resolve_port(target.container, &socket.port)?;
+                outcome = connect(target, socket.host.as_deref(), port)
+                    .await
+                    .map(drop);
+            }
+            Handler::Grpc(number, service) => {
+                port = resolve_port(target.container, &IntOrString::Int(number))?;
+                outcome = match connect(target, None, port).await {
+                    Ok(connection) => orc_grpc::health::check(connection, service).await,
+                    Err(error) => Err(error),
+                };
+            }
+            Handler::HttpGet(get) => {
+                port = resolve_port(target.container, &get.port)?;
+                let client = Client::new(get, target.address, port, "probe");
+                let dial = |port| connect(target, get.host.as_deref(), port);
+                match client.get(dial).await {
+                    Ok(response) => return Ok(judge(&response)),
+                    Err(error) => outcome = Err(error),
+                }
+            }
+            Handler::Sleep(_) => return Err(Error::invalid("a probe cannot sleep")),
         }
+        Ok(match outcome {
+            Ok(()) => ProbeResult::Success,
+            Err(error) => ProbeResult::Failure(error.to_string()),
+        })
+    };
+    match tokio::time::timeout(timeout, run).await {
+        Ok(Ok(result)) => result,
+        Ok(Err(error)) => ProbeResult::Unknown(error.to_string()),
+        Err(_) => ProbeResult::Failure(format!("timed out after {}s", timeout.as_secs())),
+    }
+}
+
+fn judge(response: &http::Response) -> ProbeResult {
+    match response.status {
+        200..=299 => ProbeResult::Success,
+        300..=399 => ProbeResult::Warning(format!(
+            "Probe terminated redirects, Response body: {}",
+            response.body
+        )),
+        code => ProbeResult::Failure(format!("HTTP probe failed with statuscode: {code}")),
+    }
+}
+
+/// Runs the handler of a hook. The status of an HTTP response does not matter. If an HTTPS request had to be
+/// repeated with HTTP, returns its host and port.
+pub(crate) async fn run_hook(
+    target: HandlerTarget<'_>,
+    handler: Handler<'_>,
+) -> Result<Option<String>> {
+    match handler {
+        Handler::Exec(command) => run_exec(target, &exec_spec(command, None)).await?,
         Handler::Sleep(seconds) => {
             let seconds = u64::try_from(seconds).unwrap_or(0);
-            tokio::time::sleep(Duration::from_secs(seconds)).await;
-            Ok(())
+            tokio::select! {
+                biased;
+                () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
+                Ok(_) = target.host.wait_container(target.id, WaitFor::NotRunning) => {}
+            }
         }
         Handler::TcpSocket(socket) => {
             let port = resolve_port(target.container, &socket.port)?;
-            connect(target, socket.host.as_deref(), port)
-                .await
-                .map(drop)
+            connect(target, socket.host.as_deref(), port).await?;
         }
         Handler::HttpGet(get) => {
             let port = resolve_port(target.container, &get.port)?;
-            let connection = connect(target, get.host.as_deref(), port).await?;
-            http::get(connection, get, port).await
+            let client = Client::new(get, target.address, port, "lifecycle");
+            let dial = |port| connect(target, get.host.as_deref(), port);
+            match client.get(dial).await {
+                Err(error) if error.kind() == Kind::Unsupported => {
+                    let client = client.without_tls();
+                    client.get(dial).await.map_err(|_| error)?;
+                    return Ok(Some(client.authority()));
+                }
+                result => drop(result?),
+            }
         }
-        Handler::Grpc(port, service) => {
-            let port = resolve_port(target.container, &IntOrString::Int(port))?;
-            let connection = connect(target, None, port).await?;
-            orc_grpc::health::check(connection, service).await
-        }
+        Handler::Grpc(..) => return Err(Error::invalid("a hook cannot use gRPC")),
+    }
+    Ok(None)
+}
+
+fn exec_spec(command: &[String], timeout: Option<Duration>) -> ExecSpec {
+    ExecSpec {
+        command: command.to_vec(),
+        stdout: true,
+        stderr: true,
+        timeout,
+        ..ExecSpec::default()
     }
 }
 
@@ -120,16 +201,22 @@ async fn connect(
     host: Option<&str>,
     port: u16,
 ) -> Result<Box<dyn Connection>> {
+    let dial = |to| target.host.connect_to_sandbox(target.sandbox, to, port);
     let destination = match host.unwrap_or_default() {
         "" => Destination::SandboxAddress,
         host => host
             .parse()
             .map_or(Destination::LoopbackOrSandbox, Destination::Address),
     };
-    target
-        .host
-        .connect_to_sandbox(target.sandbox, destination, port)
-        .await
+    // On the host's network, the engine takes the loopback address for the sandbox's. That is the fallback.
+    if let IpAddr::V4(node) = target.address
+        && target.host_network
+        && destination == Destination::SandboxAddress
+        && let Ok(connection) = dial(Destination::Address(node)).await
+    {
+        return Ok(connection);
+    }
+    dial(destination).await
 }
 
 /// Resolves a port number or a named port.
@@ -153,6 +240,11 @@ fn resolve_port(container: &Container, port: &IntOrString) -> Result<u16> {
 
 /// Runs a command in the container. A non-zero exit code is an error that carries the output.
 pub(crate) async fn run_exec(target: HandlerTarget<'_>, spec: &ExecSpec) -> Result<()> {
+    exec(target, spec).await?
+}
+
+/// The outer error is a failure to run the command, the inner one its exit code.
+async fn exec(target: HandlerTarget<'_>, spec: &ExecSpec) -> Result<Result<()>> {
     let exec = target.host.create_exec(target.id, spec).await?;
     let mut output = target.host.start_exec(&exec, false).await?.output;
     let mut captured = Vec::new();
@@ -161,7 +253,7 @@ pub(crate) async fn run_exec(target: HandlerTarget<'_>, spec: &ExecSpec) -> Resu
         let bytes = chunk?.bytes;
         captured.extend_from_slice(&bytes[..bytes.len().min(room)]);
     }
-    match exit_code(target.host, &exec).await? {
+    Ok(match exit_code(target.host, &exec).await? {
         0 => Ok(()),
         code => {
             let captured = String::from_utf8_lossy(&captured);
@@ -172,7 +264,7 @@ pub(crate) async fn run_exec(target: HandlerTarget<'_>, spec: &ExecSpec) -> Resu
                 captured => captured.to_owned(),
             }))
         }
-    }
+    })
 }
 
 /// Polls for the exit code of a process that has closed its output.

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! While a container is not started or not ready, extra probes run between the periodic ones, at doubling
-//! intervals. So a container that is up after one second does not wait for a ten-second period. Only the
-//! successes of extra probes count; failures count once per period.
+//! intervals. So a container that is up after one second does not wait for a ten-second period. They end with
+//! the first success, and their failures do not count.
 
 use std::time::Duration;
 
@@ -114,14 +114,33 @@ impl ProbeState {
         schedule.next_counted = schedule.next_counted.plus(seconds(period, 10));
     }
 
+    /// The kubelet probes on a ticker that is older than the container, so its first probe comes up to a period
+    /// after the start. No earlier failure may therefore stop the container.
+    pub(crate) fn spare_first_period(&mut self, container: &Container, since: Time) {
+        for kind in [ProbeKind::Startup, ProbeKind::Liveness] {
+            let period = kind.probe(container).and_then(|probe| probe.period_seconds);
+            let schedule = &mut self.schedules[kind as usize];
+            schedule.next_counted = schedule.next_counted.max(since.plus(seconds(period, 10)));
+        }
+    }
+
     /// When to run this probe next. `None` if it is undefined or does not currently apply.
     pub(crate) fn next(&self, kind: ProbeKind, container: &Container) -> Option<Time> {
         kind.probe(container)?;
         let applies = match kind {
-            ProbeKind::Startup => !self.started,
-            ProbeKind::Liveness | ProbeKind::Readiness => self.started,
+            ProbeKind::Startup => !self.started && self.failed.is_none(),
+            ProbeKind::Liveness => self.started && self.failed.is_none(),
+            ProbeKind::Readiness => self.started,
         };
-        (applies && self.failed.is_none()).then_some(self.schedule(kind).next)
+        applies.then_some(self.schedule(kind).next)
+    }
+
+    /// Records that a probe could not be run. It is tried again after a period, and the counters stay.
+    pub(crate) fn skip(&mut self, kind: ProbeKind, container: &Container, now: Time) {
+        let period = kind.probe(container).and_then(|probe| probe.period_seconds);
+        let schedule = &mut self.schedules[kind as usize];
+        schedule.next_counted = now.plus(seconds(period, 10));
+        schedule.next = schedule.next_counted;
     }
 
     /// Records the result of a probe that began at `started_at`. Returns whether it counted as a failure.
@@ -139,7 +158,7 @@ impl ProbeState {
         let probes_early = match kind {
             ProbeKind::Startup => true,
             ProbeKind::Liveness => false,
-            ProbeKind::Readiness => !self.ready,
+            ProbeKind::Readiness => !self.ready && !success,
         };
         let schedule = &mut self.schedules[kind as usize];
         let failed = schedule.record(
@@ -275,6 +294,21 @@ mod tests {
             last = at;
         }
         assert_eq!(last.secs(), 15);
+    }
+
+    #[test]
+    fn successes_count_once_per_period() {
+        let container = Container {
+            readiness_probe: Some(Probe {
+                success_threshold: Some(3),
+                ..probe(10, 3)
+            }),
+            ..Container::default()
+        };
+        assert_eq!(
+            simulate(&container, 0, 90_000, 60_000),
+            "20000 Readiness (true, true, None); "
+        );
     }
 
     #[test]

@@ -1,19 +1,19 @@
 //! The pod conditions that the node owns.
 //!
-//! Conditions of other writers (`PodScheduled`, readiness gates) are left alone. `lastTransitionTime` changes
+//! Conditions of other writers (`DisruptionTarget`, readiness gates) are left alone. `lastTransitionTime` changes
 //! only when the status does.
 
-use k8s_openapi::api::core::v1::PodCondition;
 use orc_base::Time;
 use orc_kube::format_time;
 use orc_swarm::keys::UNHEALTHY;
 use serde_json::{Value, json};
 
+use crate::allocations::RESIZE_PENDING;
 use crate::attempt::{Attempt, Health};
 use crate::desired::{DesiredPod, PodContainer, Role};
-use crate::lifecycle::resize;
-use crate::lifecycle::sync::has_started;
-use crate::pod_state::PodState;
+use crate::lifecycle::sync::{are_volumes_set_up, has_started};
+use crate::lifecycle::{resize, restart_all};
+use crate::pod_state::{OperationKey, PodState};
 use crate::status::containers::is_ready;
 
 /// This condition is present only while it is true.
@@ -34,45 +34,74 @@ pub(crate) fn conditions(
     phase: &str,
     now: Time,
 ) -> Vec<Value> {
-    let old = desired.status().conditions.as_deref().unwrap_or_default();
     let is_terminal = matches!(phase, "Succeeded" | "Failed");
     let ready = containers_ready(state, desired, is_terminal, phase);
-    let all = [
-        Condition {
-            kind: "PodReadyToStartContainers",
-            is_true: state.sandbox.is_some() && !is_terminal,
-            reason: "",
-            message: String::new(),
-        },
+    let can_start = state.sandbox.is_some()
+        && !is_terminal
+        && (!state.attempts.is_empty() || are_volumes_set_up(state, desired));
+    let mut all = vec![
+        Condition::new("PodReadyToStartContainers", can_start, "", ""),
         initialized(state, desired, phase),
-        pod_ready(&ready, desired, old),
+        pod_ready(&ready, desired),
         ready,
+        Condition::new("PodScheduled", true, "", ""),
     ];
-    let is_resizing = |container: &PodContainer| {
-        state
-            .last_attempt(container.name())
-            .is_some_and(|last| resize::pending(desired, container, last).is_some())
-    };
-    let resizing = desired
-        .containers
-        .iter()
-        .any(is_resizing)
-        .then(|| Condition {
-            kind: RESIZING,
-            is_true: true,
-            reason: "",
-            message: String::new(),
-        });
+    if restart_all::is_possible(desired) {
+        let is_true = state.transient.is_restarting_all;
+        let (reason, message) = match phase {
+            "Succeeded" => ("PodCompleted", ""),
+            "Failed" => ("PodFailed", ""),
+            _ if is_true => (
+                "RestartAllContainersStarted",
+                "container exited with restart policy rule",
+            ),
+            _ => ("", ""),
+        };
+        all.push(Condition::new(
+            restart_all::CONDITION,
+            is_true,
+            reason,
+            message,
+        ));
+    }
+    if let Some(message) = state
+        .transient
+        .deferred_resize
+        .as_ref()
+        .filter(|_| !is_terminal)
+    {
+        all.push(Condition::new(RESIZE_PENDING, true, "Deferred", message));
+    }
+    if !is_terminal && resize::is_in_progress(state, desired) {
+        let is_live = |id: &String| {
+            state.attempts.get(id).is_some_and(Attempt::is_running)
+                || state.sandbox.iter().any(|sandbox| sandbox.id == *id)
+        };
+        let mut backoffs = state.transient.backoffs.iter();
+        let failure =
+            backoffs.find(|(key, _)| matches!(key, OperationKey::Attempt(id) if is_live(id)));
+        let (reason, message) =
+            failure.map_or(("", ""), |(_, failure)| ("Error", &failure.message));
+        all.push(Condition::new(RESIZING, true, reason, message));
+    }
     all.iter()
-        .chain(&resizing)
-        .map(|condition| condition.to_json(old, now))
+        .map(|condition| condition.to_json(desired, now))
         .collect()
 }
 
 impl Condition {
-    fn to_json(&self, old: &[PodCondition], now: Time) -> Value {
+    fn new(kind: &'static str, is_true: bool, reason: &'static str, message: &str) -> Self {
+        Self {
+            kind,
+            is_true,
+            reason,
+            message: message.to_owned(),
+        }
+    }
+
+    fn to_json(&self, desired: &DesiredPod, now: Time) -> Value {
         let status = if self.is_true { "True" } else { "False" };
-        let before = old.iter().find(|condition| condition.type_ == self.kind);
+        let before = desired.condition(self.kind);
         let since = before.filter(|before| before.status == status);
         let since = since.and_then(|before| before.last_transition_time.as_ref());
         let mut condition = json!({
@@ -80,6 +109,9 @@ impl Condition {
             "status": status,
             "lastTransitionTime": since.map_or_else(|| json!(format_time(now)), |time| json!(time)),
         });
+        if let Some(generation) = desired.pod.metadata.generation {
+            condition["observedGeneration"] = generation.into();
+        }
         for (field, text) in [("reason", self.reason), ("message", self.message.as_str())] {
             if !text.is_empty() {
                 condition[field] = json!(text);
@@ -107,7 +139,7 @@ fn initialized(state: &PodState, desired: &DesiredPod, phase: &str) -> Condition
             (Role::Sidecar, Some(last)) => !has_started(state, container, last),
             (_, last) => !last.is_some_and(has_succeeded),
         };
-    let incomplete: Vec<&str> = match has_main_started {
+    let incomplete: Vec<&str> = match has_main_started || desired.is_condition_true("Initialized") {
         true => Vec::new(),
         false => desired
             .init_containers()
@@ -176,15 +208,20 @@ fn containers_ready(
 }
 
 /// The `Ready` condition: `ContainersReady` combined with the readiness gates.
-fn pod_ready(containers: &Condition, desired: &DesiredPod, old: &[PodCondition]) -> Condition {
+fn pod_ready(containers: &Condition, desired: &DesiredPod) -> Condition {
     let gates = desired.spec().readiness_gates.iter().flatten();
-    let is_passed = |kind: &str| old.iter().any(|c| c.type_ == kind && c.status == "True");
-    let unmet = gates
-        .map(|gate| &gate.condition_type)
-        .filter(|kind| !is_passed(kind));
-    let unmet: Vec<String> = unmet
-        .map(|kind| format!("the status of pod readiness gate {kind:?} is not \"True\""))
-        .collect();
+    let unmet = Vec::from_iter(gates.filter_map(|gate| {
+        let kind = &gate.condition_type;
+        match desired.condition(kind).map(|gate| gate.status.as_str()) {
+            Some("True") => None,
+            Some(status) => Some(format!(
+                "the status of pod readiness gate {kind:?} is not \"True\", but {status}"
+            )),
+            None => Some(format!(
+                "corresponding condition of pod readiness gate {kind:?} does not exist."
+            )),
+        }
+    }));
     let (reason, message) = match containers.is_true && !unmet.is_empty() {
         true => ("ReadinessGatesNotReady", unmet.join(", ")),
         false => (containers.reason, containers.message.clone()),

@@ -5,6 +5,7 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::allocations::RESIZE_PENDING;
 use crate::status::conditions::RESIZING;
 
 /// The fields that the agent clears when it no longer sets them.
@@ -32,7 +33,7 @@ pub(crate) fn patch(old: &Value, new: &Value) -> Option<Value> {
                 changed.insert(field.clone(), items.into());
             }
             _ => {
-                changed.insert(field.clone(), value.clone());
+                changed.insert(field.clone(), replacing(before, value));
             }
         }
     }
@@ -44,21 +45,37 @@ pub(crate) fn patch(old: &Value, new: &Value) -> Option<Value> {
     (!changed.is_empty()).then_some(Value::Object(changed))
 }
 
+/// `new`, with a null for each key that only `old` has. Maps would otherwise be merged.
+fn replacing(old: &Value, new: &Value) -> Value {
+    let mut patch = new.clone();
+    if let (Some(old), true) = (old.as_object(), new.is_object()) {
+        for (key, before) in old {
+            patch[key] = replacing(before, &new[key]);
+        }
+    }
+    patch
+}
+
 /// The changed conditions, with a stale `reason` or `message` set to null.
 fn changed_conditions(old: &Value, new: &Value) -> Vec<Value> {
     let empty = Vec::new();
     let old = old.as_array().unwrap_or(&empty);
     let new = new.as_array().unwrap_or(&empty);
     let mut changed = Vec::new();
-    let is_resizing = |all: &[Value]| all.iter().any(|condition| condition["type"] == RESIZING);
-    if is_resizing(old) && !is_resizing(new) {
-        changed.push(json!({ "type": RESIZING, "$patch": "delete" }));
+    for kind in [RESIZING, RESIZE_PENDING] {
+        let is_in = |all: &[Value]| all.iter().any(|condition| condition["type"] == kind);
+        if is_in(old) && !is_in(new) {
+            changed.push(json!({ "type": kind, "$patch": "delete" }));
+        }
     }
     for condition in new {
         let before = old.iter().find(|old| old["type"] == condition["type"]);
         let before = before.unwrap_or(&Value::Null);
         let differs = |field: &&str| before[*field] != condition[*field];
-        if !["status", "reason", "message"].iter().any(differs) {
+        if !["status", "reason", "message", "observedGeneration"]
+            .iter()
+            .any(differs)
+        {
             continue;
         }
         let mut condition = condition.clone();

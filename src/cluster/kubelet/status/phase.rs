@@ -4,11 +4,14 @@ use std::net::IpAddr;
 
 use orc_base::Time;
 use orc_kube::format_time;
+use orc_kube::json::items;
+use orc_kube::resources::{ResourceList, parse_list, pod_total};
 use serde_json::{Value, json};
 
 use crate::attempt::{Attempt, AttemptState};
 use crate::desired::{DesiredPod, Role};
 use crate::lifecycle::outcome::{PodOutcome, outcome};
+use crate::lifecycle::resize;
 use crate::pod_state::PodState;
 use crate::status::{conditions, containers};
 
@@ -20,6 +23,12 @@ pub(crate) fn status(
     since: Time,
     now: Time,
 ) -> Value {
+    // A pod that is rejected, or may yet be, has no other status. A deleted one still needs a terminal phase.
+    if pod_state.needs_admission(desired)
+        && (desired.deletion_grace_period().is_none() || desired.phase() == "Failed")
+    {
+        return json!({ "phase": desired.phase() });
+    }
     let phase = phase(pod_state, desired, now);
     let started = desired.start_time().unwrap_or(since);
     let mut status = json!({
@@ -41,14 +50,23 @@ pub(crate) fn status(
             .containers
             .iter()
             .filter(|container| roles.contains(&container.role));
-        let all: Vec<Value> = containers
+        let mut all: Vec<Value> = containers
             .map(|container| containers::status(pod_state, desired, container, now))
             .collect();
+        if !roles.contains(&Role::Init) && !desired.is_task() {
+            all.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
+        }
         if !all.is_empty() {
             status[field] = all.into();
         }
     }
-    let addresses = addresses(pod_state, desired, node);
+    let mut addresses = addresses(pod_state, desired, node);
+    if !desired.is_task() {
+        add_resources(pod_state, desired, &mut status);
+        if desired.spec().host_network == Some(true) {
+            addresses = vec![node.to_string()];
+        }
+    }
     if let Some(first) = addresses.first() {
         status["podIP"] = json!(first);
         let all = addresses.iter().map(|ip| json!({ "ip": ip }));
@@ -59,6 +77,31 @@ pub(crate) fn status(
         status["message"] = json!("Pod was active on the node longer than the specified deadline");
     }
     status
+}
+
+/// Sets `allocatedResources` and `resources`, the totals of the pod.
+fn add_resources(pod_state: &PodState, desired: &DesiredPod, status: &mut Value) {
+    let spec = &desired.object["spec"];
+    let to_json = |list: &ResourceList| -> Value {
+        let amounts = list.iter();
+        amounts
+            .map(|(name, amount)| (name.clone(), amount.to_string()))
+            .collect()
+    };
+    let (requests, mut limits) = (pod_total(spec, "requests"), pod_total(spec, "limits"));
+    // One container without a limit leaves the pod without it.
+    limits.retain(|name, _| {
+        let has_limit = |spec: &Value| parse_list(&spec["resources"], "limits").contains_key(name);
+        has_limit(spec) || items(spec, "containers").iter().all(has_limit)
+    });
+    if !requests.is_empty() {
+        status["allocatedResources"] = to_json(&requests);
+    }
+    for (field, list) in [("requests", requests), ("limits", limits)] {
+        if !list.is_empty() && !resize::is_in_progress(pod_state, desired) {
+            status["resources"][field] = to_json(&list);
+        }
+    }
 }
 
 /// The pod's IP addresses, primary first. Empty without a sandbox.
@@ -106,6 +149,16 @@ fn phase(pod_state: &PodState, desired: &DesiredPod, now: Time) -> &'static str 
         } else {
             "Pending"
         };
+    }
+    let is_initializing = desired
+        .with_role(Role::Init)
+        .any(|container| pod_state.running_attempt(container).is_some());
+    let is_in_first_hook = desired.phase() == "Pending"
+        && desired.with_role(Role::Main).any(|container| {
+            pod_state.is_starting(container) && pod_state.attempts_of(container.name()).len() == 1
+        });
+    if (is_initializing || is_in_first_hook) && !desired.is_task() {
+        return "Pending";
     }
     let exit_codes = || {
         states.iter().flatten().filter_map(|state| match state {
