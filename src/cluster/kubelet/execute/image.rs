@@ -76,6 +76,10 @@ pub(crate) async fn image(
         record(true, "Failed", message);
         "ErrImagePull"
     };
+    // The remaining Events are for Kubernetes clients. They would crowd the cause out of `orc why`.
+    if desired.is_task() {
+        return Some(Err(Failure { reason, error }));
+    }
     record(true, "Failed", format!("Error: {reason}"));
     if reason == "ErrImagePull" {
         record(false, "BackOff", format!("Back-off pulling image {name:?}"));
