@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -42,24 +42,31 @@ pub(crate) fn write_content(directory: &Path, content: &VolumeContent) -> Result
         set_access(volume_fd.as_fd(), access)?;
     }
     for path in &content.directories {
-        create_directory(&root, volume_fd.as_fd(), path)?;
+        create_directory(&root, volume_fd.as_fd(), path)
+            .context(|| format!("failed to prepare subPath {path}"))?;
     }
     match content.files {
+        // Applications reload when `..data` changes, which a restart of the daemon must not cause.
+        Some(_) if is_current(&root, files).unwrap_or(false) => {
+            update_links(volume_fd.as_fd(), files)
+        }
         Some(_) => replace_files(&root, volume_fd.as_fd(), files),
         None => Ok(()),
     }
 }
 
-/// Rejects paths that leave the volume or use the reserved prefix `..`, and content that is too large.
+/// Rejects paths that leave the volume or give a file the reserved prefix `..`, and content that is too large.
 fn validate(directories: &[String], files: &[VolumeFile]) -> Result<()> {
-    for path in directories
-        .iter()
-        .chain(files.iter().map(|file| &file.path))
-    {
+    let paths = directories.iter().map(|path| (path, false));
+    for (path, is_reserved) in paths.chain(
+        files
+            .iter()
+            .map(|file| (&file.path, file.path.starts_with(".."))),
+    ) {
         let mut parts = Path::new(path).components().peekable();
         let is_non_empty = parts.peek().is_some();
         let is_plain = parts.all(|part| matches!(part, Component::Normal(_)));
-        if !is_non_empty || !is_plain || path.starts_with("..") || path.contains('\0') {
+        if !is_non_empty || !is_plain || is_reserved || path.contains('\0') {
             return Err(Error::invalid(format!(
                 "invalid path `{}`: must be a relative path inside the volume",
                 path.escape_default()
@@ -89,6 +96,9 @@ fn set_access(file: BorrowedFd<'_>, access: Access) -> Result<()> {
 
 /// Creates a directory and its missing parents, with the owner and mode of the volume's root.
 fn create_directory(root: &Root, volume_fd: BorrowedFd<'_>, path: &str) -> Result<()> {
+    if root.climbs_out(path)? {
+        return Err(Error::invalid("a symlink leads outside of the volume"));
+    }
     let stat = rustix::fs::fstat(volume_fd)?;
     let access = Access {
         uid: stat.st_uid,
@@ -104,10 +114,40 @@ fn create_directory(root: &Root, volume_fd: BorrowedFd<'_>, path: &str) -> Resul
         root.create_dir_all(&current, 0o755)?;
         let directory =
             root.open_at(&current, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())?;
-        set_access(directory.as_fd(), access)
-            .context(|| format!("create directory {path} in the volume"))?;
+        set_access(directory.as_fd(), access)?;
     }
     Ok(())
+}
+
+/// Whether the current version has exactly these files.
+fn is_current(root: &Root, files: &[VolumeFile]) -> Result<bool> {
+    for file in files {
+        let path = Path::new(DATA_LINK).join(&file.path);
+        let found = root.open_at(path, OFlags::RDONLY | OFlags::NONBLOCK, Mode::empty())?;
+        let (stat, access, mut content) = (rustix::fs::fstat(&found)?, file.access, Vec::new());
+        let limit = file.content.0.len() as u64 + 1;
+        std::fs::File::from(found)
+            .take(limit)
+            .read_to_end(&mut content)?;
+        if content != file.content.0
+            || stat.st_mode & 0o7777 != access.mode
+            || userns::mapped_uid(access.uid).is_some_and(|uid| uid.as_raw() != stat.st_uid)
+            || userns::mapped_gid(access.gid).is_some_and(|gid| gid.as_raw() != stat.st_gid)
+        {
+            return Ok(false);
+        }
+    }
+    let version = root.open_at(DATA_LINK, OFlags::RDONLY | OFlags::DIRECTORY, Mode::empty())?;
+    Ok(count_files(version.as_fd())? == files.len())
+}
+
+fn count_files(directory: BorrowedFd<'_>) -> Result<usize> {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let count = |name: Vec<u8>| match rustix::fs::openat(directory, name, flags, Mode::empty()) {
+        Ok(inner) => count_files(inner.as_fd()),
+        Err(_) => Ok(1),
+    };
+    list_names(directory)?.into_iter().map(count).sum()
 }
 
 fn replace_files(root: &Root, volume_fd: BorrowedFd<'_>, files: &[VolumeFile]) -> Result<()> {
@@ -274,6 +314,49 @@ mod tests {
             volume.join("made").is_dir(),
             "symlinks should resolve inside the volume"
         );
+    }
+
+    #[test]
+    fn unchanged_files_keep_their_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |content: &VolumeContent| {
+            write_content(dir.path(), content).unwrap();
+            std::fs::read_link(dir.path().join(DATA_LINK)).unwrap()
+        };
+        let both = files(&[("a", "1"), ("sub/b", "2")]);
+        let mut private = both.clone();
+        private.files.as_mut().unwrap()[0].access.mode = 0o400;
+        for changed in [
+            files(&[("a", "1")]),
+            files(&[("a", "12"), ("sub/b", "2")]),
+            private,
+        ] {
+            let version = write(&both);
+            assert_eq!(write(&both), version);
+            assert_ne!(write(&changed), version);
+        }
+    }
+
+    #[test]
+    fn subpath_is_an_existing_file_or_a_new_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let prepare = |path: &str| {
+            let content = VolumeContent {
+                directories: vec![path.into()],
+                ..VolumeContent::default()
+            };
+            write_content(dir.path(), &content)
+        };
+        write_content(dir.path(), &files(&[("key", "1")])).unwrap();
+        for (path, is_directory) in [("key", false), ("..data/key", false), ("absent", true)] {
+            prepare(path).unwrap();
+            assert_eq!(dir.path().join(path).is_dir(), is_directory, "{path}");
+        }
+        for (name, target) in [("up", ".."), ("away", "/nowhere")] {
+            std::os::unix::fs::symlink(target, dir.path().join(name)).unwrap();
+            let error = prepare(name).unwrap_err().to_string();
+            assert!(error.starts_with("failed to prepare subPath"), "{error}");
+        }
     }
 
     #[test]
