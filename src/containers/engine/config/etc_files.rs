@@ -22,6 +22,10 @@ use crate::state::records::Attachment;
 /// The size limit for a host file that is copied into a container.
 const MAX_HOST_FILE_BYTES: u64 = 1 << 20;
 
+/// The kubelet's limits for a `resolv.conf`.
+const MAX_POD_SERVERS: usize = 3;
+const MAX_POD_SEARCHES: usize = 32;
+
 /// Each file's name in the container's directory, and its mount target.
 pub(crate) const FILES: [(&str, &str); 3] = [
     ("hosts", "/etc/hosts"),
@@ -182,8 +186,24 @@ fn hosts(params: &Params<'_>) -> Result<String> {
             }
         });
     }
+    // A Kubernetes pod has its aliases last, as with the kubelet. A task has them where Docker does.
+    let is_pod = params.appends_dns || params.policy == Some(DnsPolicy::Exact);
+    let mut aliases = String::new();
+    if is_pod && !extra.is_empty() {
+        aliases.push_str("\n# Entries added by HostAliases.\n");
+        aliases.extend(
+            extra
+                .drain(..)
+                .map(|(names, address)| format!("{address}\t{names}\n")),
+        );
+    }
     if params.host_network {
-        return Ok(host_network_hosts(&extra));
+        let header = if is_pod {
+            "# Kubernetes-managed hosts file (host network).\n"
+        } else {
+            ""
+        };
+        return Ok([header, &host_network_hosts(&extra), &aliases].concat());
     }
     let addresses: Vec<IpAddr> = params
         .sandbox
@@ -202,7 +222,7 @@ fn hosts(params: &Params<'_>) -> Result<String> {
         .policy
         .map_or("", |_| "# Kubernetes-managed hosts file.\n");
     let entries = render_hosts(&name, &addresses, &extra, has_ipv6(params.sysctls))?;
-    Ok([header, &entries, params.link_hosts].concat())
+    Ok([header, &entries, params.link_hosts, &aliases].concat())
 }
 
 /// Whether the container's loopback will have `::1`. The sysctl of `lo` is applied after `all`.
@@ -239,11 +259,8 @@ fn resolv_conf(params: &Params<'_>) -> Result<String> {
     if params.policy == Some(DnsPolicy::Exact) {
         return render_resolv_conf(&configured);
     }
-    let appended = if params.appends_dns {
-        std::mem::take(&mut configured.nameservers)
-    } else {
-        Vec::new()
-    };
+    let appended = params.appends_dns.then(|| std::mem::take(&mut configured));
+    let appended = appended.filter(|appended| *appended != ResolvConf::default());
     let mut overrides = params.config.dns.clone();
     overrides.override_with(&configured);
     if let Some(server) = params
@@ -253,13 +270,15 @@ fn resolv_conf(params: &Params<'_>) -> Result<String> {
         overrides.nameservers = vec![IpAddr::V4(server).into()];
     }
     let host_file = &params.config.resolv_conf;
-    if overrides == ResolvConf::default() && appended.is_empty() {
+    if overrides == ResolvConf::default() && appended.is_none() {
         let configured = orc_base::fs::read_limited(host_file, MAX_HOST_FILE_BYTES);
         return Ok(String::from_utf8_lossy(&configured.unwrap_or_default()).into_owned());
     }
     let mut resolver = ResolvConf::read(host_file)?;
     resolver.override_with(&overrides);
-    resolver.nameservers.extend(appended);
+    if let Some(pod) = appended {
+        merge_pod_settings(&mut resolver, pod);
+    }
     // With `ndots:0` a container's name takes one query, but musl ignores the search list. Docker
     // sets it on user-defined networks only.
     let has_ndots = resolver
@@ -270,6 +289,39 @@ fn resolv_conf(params: &Params<'_>) -> Result<String> {
         resolver.options.push("ndots:0".into());
     }
     render_resolv_conf(&resolver)
+}
+
+/// Adds a pod's settings to the node's, as the kubelet does. The cluster's search domains end with `svc.DOMAIN`
+/// and `DOMAIN`. They come before those of the node, whose options then do not apply.
+fn merge_pod_settings(node: &mut ResolvConf, mut pod: ResolvConf) {
+    fn distinct<T: PartialEq>(all: impl IntoIterator<Item = T>, limit: usize) -> Vec<T> {
+        let mut kept = Vec::new();
+        for item in all {
+            if kept.len() < limit && !kept.contains(&item) {
+                kept.push(item);
+            }
+        }
+        kept
+    }
+    let mut pairs = pod.search.windows(2);
+    let cluster = pairs.position(|pair| pair[0].strip_prefix("svc.") == Some(&pair[1]));
+    let index = cluster.map_or(0, |index| index + 2);
+    let domains = node
+        .search
+        .iter()
+        .map(|domain| domain.trim_end_matches('.').to_owned());
+    pod.search
+        .splice(index..index, domains.filter(|domain| !domain.is_empty()));
+    node.search = distinct(pod.search, MAX_POD_SEARCHES);
+    node.nameservers = distinct(
+        node.nameservers.drain(..).chain(pod.nameservers),
+        MAX_POD_SERVERS,
+    );
+    node.options.retain(|option| {
+        let mut own = pod.options.iter();
+        cluster.is_none() && own.all(|own| own.split(':').next() != option.split(':').next())
+    });
+    node.options.extend(pod.options);
 }
 
 #[cfg(test)]
@@ -368,5 +420,64 @@ mod tests {
             read("resolv.conf"),
             "nameserver 127.0.0.11\nsearch shop.svc.cluster.local cluster.local\noptions ndots:5\n"
         );
+    }
+
+    #[test]
+    fn pod_settings_extend_those_of_the_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config::new("/ns");
+        config.resolv_conf = dir.path().join("machine");
+        let node = "nameserver 192.0.2.1\nsearch lan. c.local\noptions ndots:2 rotate\n";
+        std::fs::write(&config.resolv_conf, node).unwrap();
+        let words = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
+        for (servers, search, options, expected) in [
+            ("", "", "", node),
+            (
+                "",
+                "n.svc.c.local svc.c.local c.local own",
+                "ndots:5",
+                "nameserver 192.0.2.1\nsearch n.svc.c.local svc.c.local c.local lan own\noptions ndots:5\n",
+            ),
+            (
+                "192.0.2.1 192.0.2.2 192.0.2.3 192.0.2.4",
+                "own",
+                "ndots:3",
+                "nameserver 192.0.2.1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\nsearch lan c.local own\noptions rotate ndots:3\n",
+            ),
+        ] {
+            let pod = SandboxSpec {
+                dns: words(servers),
+                dns_search: words(search),
+                dns_options: words(options),
+                appends_dns: true,
+                ..SandboxSpec::default()
+            };
+            let params = Params::sandbox(&pod, "web", None, &config);
+            assert_eq!(resolv_conf(&params).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn pod_aliases_come_last() {
+        let config = Config::new("/ns");
+        for (host_network, header) in [(false, "file.\n"), (true, "file (host network).\n")] {
+            let pod = SandboxSpec {
+                host_network,
+                appends_dns: true,
+                extra_hosts: ["a", "b"]
+                    .map(|name| (name.into(), "192.0.2.9".into()))
+                    .into(),
+                ..SandboxSpec::default()
+            };
+            let text = hosts(&Params::sandbox(&pod, "web", None, &config)).unwrap();
+            assert!(
+                text.starts_with(&format!("# Kubernetes-managed hosts {header}")),
+                "{text}"
+            );
+            assert!(
+                text.ends_with("\n\n# Entries added by HostAliases.\n192.0.2.9\ta\tb\n"),
+                "{text}"
+            );
+        }
     }
 }
