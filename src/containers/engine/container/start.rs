@@ -257,6 +257,16 @@ async fn runtime_spec(
         host_limits: core.host_limits.clone(),
     };
     let mut spec = translate::container_spec(record, inputs)?;
+    // A container sees only its own cgroup, by whose limits runtimes size their heaps and thread pools.
+    if let Some(sandbox) = record
+        .sandbox
+        .as_ref()
+        .and_then(|id| core.sandboxes.get(id))
+        && let Some(pod) = &sandbox.spec.resources
+    {
+        spec.resources.memory_bytes = spec.resources.memory_bytes.or(pod.memory_bytes);
+        spec.resources.nano_cpus = spec.resources.nano_cpus.or(pod.nano_cpus);
+    }
     let edits = cdi::resolve(&core.cdi_spec_dirs, record)?;
     cdi::apply(&mut spec, edits, core.store.bundle(&record.id)).context(|| "add CDI devices")?;
     crate::isolation::apply(core, record, spec).await
