@@ -32,4 +32,5 @@ pub use crate::engine::{Engine, Options};
 pub use crate::options::{HostChecks, IsolationOptions};
 pub use crate::stdio::log_config::check_log_config;
 pub use crate::system::doctor::check_host;
+pub use crate::system::pod_files::{FileUsage, Footprint};
 pub use crate::volume::freeze::{WATCHDOG_SUBCOMMAND, run_watchdog};
