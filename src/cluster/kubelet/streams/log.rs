@@ -1,4 +1,4 @@
-//! Streams a container's log, following it across restarts.
+//! Streams a container's log. For Swarm's API, it follows the log across restarts.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use orc_host::Host;
 use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::stream::{Bytes, LogLine, LogOptions as Wanted, Stream};
 use orc_kube::streams::{ContainerTarget, LogOptions, LogStream};
+use serde_json::Value;
 use std::sync::Arc;
 
 use crate::attempt::{Attempt, AttemptState, LIFECYCLE_EVENTS};
@@ -22,15 +23,18 @@ pub(crate) async fn open(
     options: &LogOptions,
     now: Time,
 ) -> Result<LogStream> {
+    let follow = options.follow && !options.previous;
+    // The managers of earlier releases do not set `earlier_runs`.
+    let spans_runs = options.earlier_runs || target.pod.label(orc_swarm::keys::SERVICE).is_some();
     // Subscribe before listing the containers, so that no start is missed.
-    let events = match options.follow && !options.previous {
+    let events = match follow && spans_runs {
         true => Some(events(&*host, target).await?),
         false => None,
     };
-    let attempt = select_attempt(&*host, target, options.previous).await?;
+    let attempt = select_attempt(&*host, target, options.previous, spans_runs).await?;
     let relative_since = options.since_s.map(|seconds| seconds_before(now, seconds));
     let engine_options = Wanted {
-        follow: events.is_some(),
+        follow,
         tail: options
             .tail
             .map(|lines| usize::try_from(lines).unwrap_or(usize::MAX)),
@@ -82,35 +86,63 @@ async fn select_attempt(
     host: &dyn Host,
     target: &ContainerTarget,
     previous: bool,
+    spans_runs: bool,
 ) -> Result<Attempt> {
     let mut attempts = find::attempts(host, target).await?;
-    let (container, pod) = (&target.container, target.pod.name());
+    attempts.retain(|attempt| spans_runs || attempt.state != AttemptState::Created);
+    let (container, pod, status) = (
+        &target.container,
+        target.pod.name(),
+        container_status(target),
+    );
     let last = attempts.pop();
     if previous {
-        let previous_attempt = attempts.pop();
-        return previous_attempt.ok_or_else(|| {
+        // While a container waits for its restart, the run that has just ended is the previous one.
+        let ended = status["lastState"]["terminated"]["containerID"]
+            .as_str()
+            .unwrap_or_default();
+        let is_ended = |attempt: &Attempt| attempt.exit().is_some() && ended.ends_with(&attempt.id);
+        let found = attempts
+            .iter()
+            .chain(&last)
+            .find(|attempt| is_ended(attempt));
+        return found.or(attempts.last()).cloned().ok_or_else(|| {
             Error::invalid(format!(
                 "previous terminated container {container:?} in pod {pod:?} not found"
             ))
         });
     }
     last.ok_or_else(|| {
-        let reason =
-            waiting_reason(target).map_or_else(String::new, |reason| format!(": {reason}"));
-        Error::invalid(format!(
-            "container {container:?} in pod {pod:?} is waiting to start{reason}"
-        ))
+        let has_ended = matches!(
+            target.pod.text(&["status", "phase"]),
+            "Failed" | "Succeeded"
+        );
+        let state = match status["state"]["waiting"]["reason"].as_str() {
+            Some("ErrImagePull") => "waiting to start: image can't be pulled".to_owned(),
+            Some("ImagePullBackOff") => {
+                "waiting to start: trying and failing to pull image".to_owned()
+            }
+            Some(reason) => format!("waiting to start: {reason}"),
+            None if status["state"]["terminated"].is_object() => "terminated".to_owned(),
+            None if has_ended => "not available".to_owned(),
+            None => "waiting to start: ContainerCreating".to_owned(),
+        };
+        Error::invalid(format!("container {container:?} in pod {pod:?} is {state}"))
     })
 }
 
-/// The container's waiting reason from the pod status.
-fn waiting_reason(target: &ContainerTarget) -> Option<&str> {
-    let lists = ["containerStatuses", "initContainerStatuses"];
+/// The container's entry in the pod status, or null.
+fn container_status(target: &ContainerTarget) -> &Value {
+    let lists = [
+        "containerStatuses",
+        "initContainerStatuses",
+        "ephemeralContainerStatuses",
+    ];
     let mut all = lists
         .iter()
         .flat_map(|list| target.pod.list(&["status", list]));
-    let status = all.find(|status| status["name"] == *target.container)?;
-    status["state"]["waiting"]["reason"].as_str()
+    all.find(|status| status["name"] == *target.container)
+        .unwrap_or(&Value::Null)
 }
 
 /// Subscribes to the lifecycle events of the pod's containers.
@@ -196,15 +228,16 @@ impl Follower {
 fn format_lines(lines: Stream<LogLine>, options: &LogOptions) -> LogStream {
     let timestamps = options.timestamps;
     let remaining = options.limit_bytes.unwrap_or(u64::MAX);
+    // The engine splits long lines. Only the first part gets a timestamp.
+    let mut is_line_start = true;
     let bytes = lines.map(move |line| {
-        line.map(|line| match timestamps {
-            true => {
-                let mut text = format!("{} ", line.time).into_bytes();
-                text.extend_from_slice(&line.bytes);
-                Bytes::from(text)
-            }
-            false => line.bytes,
-        })
+        let line = line?;
+        if !(std::mem::replace(&mut is_line_start, line.bytes.ends_with(b"\n")) && timestamps) {
+            return Ok(line.bytes);
+        }
+        Ok(Bytes::from(
+            [timestamp(line.time).as_bytes(), &line.bytes].concat(),
+        ))
     });
     let limited = stream::unfold((bytes, remaining), |(mut bytes, remaining)| async move {
         if remaining == 0 {
@@ -220,4 +253,47 @@ fn format_lines(lines: Stream<LogLine>, options: &LogOptions) -> LogStream {
         Some((next, (bytes, rest)))
     });
     Box::pin(limited)
+}
+
+/// Always has nine decimal places, so that lines can be sorted and cut as text.
+fn timestamp(time: Time) -> String {
+    let seconds = Time::from_secs(time.secs()).to_string();
+    format!(
+        "{}.{:09}Z ",
+        seconds.trim_end_matches('Z'),
+        time.nanos().rem_euclid(1_000_000_000)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, TryStreamExt as _};
+    use orc_host::stream::Output;
+
+    use super::*;
+
+    #[test]
+    fn each_line_has_one_timestamp_of_fixed_width() {
+        let parts = [
+            (0, "a\n"),
+            (1_500_000_000, "long"),
+            (2_000_000_000, " line\n"),
+        ];
+        let lines = parts.map(|(nanos, text)| {
+            Ok(LogLine {
+                output: Output::Stdout,
+                time: Time::from_nanos(nanos),
+                bytes: text.into(),
+            })
+        });
+        let options = LogOptions {
+            timestamps: true,
+            ..LogOptions::default()
+        };
+        let chunks = format_lines(stream::iter(lines).boxed(), &options).try_collect::<Vec<_>>();
+        assert_eq!(
+            String::from_utf8(chunks.now_or_never().unwrap().unwrap().concat()).unwrap(),
+            "1970-01-01T00:00:00.000000000Z a\n1970-01-01T00:00:01.500000000Z long line\n"
+        );
+    }
 }
