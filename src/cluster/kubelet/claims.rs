@@ -96,7 +96,14 @@ pub(super) async fn prepare(
     let inline: Volume = serde_json::from_value(
         json!({ "name": volume.name(), "hostPath": source("hostPath"), "nfs": source("nfs") }),
     )?;
-    volumes::backing(desired, &inline)
+    let mut backing = volumes::backing(desired, &inline)?;
+    if let Backing::Remote(options) = &mut backing {
+        let flags = options.entry("o".to_owned()).or_default();
+        for flag in volume.list(&["spec", "mountOptions"]) {
+            flags.extend([",", flag.as_str().unwrap_or_default()]);
+        }
+    }
+    Ok(backing)
 }
 
 fn local_handle(volume: &Object) -> Option<&str> {

@@ -89,11 +89,31 @@ impl Default for Settings {
     }
 }
 
+/// The parts of a Node's `nodeInfo` that the engine does not report. Unknown values are empty.
+#[derive(Debug, Clone, Default)]
+pub struct MachineInfo {
+    pub boot_id: String,
+    pub machine_id: String,
+    pub system_uuid: String,
+    pub swap_bytes: u64,
+}
+
 /// The kubelet's duties that need the node's files and sockets.
 #[async_trait]
 pub trait NodeServices: Send + Sync {
     /// Sets up what a pod expects to find at a `hostPath`. Returns where that is, if it may be elsewhere.
     async fn prepare_host_path(&self, path: &str) -> Result<Option<String>>;
+
+    /// Creates a `hostPath` of the type `DirectoryOrCreate`, unless something is there.
+    async fn create_host_directory(&self, path: &str) -> Result<()>;
+
+    /// Reads a regular file that a container may have written to an engine volume.
+    async fn read_volume_file(&self, volume: &str, path: &str) -> Result<String>;
+
+    /// Reads a `Localhost` seccomp profile.
+    async fn read_seccomp_profile(&self, path: &str) -> Result<String>;
+
+    fn machine(&self) -> MachineInfo;
 
     /// The number of all and of healthy devices, for each resource of a device plugin.
     fn device_counts(&self) -> BTreeMap<String, [usize; 2]>;

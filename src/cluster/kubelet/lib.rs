@@ -55,7 +55,7 @@ mod transitions;
 mod translate;
 mod worker;
 
-pub use config::{AgentDeps, Manifests, NodeServices, Peers, Settings};
+pub use config::{AgentDeps, MachineInfo, Manifests, NodeServices, Peers, Settings};
 pub use execute::anonymous_volumes::outlive_container as keeps_volumes;
 pub use images::ledger::IMAGE_LEDGER;
 pub use node::limits::NodeLimits;

@@ -11,10 +11,12 @@ pub(crate) type TokenRequest = (String, i64);
 pub(crate) struct Projected {
     /// The names of the volumes that are set up.
     pub(crate) volumes: BTreeSet<String>,
-    /// The storage behind the claims, CSI volumes and host paths among them.
+    /// The storage behind the claims, CSI volumes, host paths and `emptyDir`s in memory among them.
     pub(crate) claims: crate::translate::volumes::Claims,
     /// The CSI volumes among them, with the size that each claim has on this node.
     pub(crate) csi_sizes: BTreeMap<String, Option<i64>>,
+    /// The groups that their PersistentVolumes ask for.
+    pub(crate) groups: BTreeSet<u32>,
     /// When to refresh. `None` if no content can change.
     pub(crate) next_refresh: Option<Time>,
     /// A hash of each volume's files.

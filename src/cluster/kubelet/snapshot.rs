@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orc_reconcile::object::ResourceExt;
 use orc_reconcile::volume::claims;
 use serde_json::Value;
 
 use crate::desired::DesiredPod;
+use crate::naming;
 use crate::projected::Projected;
-use crate::translate::volumes::Backing;
+use crate::translate::volumes::{self, Backing};
 
 /// The number of probes, by container, kind of probe and success.
 pub type ProbeCounts = BTreeMap<(String, &'static str, bool), u64>;
@@ -42,6 +44,20 @@ impl PodSnapshot {
     /// The Pod object.
     pub fn object(&self) -> &Value {
         &self.desired.object
+    }
+
+    /// Each volume that is removed with the pod: its names in the pod and in the engine, and whether it is on disk.
+    pub fn own_volumes(&self) -> Vec<(&str, String, bool)> {
+        let desired = &*self.desired;
+        Vec::from_iter(volumes::mounted_volumes(desired).filter_map(|volume| {
+            let (Backing::Empty(options) | Backing::Files(options)) =
+                volumes::backing(desired, volume).ok()?
+            else {
+                return None;
+            };
+            let name = naming::volume_name(desired.pod.uid(), &volume.name);
+            Some((volume.name.as_str(), name, options.is_empty()))
+        }))
     }
 
     /// Each mounted claim, with the names of the pod's volume and of the claim.

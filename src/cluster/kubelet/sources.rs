@@ -60,9 +60,14 @@ fn decode_data(object: &Object) -> Result<SourceData> {
             bytes.map_err(|_| Error::invalid(format!("{object}: {key} is not valid base64")))?;
         entries.insert(key, bytes);
     }
+    let mut binary_keys = BTreeSet::new();
     if !is_secret {
+        binary_keys.extend(entries.keys().cloned());
         let plain = strings("data").into_iter();
         entries.extend(plain.map(|(key, text)| (key, text.into_bytes())));
     }
-    Ok(SourceData(entries))
+    Ok(SourceData {
+        entries,
+        binary_keys,
+    })
 }

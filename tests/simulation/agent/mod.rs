@@ -9,3 +9,4 @@ mod resize;
 mod restarts;
 mod status;
 mod streams;
+mod volumes;

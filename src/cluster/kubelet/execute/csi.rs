@@ -305,7 +305,7 @@ impl<'a> CsiVolume<'a> {
                 "secret {namespace}/{name}: {key} is not UTF-8, which CSI requires"
             ))),
         };
-        data.0.into_iter().map(text).collect()
+        data.entries.into_iter().map(text).collect()
     }
 
     async fn add_pod_info(

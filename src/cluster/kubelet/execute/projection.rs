@@ -6,35 +6,55 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::{join_all, try_join};
 use k8s_openapi::api::core::v1::Volume;
 use orc_base::{Context, Error, Kind, Result, Time};
 use orc_host::volume::{VolumeContent, VolumeFile, VolumeSpec};
 use orc_kube::pki::workload;
+use orc_reconcile::object::ResourceExt;
 
 use crate::desired::DesiredPod;
 use crate::execute::context::OperationContext;
 use crate::execute::inputs::gather_inputs;
 use crate::execute::outcome::Failure;
 use crate::execute::{identity, storage, token};
+use crate::images::credentials::credentials;
 use crate::projected::{Projected, TokenRequest};
-use crate::translate::content;
+use crate::sources;
+use crate::translate::content::{self, Tokens};
+use crate::translate::inputs::{PodInputs, References, SourceKind};
 use crate::translate::volumes::{self, Backing};
+
+/// A token is renewed after this time at the latest.
+const MAX_TOKEN_AGE: Duration = Duration::from_secs(24 * 3600);
 
 /// Creates the pod's volumes and writes their projected content.
 pub(crate) async fn volumes(ctx: &OperationContext) -> Option<Result<Projected, Failure>> {
     let desired = ctx.desired_pod()?;
     let projected = sync_volumes(ctx, desired).await;
     if let Err(error) = &projected {
-        let message = format!("MountVolume.SetUp failed: {error}");
-        ctx.shared
-            .record_event(&desired.pod, true, "FailedMount", message);
+        report(ctx, desired, error);
     }
     // Uses the same waiting reason as for the sandbox.
     Some(projected.map_err(Failure::with_reason("ContainerCreating")))
 }
 
-/// Creates missing volumes and writes changed content.
+fn report(ctx: &OperationContext, desired: &DesiredPod, error: &Error) {
+    ctx.shared
+        .record_event(&desired.pod, true, "FailedMount", error.to_string());
+}
+
+/// A pod gets the kubelet's words, which alerts match.
+fn failure_context(desired: &DesiredPod, volume: &str) -> String {
+    if desired.is_task() {
+        format!("volume {volume:?}")
+    } else {
+        format!("MountVolume.SetUp failed for volume {volume:?} ")
+    }
+}
+
+/// Creates missing volumes and writes changed content. One that fails does not hold up the others, and is an
+/// error only if it has never been set up.
 async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Projected> {
     let previous = ctx.state.transient.projected.as_deref();
     let mut projected = previous.cloned().unwrap_or_default();
@@ -51,7 +71,7 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
             continue;
         };
         if projected.identities.get(name).is_none_or(|due| *due <= now) {
-            let settings = settings.context(|| format!("volume {name:?}"))?;
+            let settings = settings.context(|| failure_context(desired, name))?;
             let files = identity::files(&*ctx.shared.deps.peers, desired, name, &settings).await?;
             write_if_changed(
                 ctx,
@@ -67,7 +87,14 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
         }
     }
     let sources = remaining.iter().flat_map(|volume| content::sources(volume));
-    let inputs = gather_inputs(ctx, desired, sources.collect());
+    let inputs = gather_inputs(
+        ctx,
+        desired,
+        References {
+            sources: sources.collect(),
+            container: None,
+        },
+    );
     let (tokens, inputs) = try_join(
         renew_tokens(ctx, desired, &remaining, &projected, now),
         inputs,
@@ -80,45 +107,28 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
         .collect();
     // These come last, so that a driver that is down cannot let the tokens expire.
     remaining.sort_by_key(|volume| volumes::is_external(volume));
+    let mut first_error = None;
     for volume in &remaining {
         let name = &volume.name;
-        if volumes::is_external(volume) {
-            storage::sync(&ctx.shared, desired, volume, &mut projected)
-                .await
-                .context(|| format!("volume {name:?}"))?;
-            projected.volumes.insert(name.clone());
-            continue;
-        }
-        let result = match volumes::backing(desired, volume)? {
-            Backing::Empty(options) if options.is_empty() => {
-                create_empty_dir(ctx, desired, name).await
+        let result = if volumes::is_external(volume) {
+            // Attaching takes time, and the pod cannot start anyway.
+            if first_error.is_some() {
+                break;
             }
-            Backing::Files(options) => {
-                let spec = volumes::spec(desired, name, options);
-                match content::files(desired, volume, &inputs, &tokens) {
-                    Ok(files) => write_if_changed(ctx, &spec, files, &mut projected).await,
-                    Err(error) => Err(error),
-                }
-            }
-            Backing::Image(image) => ensure_image(ctx, volume, &image).await,
-            Backing::HostPath { path, create } if !projected.volumes.contains(name) => {
-                let path = storage::prepare_host_path(&ctx.shared, desired, volume, path).await;
-                path.map(|path| {
-                    projected
-                        .claims
-                        .insert(name.clone(), Backing::HostPath { path, create });
-                })
-            }
-            // The engine creates these along with the first container.
-            Backing::Empty(_)
-            | Backing::HostPath { .. }
-            | Backing::Remote(_)
-            | Backing::Persistent(_)
-            | Backing::Csi { .. }
-            | Backing::Device { .. } => Ok(()),
+            storage::sync(&ctx.shared, desired, volume, &mut projected).await
+        } else {
+            sync_own(ctx, desired, volume, (&inputs, &tokens), &mut projected).await
         };
-        result.context(|| format!("volume {name:?}"))?;
-        projected.volumes.insert(name.clone());
+        match result.context(|| failure_context(desired, name)) {
+            Ok(()) => drop(projected.volumes.insert(name.clone())),
+            Err(error) if first_error.is_none() && !projected.volumes.contains(name) => {
+                first_error = Some(error);
+            }
+            Err(error) => report(ctx, desired, &error),
+        }
+    }
+    if let Some(error) = first_error {
+        return Err(error);
     }
     let refresh = now.plus(ctx.shared.deps.settings.refresh_interval);
     let may_change = !projected.csi_sizes.is_empty()
@@ -129,6 +139,45 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
     let renewals = renewals.chain(projected.identities.values().copied());
     projected.next_refresh = renewals.chain(may_change.then_some(refresh)).min();
     Ok(projected)
+}
+
+/// Sets up or refreshes a volume that is no claim and has no CSI driver.
+async fn sync_own(
+    ctx: &OperationContext,
+    desired: &DesiredPod,
+    volume: &Volume,
+    (inputs, tokens): (&PodInputs, &Tokens),
+    projected: &mut Projected,
+) -> Result<()> {
+    let name = &volume.name;
+    let resolved = match (volumes::backing(desired, volume)?, &volume.empty_dir) {
+        (Backing::Files(options), _) => {
+            let files = content::files(desired, volume, inputs, tokens)?;
+            return write_if_changed(
+                ctx,
+                &volumes::spec(desired, name, options),
+                files,
+                projected,
+            )
+            .await;
+        }
+        _ if projected.volumes.contains(name) => return Ok(()),
+        (Backing::Empty(options), _) if options.is_empty() => {
+            return create_empty_dir(ctx, desired, name).await;
+        }
+        (Backing::Image(image), _) => return ensure_image(ctx, desired, volume, &image).await,
+        (Backing::HostPath { path, create }, _) => {
+            let path = storage::prepare_host_path(&ctx.shared, desired, volume, path).await?;
+            Backing::HostPath { path, create }
+        }
+        // The engine creates the others along with the first container.
+        (_, Some(empty)) => {
+            volumes::empty_dir(desired, empty, Some(inputs.allocatable.memory_bytes))?
+        }
+        (_, None) => return Ok(()),
+    };
+    projected.claims.insert(name.clone(), resolved);
+    Ok(())
 }
 
 /// Creates a disk-backed `emptyDir` that every user in the pod can write to. Ownership and mode are set only
@@ -183,18 +232,32 @@ fn digest(files: &[VolumeFile]) -> u64 {
 }
 
 /// Ensures that the image of an image volume is present.
-async fn ensure_image(ctx: &OperationContext, volume: &Volume, image: &str) -> Result<()> {
+async fn ensure_image(
+    ctx: &OperationContext,
+    desired: &DesiredPod,
+    volume: &Volume,
+    image: &str,
+) -> Result<()> {
     let policy = volume.image.as_ref();
     let policy = policy.and_then(|image| image.pull_policy.as_deref());
     let policy = policy.unwrap_or("IfNotPresent");
     let images = &ctx.shared.images;
     if images.find_local(image, policy).await?.is_none() {
-        images.pull(image, policy, Vec::new()).await?;
+        let secrets = desired.spec().image_pull_secrets.iter().flatten();
+        let named = secrets.filter(|secret| !secret.name.is_empty());
+        let names = named
+            .map(|secret| (SourceKind::Secret, secret.name.clone()))
+            .collect();
+        let found =
+            sources::read(&*ctx.shared.deps.objects, desired.pod.namespace(), names).await?;
+        let credentials = credentials(found.values().flatten(), image);
+        images.pull(image, policy, credentials).await?;
     }
     Ok(())
 }
 
-/// Requests the service account tokens that are missing or past 80% of their lifetime.
+/// Requests the service account tokens that are missing or past 80% of their lifetime. One that cannot be renewed
+/// stays until the next refresh.
 async fn renew_tokens(
     ctx: &OperationContext,
     desired: &DesiredPod,
@@ -210,11 +273,28 @@ async fn renew_tokens(
         let cached = projected.tokens.get(desired);
         cached.is_none_or(|(_, renew_at)| *renew_at <= now)
     });
-    let requests = due.map(|token| async {
-        let found = request_token(ctx, desired, &token, now).await?;
-        Ok::<_, Error>((token, found))
+    let requests = due.map(|token| async move {
+        let found = match (
+            request_token(ctx, desired, &token, now).await,
+            projected.tokens.get(&token),
+        ) {
+            (Err(error), Some((old, _))) => {
+                report(ctx, desired, &error);
+                (
+                    old.clone(),
+                    now.plus(ctx.shared.deps.settings.refresh_interval),
+                )
+            }
+            (found, _) => found.context(|| {
+                let user = volumes
+                    .iter()
+                    .find(|volume| content::tokens(volume).contains(&token));
+                failure_context(desired, user.map_or("", |volume| &volume.name))
+            })?,
+        };
+        Ok((token, found))
     });
-    try_join_all(requests).await
+    join_all(requests).await.into_iter().collect()
 }
 
 async fn request_token(
@@ -227,5 +307,5 @@ async fn request_token(
     let token = response.text(&["status", "token"]).as_bytes().to_vec();
     let lifetime = response.time(&["status", "expirationTimestamp"]);
     let lifetime = lifetime.map_or(Duration::from_secs(600), |expiry| expiry.since(now));
-    Ok((token, now.plus(lifetime / 5 * 4)))
+    Ok((token, now.plus(MAX_TOKEN_AGE.min(lifetime / 5 * 4))))
 }

@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Volume};
 use orc_base::Result;
+use orc_host::container::sandbox::PathType;
 use orc_host::volume::csi::GroupChange;
 use orc_reconcile::object::ResourceExt;
 use serde_json::json;
@@ -12,6 +13,9 @@ use crate::execute::csi::CsiVolume;
 use crate::projected::Projected;
 use crate::shared::Shared;
 use crate::translate::volumes::{self, Backing};
+
+/// The annotation of a PersistentVolume that names a supplemental group for its pods.
+const VOLUME_GROUP: &str = "pv.beta.kubernetes.io/gid";
 
 /// Sets up a claim or an inline CSI volume. A later call republishes and expands it, and reports failures only as
 /// Events, so that the pod's tokens are still renewed.
@@ -56,6 +60,11 @@ async fn set_up(
     }
     let (claim, object) = claims::read(deps, desired, volume).await?;
     let persistent: PersistentVolume = object.to()?;
+    projected.groups.extend(
+        object
+            .annotation(VOLUME_GROUP)
+            .and_then(|gid| gid.parse::<u32>().ok()),
+    );
     let Some(csi) = CsiVolume::persistent(deps, desired, claim.name(), &persistent) else {
         let is_device = object.text(&["spec", "volumeMode"]) == "Block"
             && volumes::device_names(desired).any(|used| used == name);
@@ -66,6 +75,13 @@ async fn set_up(
             },
             other => other,
         };
+        if let Some(source) = persistent
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.host_path.as_ref())
+        {
+            check_type(shared, &source.path, source.type_.as_deref()).await?;
+        }
         // As in Kubernetes, not for a `hostPath`. A pod that has started may have restricted its files since.
         if object.at(&["spec", "hostPath"]).is_none()
             && !volumes::is_read_only(volume)
@@ -138,11 +154,27 @@ pub(super) async fn prepare_host_path(
         path = mapped;
         shared.kubelet_dir_used.notify_one();
     }
-    // The other types need no check.
-    if let Ok(kind) =
-        serde_json::from_value(json!(volume.host_path.as_ref().map(|source| &source.type_)))
-    {
-        host.prepare_host_path(&path, kind).await?;
-    }
+    let kind = volume
+        .host_path
+        .as_ref()
+        .and_then(|source| source.type_.as_deref());
+    // The engine creates the source of a task's bind mount, which may also be a file.
+    let kind = kind.filter(|kind| !desired.is_task() || *kind != "DirectoryOrCreate");
+    check_type(shared, &path, kind).await?;
     Ok(path)
+}
+
+/// Checks the `type` of a `hostPath`, after creating what it asks for.
+async fn check_type(shared: &Shared, path: &str, kind: Option<&str>) -> Result<()> {
+    let kind = match (kind, &shared.deps.services) {
+        (Some("DirectoryOrCreate"), Some(services)) => {
+            services.create_host_directory(path).await?;
+            Some(PathType::Directory)
+        }
+        _ => serde_json::from_value(json!(kind)).unwrap_or(None),
+    };
+    match kind {
+        Some(kind) => shared.deps.host.prepare_host_path(path, kind).await,
+        None => Ok(()),
+    }
 }

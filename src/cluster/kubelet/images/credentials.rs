@@ -18,7 +18,7 @@ pub(crate) fn credentials<'s>(
     let registry = registry_host(resolve_registry(image).0);
     let mut found = Vec::new();
     for secret in secrets {
-        let parse = |key: &str| serde_json::from_slice::<Value>(secret.0.get(key)?).ok();
+        let parse = |key: &str| serde_json::from_slice::<Value>(secret.entries.get(key)?).ok();
         let config_auths = parse(".dockerconfigjson").map(|file| file["auths"].clone());
         let auths = config_auths
             .or_else(|| parse(".dockercfg"))
@@ -95,7 +95,10 @@ mod tests {
     #[test]
     fn finds_credentials_by_registry() {
         let file = br#"{"auths":{"https://index.docker.io/v1/":{"auth":"bWU6c2VjcmV0"},"reg:5000":{"username":"u","password":"p"}}}"#;
-        let secret = SourceData([(".dockerconfigjson".to_owned(), file.to_vec())].into());
+        let secret = SourceData {
+            entries: [(".dockerconfigjson".to_owned(), file.to_vec())].into(),
+            ..SourceData::default()
+        };
         let for_image = |image| credentials([&secret].into_iter(), image);
         assert_eq!(
             (

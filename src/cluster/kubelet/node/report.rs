@@ -7,11 +7,14 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use orc_base::duty::Duty;
 use orc_base::{Context as _, Error, Kind as Failure, Result};
+use orc_kube::json::text;
 use orc_kube::kinds::NODE;
 use orc_kube::{FieldSelector, Patch, Subresource, Target, WriteOptions};
+use orc_reconcile::events::EventQueue;
 use orc_reconcile::informer;
 use orc_reconcile::informer::{CacheUpdate, Informers, WatchSpec, into_cached_value, version_of};
-use orc_reconcile::reference::Kind;
+use orc_reconcile::operation::EventSpec;
+use orc_reconcile::reference::{Kind, Ref};
 use orc_reconcile::volume::inventory::{self, Inventory};
 use orc_reconcile::volume::record::VolumeRecord;
 use serde_json::{Value, json};
@@ -23,6 +26,7 @@ use crate::shared::Shared;
 
 /// The delay before retrying after an API error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+const API_TIMEOUT: Duration = Duration::from_secs(10);
 /// Engine events within this time are reported together: one image causes several events.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
@@ -44,11 +48,31 @@ async fn watch_and_report(shared: &Shared, changed: &Notify, is_first: &mut bool
     let mut node = None;
     let mut informers =
         Informers::open(objects, vec![watched], |_, found| node = Some(found)).await?;
+    let (mut events, mut was_cordoned) = (EventQueue::default(), None);
     loop {
         let observed = observe(shared).await?;
         if let Some(current) = &mut node {
-            sync_node(shared, &observed, current, *is_first).await?;
+            let mut reasons = sync_node(shared, &observed, current, *is_first).await?;
             *is_first = false;
+            let is_cordoned = current["spec"]["unschedulable"] == true;
+            if was_cordoned.replace(is_cordoned) == Some(!is_cordoned) {
+                reasons.push(
+                    if is_cordoned {
+                        "NodeNotSchedulable"
+                    } else {
+                        "NodeSchedulable"
+                    }
+                    .to_owned(),
+                );
+            }
+            for reason in reasons {
+                events.push(
+                    "kubelet",
+                    status_event(&shared.deps.node, reason),
+                    shared.now(),
+                );
+            }
+            let _ = tokio::time::timeout(API_TIMEOUT, events.flush(objects)).await;
         }
         tokio::select! {
             event = informers.wait() => {
@@ -59,6 +83,16 @@ async fn watch_and_report(shared: &Shared, changed: &Notify, is_first: &mut bool
             () = changed.notified() => tokio::time::sleep(DEBOUNCE).await,
             () = tokio::time::sleep(shared.deps.settings.status_interval) => {}
         }
+    }
+}
+
+fn status_event(node: &str, reason: String) -> EventSpec {
+    EventSpec {
+        involved: Ref::new::<Node>("", node),
+        uid: node.to_owned(),
+        warning: false,
+        message: format!("Node {node} status is now: {reason}"),
+        reason,
     }
 }
 
@@ -98,13 +132,13 @@ pub(crate) async fn observe(shared: &Shared) -> Result<HostSnapshot> {
     })
 }
 
-/// Patches whatever differs, and updates `node` from the responses.
+/// Patches whatever differs, and updates `node` from the responses. Returns the reasons of the changed conditions.
 async fn sync_node(
     shared: &Shared,
     observed: &HostSnapshot,
     node: &mut Value,
     is_first: bool,
-) -> Result<()> {
+) -> Result<Vec<String>> {
     let deps = &shared.deps;
     let target = Target::new(&NODE, "", &deps.node);
     // Written before the status, so that a ready node has always reported its volumes.
@@ -135,6 +169,9 @@ async fn sync_node(
     {
         status.remove("addresses");
     }
+    let reasons = status::transitions(&node["status"], &wanted);
+    let [old_boot, boot] =
+        [&node["status"], &wanted].map(|status| text(&status["nodeInfo"], "bootID").to_owned());
     if let Some(changed) = status::patch(&node["status"], &wanted) {
         let target = target.with_subresource(Subresource::Status);
         *node = patch_node(
@@ -144,13 +181,17 @@ async fn sync_node(
         )
         .await?;
     }
-    Ok(())
+    if !old_boot.is_empty() && old_boot != boot {
+        let message = format!("Node {} has been rebooted, boot id: {boot}", deps.node);
+        shared.record_node_warning("Rebooted", message);
+    }
+    Ok(reasons)
 }
 
 async fn patch_node(shared: &Shared, target: &Target, patch: &Patch) -> Result<Value> {
     let options = WriteOptions::by("kubelet");
     let write = shared.deps.objects.patch(target, patch, &options);
-    let written = tokio::time::timeout(Duration::from_secs(10), write).await;
+    let written = tokio::time::timeout(API_TIMEOUT, write).await;
     let written = written.map_err(|_| Error::timeout("the API server did not respond"))?;
     let written = written.context(|| format!("update the status of node {}", target.name))?;
     Ok(into_cached_value(written.object))

@@ -8,13 +8,14 @@ use orc_host::image::Image;
 use orc_host::image::platform::architecture;
 use orc_host::system::Info;
 use orc_host::volume::{Volume, csi};
-use orc_kube::json::fields;
+use orc_kube::json::{fields, items, text};
 use orc_kube::{Quantity, format_time};
 use serde_json::{Map, Value, json};
 
 use crate::config::AgentDeps;
-use crate::node::limits::Resource;
+use crate::node::limits::{NodeLimits, Resource};
 use crate::shared::Capacity;
+use crate::translate::inputs::Allocatable;
 
 /// The maximum number of images in the status. The newest are listed.
 const MAX_REPORTED_IMAGES: usize = 1000;
@@ -34,6 +35,18 @@ pub(crate) fn capacity(info: &Info) -> Capacity {
     Capacity {
         cpu_milli: i64::try_from(info.cpus).unwrap_or(1) * 1000,
         memory_bytes: i64::try_from(info.memory_bytes).unwrap_or(i64::MAX),
+    }
+}
+
+/// The amounts of `status.allocatable`, which counts bytes in whole KiB.
+pub(crate) fn allocatable(capacity: Capacity, info: &Info, limits: &NodeLimits) -> Allocatable {
+    let bytes = |resource| (limits.allocatable(resource, info) & !1023).cast_signed();
+    Allocatable {
+        cpu_milli: capacity
+            .cpu_milli
+            .min(limits.allocatable_cpu(info).cast_signed()),
+        memory_bytes: bytes(Resource::Memory),
+        disk_bytes: bytes(Resource::Disk),
     }
 }
 
@@ -74,7 +87,20 @@ pub(crate) fn status(observed: &HostSnapshot, deps: &AgentDeps, old: &Value, now
         [capacity[&name], allocatable[&name]] = counts.map(|count| count.to_string().into());
     }
     let (name, address) = (&deps.node, deps.address.to_string());
-    json!({
+    let machine = deps
+        .services
+        .as_ref()
+        .map(|services| services.machine())
+        .unwrap_or_default();
+    let handlers = ["", "orc"]
+        .into_iter()
+        .chain(info.runtimes.keys().map(String::as_str));
+    let handlers = BTreeSet::from_iter(handlers).into_iter().map(|name| {
+        json!({ "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": matches!(name, "" | "orc") } })
+    });
+    let mut status = json!({
+        "features": { "supplementalGroupsPolicy": true },
+        "runtimeHandlers": Vec::from_iter(handlers),
         "capacity": capacity,
         "allocatable": allocatable,
         "conditions": conditions(observed, old, now),
@@ -85,18 +111,32 @@ pub(crate) fn status(observed: &HostSnapshot, deps: &AgentDeps, old: &Value, now
         "daemonEndpoints": { "kubeletEndpoint": { "Port": deps.kubelet_port } },
         "nodeInfo": {
             "architecture": architecture(&info.architecture),
-            "bootID": "",
+            "bootID": machine.boot_id,
             "containerRuntimeVersion": format!("orc://{}", orc_base::commit::append_to(&info.version)),
             "kernelVersion": info.kernel,
-            "kubeProxyVersion": KUBELET_VERSION,
+            "kubeProxyVersion": "",
             "kubeletVersion": KUBELET_VERSION,
-            "machineID": "",
+            "machineID": machine.machine_id,
             "operatingSystem": "linux",
             "osImage": info.operating_system,
-            "systemUUID": "",
+            "systemUUID": machine.system_uuid,
         },
         "images": observed.images.iter().take(MAX_REPORTED_IMAGES).map(image).collect::<Vec<_>>(),
-    })
+    });
+    status["nodeInfo"]["swap"] =
+        json!((machine.swap_bytes > 0).then(|| json!({ "capacity": machine.swap_bytes })));
+    status
+}
+
+/// The reasons of the Events for the conditions that differ between two statuses.
+pub(crate) fn transitions(old: &Value, new: &Value) -> Vec<String> {
+    let changed = items(new, "conditions").iter().filter(|condition| {
+        let mut before = items(old, "conditions").iter();
+        before.any(|before| {
+            before["type"] == condition["type"] && before["status"] != condition["status"]
+        })
+    });
+    Vec::from_iter(changed.map(|condition| text(condition, "reason").replace("Kubelet", "Node")))
 }
 
 /// The CSI volumes that may be mounted, and so must not be detached.
@@ -203,6 +243,10 @@ fn is_unchanged(field: &str, old: &Value, new: &Value) -> bool {
             return amounts
                 .iter()
                 .all(|(name, amount)| millis(&old[name]) == millis(amount));
+        }
+        if let ("nodeInfo", Some(members)) = (field, new.as_object()) {
+            // A null stands for an absent member.
+            return members.iter().all(|(name, value)| old[name] == *value);
         }
         return old == new;
     };

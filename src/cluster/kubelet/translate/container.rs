@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::Result;
 use orc_host::container::isolation::{BANDWIDTH_KEYS, PROC_LIMITS_LABEL, SYSTEMD_LABEL};
-use orc_host::container::{ContainerSpec, Mount, NamespaceMode};
+use orc_host::container::{ContainerSpec, Mount, NamespaceMode, Resources};
 use orc_host::image::{Healthcheck, Image};
 use orc_host::volume::VolumeSpec;
 use orc_kube::pod_rules::RUNTIME_HANDLER;
@@ -14,8 +14,8 @@ use crate::naming::AttemptMeta;
 use crate::translate::env::{self, Variables};
 use crate::translate::expand::expand;
 use crate::translate::inputs::PodInputs;
-use crate::translate::volumes::{self, Mounts};
-use crate::translate::{claims, resources, security};
+use crate::translate::mounts::{self, Mounts};
+use crate::translate::{claims, resources, security, volumes};
 use orc_swarm::extras::variables;
 
 /// The run-time context of a new container.
@@ -54,8 +54,8 @@ pub(crate) fn container_spec(
     let Mounts {
         mounts,
         directories,
-    } = volumes::mounts(desired, container, &variables, context.claims)?;
-    let mut warnings = Vec::new();
+        mut warnings,
+    } = mounts::mounts(desired, container, &variables, context.claims)?;
     let meta = AttemptMeta {
         container: container.name().to_owned(),
         restart_count: context.restart_count,
@@ -85,7 +85,16 @@ pub(crate) fn container_spec(
         mounts,
         devices: claims::devices(container, context.claims)?,
         sandbox: Some(context.sandbox.to_owned()),
-        resources: resources::resources(container, &mut warnings)?,
+        resources: if desired.is_task() {
+            resources::task_resources(container, &mut warnings)?
+        } else {
+            Resources {
+                // A rootless daemon refuses a limit that it cannot enforce.
+                pids: (!inputs.is_rootless).then_some(resources::MAX_PIDS),
+                ..resources::resources(container, &mut warnings)?
+            }
+        },
+        seccomp_profile: inputs.seccomp_profile.clone(),
         oom_score_adj: Some(resources::oom_score(
             desired,
             container,
@@ -113,6 +122,11 @@ pub(crate) fn container_spec(
         spec.image.clone_from(&context.image.id);
     }
     security::apply_security_context(desired, container, &context.image.config, &mut spec)?;
+    for group in inputs.volume_groups.iter().map(u32::to_string) {
+        if !spec.groups.contains(&group) {
+            spec.groups.push(group);
+        }
+    }
     let env = variables
         .iter()
         .map(|(name, value)| format!("{name}={value}"));
@@ -144,9 +158,9 @@ pub(crate) fn container_spec(
 
 /// The `terminationMessagePath`, unless a volume is mounted there.
 fn termination_message_path(container: &PodContainer, mounts: &[Mount]) -> Option<String> {
-    let path = container.spec.termination_message_path.clone()?;
+    let path = mounts::absolute(container.spec.termination_message_path.as_deref()?);
     let taken = mounts.iter().any(|mount| mount.target() == path);
-    (!taken && !path.is_empty()).then_some(path)
+    (!taken && path != "/").then_some(path)
 }
 
 /// Expands `$(VAR)` references in a command or its arguments. `None` if the list is empty.

@@ -104,7 +104,8 @@ pub(crate) fn needs_refresh(volume: &Volume) -> bool {
         Projection::Data { name, .. } => *name != ROOT_CA_CONFIG_MAP,
         Projection::DownwardApi(items) => items.iter().any(|item| {
             let field = item.field_ref.as_ref();
-            field.is_some_and(|field| {
+            // The others are resources, which a resize changes.
+            field.is_none_or(|field| {
                 ["metadata.labels", "metadata.annotations"]
                     .iter()
                     .any(|map| field.field_path.starts_with(map))
@@ -260,21 +261,23 @@ fn projected_files(
                 let Some(data) = inputs.data(kind, name, optional)? else {
                     continue;
                 };
-                let Some(items) = items else {
-                    let all = data.0.iter();
+                let Some(items) = items.filter(|items| !items.is_empty()) else {
+                    let all = data.entries.iter();
                     files.extend(all.map(|(key, value)| file(key, value.clone(), mode(None))));
                     continue;
                 };
                 for item in items {
-                    match data.0.get(&item.key) {
+                    match data.entries.get(&item.key) {
                         Some(value) => files.push(file(&item.path, value.clone(), mode(item.mode))),
                         None if optional => {}
                         None => {
-                            return Err(Error::not_found(format!(
-                                "{} {name:?} has no key {:?}",
-                                kind.name(),
-                                item.key
-                            )));
+                            let problem = match kind {
+                                SourceKind::ConfigMap => {
+                                    "configmap references non-existent config key"
+                                }
+                                SourceKind::Secret => "references non-existent secret key",
+                            };
+                            return Err(Error::not_found(format!("{problem}: {}", item.key)));
                         }
                     }
                 }
@@ -290,7 +293,11 @@ fn projected_files(
                 let found = found.ok_or_else(|| {
                     Error::not_found("the service account token is not available yet")
                 })?;
-                files.push(file(&token.path, found, token_access(desired, group)));
+                files.push(file(
+                    &token.path,
+                    found,
+                    token_access(desired, group, volume_mode),
+                ));
             }
             Projection::Unknown => {
                 return Err(Error::unsupported(
@@ -321,9 +328,9 @@ fn default_mode(volume: &Volume) -> u32 {
         .unwrap_or(0o644)
 }
 
-/// A token is readable by the pod's `fsGroup`, else by the user that all its containers run as, else by all
-/// users.
-fn token_access(desired: &DesiredPod, group: Option<u32>) -> Access {
+/// A token belongs to the user that all containers run as, and to the pod's `fsGroup`. Only if there is neither
+/// does it have the volume's mode.
+fn token_access(desired: &DesiredPod, group: Option<u32>, volume_mode: u32) -> Access {
     let pod = desired.spec().security_context.as_ref();
     let pod = pod.and_then(|pod| pod.run_as_user);
     let users = desired.containers.iter().map(|container| {
@@ -337,21 +344,13 @@ fn token_access(desired: &DesiredPod, group: Option<u32>) -> Access {
         .flatten()
         .filter(|_| users.len() == 1);
     let common_user = common_user.and_then(|user| u32::try_from(user).ok());
-    match (group, common_user) {
-        (Some(gid), _) => Access {
-            uid: 0,
-            gid,
-            mode: 0o640,
-        },
-        (None, Some(uid)) => Access {
-            uid,
-            gid: 0,
-            mode: 0o600,
-        },
-        (None, None) => Access {
-            uid: 0,
-            gid: 0,
-            mode: 0o644,
+    Access {
+        uid: common_user.unwrap_or(0),
+        gid: group.unwrap_or(0),
+        mode: match (group, common_user) {
+            (Some(_), _) => 0o640,
+            (None, Some(_)) => 0o600,
+            (None, None) => volume_mode,
         },
     }
 }
@@ -378,5 +377,6 @@ fn downward_api_value(
         .find(|container| container.name() == name);
     let container = container
         .ok_or_else(|| Error::invalid(format!("container {name:?} not found in the pod")))?;
-    downward_api::resource(&container.spec, selector, inputs)
+    // The kubelet applies the pod's own limits only to variables.
+    downward_api::resource(&container.spec, None, selector, inputs)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector};
+use k8s_openapi::api::core::v1::{Container, ResourceFieldSelector, ResourceRequirements};
 use orc_base::{Context, Error, Result};
 use orc_kube::Quantity;
 use orc_reconcile::object::ResourceExt;
@@ -31,7 +31,7 @@ pub(crate) fn field(desired: &DesiredPod, inputs: &PodInputs, path: &str) -> Res
         "metadata.uid" => pod.uid().to_owned(),
         "metadata.labels" => format_map(pod.labels()),
         "metadata.annotations" => format_map(pod.annotations()),
-        "spec.nodeName" => inputs.node.clone(),
+        "spec.nodeName" | "spec.host" => inputs.node.clone(),
         "spec.serviceAccountName" => {
             let account = desired.spec().service_account_name.as_deref();
             account.unwrap_or_default().to_owned()
@@ -49,14 +49,34 @@ fn unsupported_field(path: &str) -> Error {
 
 /// Formats a map as `key="value"` lines, sorted by key and quoted as in Go.
 fn format_map(map: &BTreeMap<String, String>) -> String {
-    let lines = map.iter().map(|(key, value)| format!("{key}={value:?}"));
+    let lines = map
+        .iter()
+        .map(|(key, value)| format!("{key}={}", quote(value)));
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The value of a `resourceFieldRef`, in units of its divisor and rounded up. A missing limit defaults to the
-/// node's capacity.
+/// Quotes as Go's `strconv.Quote` does, whose counterpart programs parse these files with.
+fn quote(text: &str) -> String {
+    let mut quoted = String::from('"');
+    for c in text.chars() {
+        // Rust escapes a combining mark only at the start of a string.
+        let is_printable = c == '\'' || format!(" {c}").escape_debug().count() == 2;
+        match ("\"\\\x07\x08\x0c\n\r\t\x0b".find(c), u32::from(c)) {
+            (Some(index), _) => quoted.extend(['\\', char::from(b"\"\\abfnrtv"[index])]),
+            _ if is_printable => quoted.push(c),
+            (None, code @ ..0x80) => quoted += &format!("\\x{code:02x}"),
+            (None, code @ ..0x1_0000) => quoted += &format!("\\u{code:04x}"),
+            (None, code) => quoted += &format!("\\U{code:08x}"),
+        }
+    }
+    quoted + "\""
+}
+
+/// The value of a `resourceFieldRef`, in units of its divisor and rounded up. A limit that is missing or zero
+/// defaults to that of `pod`, and then to what the node can allocate.
 pub(crate) fn resource(
     container: &Container,
+    pod: Option<&ResourceRequirements>,
     selector: &ResourceFieldSelector,
     inputs: &PodInputs,
 ) -> Result<String> {
@@ -78,11 +98,21 @@ pub(crate) fn resource(
         let amount: Result<Quantity> = text.parse();
         amount.context(|| format!("parse {path}"))
     };
-    let nanos = match (amounts.and_then(|amounts| amounts.get(name)), list, name) {
-        (Some(amount), ..) => read(&amount.0)?.nanos(),
-        (None, "limits", "cpu") => i128::from(inputs.cpu_milli) * 1_000_000,
-        (None, "limits", "memory") => i128::from(inputs.memory_bytes) * 1_000_000_000,
-        (None, ..) => 0,
+    let mut nanos = 0;
+    let pod_limits = pod
+        .and_then(|pod| pod.limits.as_ref())
+        .filter(|_| list == "limits");
+    for amounts in amounts.into_iter().chain(pod_limits) {
+        if let (0, Some(amount)) = (nanos, amounts.get(name)) {
+            nanos = read(&amount.0)?.nanos();
+        }
+    }
+    let node = inputs.allocatable;
+    let nanos = match (nanos, path) {
+        (0, "limits.cpu") => i128::from(node.cpu_milli) * 1_000_000,
+        (0, "limits.memory") => i128::from(node.memory_bytes) * 1_000_000_000,
+        (0, "limits.ephemeral-storage") => i128::from(node.disk_bytes) * 1_000_000_000,
+        _ => nanos,
     };
     let divisor = match selector.divisor.as_ref().map_or("", |divisor| &divisor.0) {
         "" | "0" => 1_000_000_000,
@@ -102,5 +132,17 @@ mod tests {
             ("a".to_owned(), "1".to_owned()),
         ]);
         assert_eq!(format_map(&map), "a=\"1\"\nb=\"say \\\"x\\\"\"");
+    }
+
+    #[test]
+    fn values_are_quoted_as_in_go() {
+        for (text, expected) in [
+            ("it's\n\t\\", r#""it's\n\t\\""#),
+            ("\0\x07\x1b\x7f", r#""\x00\a\x1b\x7f""#),
+            ("e\u{301}\u{4e16}", "\"e\u{301}\u{4e16}\""),
+            ("\u{a0}\u{200b}\u{e0001}", r#""\u00a0\u200b\U000e0001""#),
+        ] {
+            assert_eq!(quote(text), expected);
+        }
     }
 }

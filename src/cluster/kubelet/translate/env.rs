@@ -1,21 +1,21 @@
 //! Builds a container's environment from `env`, `envFrom` and service links.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::EnvVar;
+use k8s_openapi::api::core::v1::{EnvVar, FileKeySelector};
 use orc_base::{Error, Result};
 use orc_kube::names;
 
 use crate::desired::{DesiredPod, PodContainer};
-use crate::translate::downward_api;
 use crate::translate::expand::expand;
-use crate::translate::inputs::{PodInputs, SourceData, SourceKind};
+use crate::translate::inputs::{PodInputs, References, SourceData, SourceKind};
+use crate::translate::{downward_api, env_file};
 
 /// Variables by name.
 pub(crate) type Variables = BTreeMap<String, String>;
 
-/// The ConfigMaps and Secrets that a container's environment refers to.
-pub(crate) fn sources(pod_container: &PodContainer) -> BTreeSet<(SourceKind, String)> {
+/// What a container refers to.
+pub(crate) fn sources(pod_container: &PodContainer) -> References<'_> {
     let container = &pod_container.spec;
     let env_from = container.env_from.iter().flatten().flat_map(|from| {
         let map = from.config_map_ref.as_ref();
@@ -35,7 +35,16 @@ pub(crate) fn sources(pod_container: &PodContainer) -> BTreeSet<(SourceKind, Str
             secret.map(|secret| (SourceKind::Secret, secret.name.clone())),
         ]
     });
-    env_from.chain(keys).flatten().collect()
+    References {
+        sources: env_from.chain(keys).flatten().collect(),
+        container: Some(pod_container),
+    }
+}
+
+/// A container's `fileKeyRef`s.
+pub(crate) fn file_keys(pod_container: &PodContainer) -> impl Iterator<Item = &FileKeySelector> {
+    let variables = pod_container.spec.env.iter().flatten();
+    variables.filter_map(|variable| variable.value_from.as_ref()?.file_key_ref.as_ref())
 }
 
 /// A container's environment. `env` overrides `envFrom`, which overrides the service variables.
@@ -93,10 +102,9 @@ pub(crate) fn variables(
     Ok(variables)
 }
 
-/// Adds all keys of a ConfigMap or Secret. As in the kubelet, invalid variable names are skipped. So are
-/// binary values: `binaryData` is only for files.
+/// Adds all keys of a ConfigMap or Secret, except those that are no valid name or whose value is not text.
 fn add_env_from(data: Option<&SourceData>, prefix: &str, variables: &mut Variables) {
-    for (key, value) in data.into_iter().flat_map(|data| &data.0) {
+    for (key, value) in data.into_iter().flat_map(SourceData::variables) {
         let name = format!("{prefix}{key}");
         let text = std::str::from_utf8(value).ok();
         let text = text.filter(|text| !text.contains('\0'));
@@ -134,7 +142,11 @@ fn resolve_value_from(
                 variable.name
             ))
         })?;
-        return downward_api::resource(container, selector, inputs).map(Some);
+        let pod = desired.spec().resources.as_ref();
+        return downward_api::resource(container, pod, selector, inputs).map(Some);
+    }
+    if let Some(selector) = &from.file_key_ref {
+        return file_value(selector, inputs);
     }
     let (kind, name, key, optional) = match (&from.config_map_key_ref, &from.secret_key_ref) {
         (Some(map), _) => (SourceKind::ConfigMap, &map.name, &map.key, map.optional),
@@ -146,11 +158,27 @@ fn resolve_value_from(
         ),
         (None, None) => {
             return Err(Error::unsupported(format!(
-                "environment variable {}: unsupported source: use fieldRef, resourceFieldRef, configMapKeyRef or secretKeyRef",
+                "environment variable {}: unsupported source: use fieldRef, resourceFieldRef, fileKeyRef, configMapKeyRef or secretKeyRef",
                 variable.name
             )));
         }
     };
     let value = inputs.value(desired, kind, name, key, optional == Some(true))?;
     Ok(value.map(|value| String::from_utf8_lossy(value).into_owned()))
+}
+
+/// As in the kubelet, an empty value counts as missing.
+fn file_value(selector: &FileKeySelector, inputs: &PodInputs) -> Result<Option<String>> {
+    let (key, path) = (&selector.key, &selector.path);
+    let text = inputs
+        .env_files
+        .get(&(selector.volume_name.clone(), path.clone()));
+    let value = env_file::value(text.map_or("", String::as_str), key)
+        .map_err(|error| error.within("couldn't parse env file"))?;
+    if value.is_empty() && selector.optional != Some(true) {
+        return Err(Error::not_found(format!(
+            "environment variable key {key:?} not found in file {path:?}"
+        )));
+    }
+    Ok((!value.is_empty()).then_some(value))
 }

@@ -1,11 +1,11 @@
 //! The inputs to translation other than the pod: node details, addresses, services, ConfigMaps and Secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use orc_base::{Error, Result};
 
-use crate::desired::DesiredPod;
+use crate::desired::{DesiredPod, PodContainer};
 
 /// The kinds of object that a pod reads its configuration from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -16,16 +16,43 @@ pub(crate) enum SourceKind {
 
 /// The content of a ConfigMap or Secret, by key. `Debug` prints only the keys.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct SourceData(pub(crate) BTreeMap<String, Vec<u8>>);
+pub(crate) struct SourceData {
+    pub(crate) entries: BTreeMap<String, Vec<u8>>,
+    /// The keys of a ConfigMap's `binaryData`, which is only for files.
+    pub(crate) binary_keys: BTreeSet<String>,
+}
+
+impl SourceData {
+    /// The entries that can become environment variables.
+    pub(crate) fn variables(&self) -> impl Iterator<Item = (&String, &Vec<u8>)> {
+        let entries = self.entries.iter();
+        entries.filter(|(key, _)| !self.binary_keys.contains(*key))
+    }
+}
 
 impl std::fmt::Debug for SourceData {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
+        f.debug_set().entries(self.entries.keys()).finish()
     }
 }
 
 /// ConfigMaps and Secrets of the pod's namespace, by kind and name. `None` for one that does not exist.
 pub(crate) type Sources = BTreeMap<(SourceKind, String), Option<SourceData>>;
+
+/// What has to be read for a container or for a pod's volumes.
+pub(crate) struct References<'c> {
+    pub(crate) sources: BTreeSet<(SourceKind, String)>,
+    /// The container whose env files and seccomp profile are needed.
+    pub(crate) container: Option<&'c PodContainer>,
+}
+
+/// What a node offers to pods, as in its status.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Allocatable {
+    pub(crate) cpu_milli: i64,
+    pub(crate) memory_bytes: i64,
+    pub(crate) disk_bytes: i64,
+}
 
 /// Everything besides the pod that is needed to build its containers and volumes.
 #[derive(Debug, Clone)]
@@ -34,8 +61,9 @@ pub(crate) struct PodInputs {
     pub(crate) node: String,
     /// The node's address.
     pub(crate) address: IpAddr,
-    /// The node's CPU capacity in millicores.
-    pub(crate) cpu_milli: i64,
+    pub(crate) allocatable: Allocatable,
+    /// Whether the daemon runs without root.
+    pub(crate) is_rootless: bool,
     /// The node's memory capacity.
     pub(crate) memory_bytes: i64,
     /// The pod's IP addresses, primary first.
@@ -44,6 +72,12 @@ pub(crate) struct PodInputs {
     pub(crate) service_links: BTreeMap<String, String>,
     /// The referenced ConfigMaps and Secrets.
     pub(crate) sources: Sources,
+    /// The files of the container's `fileKeyRef`s, by volume and path.
+    pub(crate) env_files: BTreeMap<(String, String), String>,
+    /// The content of the container's `Localhost` seccomp profile.
+    pub(crate) seccomp_profile: Option<String>,
+    /// The groups that the pod's PersistentVolumes ask for.
+    pub(crate) volume_groups: BTreeSet<u32>,
 }
 
 impl PodInputs {
@@ -66,7 +100,7 @@ impl PodInputs {
         }
     }
 
-    /// One value of a ConfigMap or Secret, or `None` if it is optional and missing.
+    /// One value of a ConfigMap or Secret for a variable, or `None` if it is optional and missing.
     pub(crate) fn value(
         &self,
         desired: &DesiredPod,
@@ -78,8 +112,8 @@ impl PodInputs {
         let Some(data) = self.data(source_kind, name, optional)? else {
             return Ok(None);
         };
-        match data.0.get(key) {
-            Some(value) => Ok(Some(value)),
+        match data.variables().find(|(name, _)| *name == key) {
+            Some((_, value)) => Ok(Some(value)),
             None if optional => Ok(None),
             None => {
                 let namespace = orc_reconcile::object::ResourceExt::namespace(&desired.pod);

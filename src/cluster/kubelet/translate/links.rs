@@ -15,29 +15,33 @@ pub(crate) fn service_links<'s>(
     namespace: &str,
     enabled: bool,
 ) -> BTreeMap<String, String> {
+    let mut linked = BTreeMap::new();
+    for service in services.filter(|service| cluster_ip(service).is_some()) {
+        // A Service named `kubernetes` in the pod's own namespace takes precedence.
+        if enabled && service.namespace() == namespace {
+            linked.insert(service.name(), service);
+        } else if service.namespace() == "default" && service.name() == "kubernetes" {
+            linked.entry(service.name()).or_insert(service);
+        }
+    }
     let mut variables = BTreeMap::new();
-    let mut linked: Vec<&Service> = services
-        .filter(|service| {
-            let is_api_server = service.namespace() == "default" && service.name() == "kubernetes";
-            is_api_server || enabled && service.namespace() == namespace
-        })
-        .collect();
-    // A Service named `kubernetes` in the pod's own namespace takes precedence.
-    linked.sort_by_key(|service| service.namespace() == namespace);
-    for service in linked {
+    for service in linked.into_values() {
         add_service(service, &mut variables);
     }
     variables
 }
 
+fn cluster_ip(service: &Service) -> Option<&str> {
+    let address = service.spec.as_ref()?.cluster_ip.as_deref();
+    address.filter(|address| !matches!(*address, "" | "None"))
+}
+
 fn add_service(service: &Service, variables: &mut BTreeMap<String, String>) {
-    let Some(spec) = &service.spec else { return };
-    let address = spec.cluster_ip.as_deref().unwrap_or_default();
+    let Some((spec, address)) = service.spec.as_ref().zip(cluster_ip(service)) else {
+        return;
+    };
     let ports = spec.ports.as_deref().unwrap_or_default();
     let Some(first) = ports.first() else { return };
-    if matches!(address, "" | "None") {
-        return;
-    }
     let name = env_name(service.name());
     let host = match address.contains(':') {
         true => format!("[{address}]"),
@@ -119,5 +123,22 @@ mod tests {
         let disabled = links(false);
         assert_eq!(disabled["KUBERNETES_SERVICE_HOST"], "10.96.0.1");
         assert!(disabled.keys().all(|key| key.starts_with("KUBERNETES_")));
+        assert!(
+            links(true)
+                .keys()
+                .all(|key| !key.starts_with("HEADLESS") && !key.starts_with("WEB"))
+        );
+    }
+
+    #[test]
+    fn own_kubernetes_service_replaces_the_api_server() {
+        let mut api = service("default", "kubernetes", "10.96.0.1");
+        api.spec.as_mut().unwrap().ports.as_mut().unwrap()[0].port = 443;
+        let own = service("shop", "kubernetes", "fd00::7");
+        for all in [[&api, &own], [&own, &api]] {
+            let links = service_links(all.into_iter(), "shop", true);
+            assert_eq!(links["KUBERNETES_PORT"], "tcp://[fd00::7]:80");
+            assert!(!links.contains_key("KUBERNETES_PORT_443_TCP"));
+        }
     }
 }

@@ -9,10 +9,14 @@ pub(crate) mod content;
 pub(crate) mod devices;
 pub(crate) mod downward_api;
 pub(crate) mod env;
+pub(crate) mod env_file;
 pub(crate) mod expand;
 pub(crate) mod inputs;
 pub(crate) mod links;
+pub(crate) mod mounts;
 pub(crate) mod resources;
 pub(crate) mod sandbox;
 pub(crate) mod security;
+#[cfg(test)]
+mod tests;
 pub(crate) mod volumes;

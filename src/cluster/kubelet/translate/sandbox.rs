@@ -40,6 +40,7 @@ pub(crate) fn sandbox(
         },
         domain: match spec.subdomain.as_deref() {
             None | Some("") => String::new(),
+            Some(_) if spec.hostname_override.is_some() => String::new(),
             Some(subdomain) => {
                 let (namespace, domain) = (pod.namespace(), &settings.domain);
                 format!("{subdomain}.{namespace}.svc.{domain}")
@@ -61,9 +62,7 @@ pub(crate) fn sandbox(
         } else {
             ports(spec)?
         },
-        appends_dns: !dns.servers.is_empty()
-            && !desired.is_task()
-            && spec.dns_policy.as_deref() != Some("None"),
+        appends_dns: !desired.is_task() && spec.dns_policy.as_deref() != Some("None"),
         resources: pod_resources(desired)?,
         dns: dns.servers,
         dns_policy: match spec.dns_policy.as_deref() {
@@ -83,7 +82,7 @@ pub(crate) fn sandbox(
             })
             .collect(),
         sysctls: sysctls
-            .map(|sysctl| (sysctl.name.clone(), sysctl.value.clone()))
+            .map(|sysctl| (dotted(&sysctl.name), sysctl.value.clone()))
             .collect(),
         ..SandboxSpec::default()
     };
@@ -107,6 +106,17 @@ pub(crate) fn sandbox(
     }
     extras.apply_to_sandbox(&mut sandbox, &template_vars)?;
     Ok(sandbox)
+}
+
+/// As in sysctl.d(5), dots and slashes swap their roles in a name whose first separator is a slash.
+fn dotted(name: &str) -> String {
+    let has_slashes = name.chars().find(|c| ['.', '/'].contains(c)) == Some('/');
+    let swap = |c| match c {
+        '/' if has_slashes => '.',
+        '.' if has_slashes => '/',
+        other => other,
+    };
+    name.chars().map(swap).collect()
 }
 
 pub(crate) fn hostname(desired: &DesiredPod) -> String {
@@ -263,5 +273,55 @@ mod tests {
         )
         .unwrap_err();
         assert!(error.to_string().contains("64 characters"));
+    }
+
+    #[test]
+    fn derives_hostname_and_domain() {
+        let domain = "db.shop.svc.cluster.local";
+        let fqdn = format!("box.{domain}");
+        let long = format!("{}.b", "a".repeat(62));
+        for (spec, expected) in [
+            (json!({}), ("web-0", "")),
+            (
+                json!({ "hostname": "box", "subdomain": "db" }),
+                ("box", domain),
+            ),
+            (
+                json!({ "hostname": "box", "subdomain": "db", "setHostnameAsFQDN": true }),
+                (&fqdn, ""),
+            ),
+            (
+                json!({ "hostname": "box", "setHostnameAsFQDN": true }),
+                ("box", ""),
+            ),
+            (
+                json!({ "hostname": "box", "subdomain": "db", "hostnameOverride": "a.b" }),
+                ("a.b", ""),
+            ),
+            (json!({ "hostnameOverride": long }), (&long[..62], "")),
+            (json!({ "hostname": "box", "hostNetwork": true }), ("", "")),
+        ] {
+            let sandbox = translate(&spec).unwrap();
+            assert_eq!((&*sandbox.hostname, &*sandbox.domain), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn sysctl_names_may_have_slashes() {
+        let names = [
+            "kernel/shm_rmid_forced",
+            "net.core.somaxconn",
+            "net/ipv4/conf/a.1/rp_filter",
+        ];
+        let sysctls = names.map(|name| json!({ "name": name, "value": "1" }));
+        let sandbox = translate(&json!({ "securityContext": { "sysctls": sysctls } })).unwrap();
+        assert_eq!(
+            Vec::from_iter(sandbox.sysctls.keys()),
+            [
+                "kernel.shm_rmid_forced",
+                "net.core.somaxconn",
+                "net.ipv4.conf.a/1.rp_filter"
+            ]
+        );
     }
 }

@@ -59,12 +59,20 @@ pub(crate) fn apply_security_context(
     if let Some(capabilities) = &context.capabilities {
         spec.cap_add = capabilities.add.clone().unwrap_or_default();
         spec.cap_drop = capabilities.drop.clone().unwrap_or_default();
+        if !desired.is_task() {
+            // In a pod, dropping wins over adding. In Docker it is the other way round.
+            let is_dropped = |name: &str| {
+                spec.cap_drop
+                    .iter()
+                    .any(|other| other.eq_ignore_ascii_case(name))
+            };
+            spec.cap_add.retain(|name| !is_dropped(name));
+            if is_dropped("ALL") {
+                spec.cap_drop = vec!["ALL".to_owned()];
+            }
+        }
     }
-    let profile = context
-        .seccomp_profile
-        .as_ref()
-        .or(pod.seccomp_profile.as_ref());
-    spec.seccomp_unconfined = is_unconfined(profile)?;
+    spec.seccomp_unconfined = is_unconfined(seccomp(desired, container), spec)?;
     if context.proc_mount.as_deref() == Some("Unmasked") {
         if desired.spec().host_users != Some(false) {
             return Err(Error::invalid(
@@ -153,7 +161,11 @@ fn check_non_root(
         (None, "", _) | (None, _, Ok(0)) => {
             "container has runAsNonRoot and image will run as root".to_owned()
         }
-        (None, _, Ok(_)) => return Ok(()),
+        (None, _, Ok(1..=0x7fff_ffff)) => return Ok(()),
+        // A larger number could wrap around to 0.
+        (None, _, Ok(uid)) => {
+            format!("container has runAsNonRoot and image has an invalid user id ({uid})")
+        }
         (None, name, Err(_)) => format!(
             "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user is non-root"
         ),
@@ -168,14 +180,33 @@ fn check_non_root(
     )))
 }
 
-/// Whether to run without a seccomp filter. The default is `RuntimeDefault`.
-fn is_unconfined(profile: Option<&SeccompProfile>) -> Result<bool> {
+/// The container's seccomp profile, or else the pod's.
+pub(crate) fn seccomp<'p>(
+    desired: &'p DesiredPod,
+    container: &'p PodContainer,
+) -> Option<&'p SeccompProfile> {
+    let own = container.spec.security_context.as_ref();
+    own.and_then(|context| context.seccomp_profile.as_ref())
+        .or_else(|| {
+            desired
+                .spec()
+                .security_context
+                .as_ref()?
+                .seccomp_profile
+                .as_ref()
+        })
+}
+
+/// Whether to run without a seccomp filter. The default is `RuntimeDefault`. `spec` has the content of a
+/// `Localhost` profile.
+fn is_unconfined(profile: Option<&SeccompProfile>, spec: &ContainerSpec) -> Result<bool> {
     match profile.map_or("RuntimeDefault", |profile| &profile.type_) {
         "Unconfined" => Ok(true),
         "RuntimeDefault" => Ok(false),
+        "Localhost" if spec.seccomp_profile.is_some() => Ok(false),
         // Never fall back to weaker confinement than was requested.
         other => Err(Error::unsupported(format!(
-            "seccompProfile of type {other} is not supported: use RuntimeDefault"
+            "seccompProfile of type {other} is not available on this node: use RuntimeDefault"
         ))),
     }
 }
@@ -246,6 +277,27 @@ mod tests {
                 .unwrap_err()
                 .contains("non-numeric user (www)")
         );
+        for user in ["4294967296", "-1"] {
+            assert!(check(None, user).unwrap_err().contains("invalid user id"));
+        }
+    }
+
+    #[test]
+    fn dropping_a_capability_wins() {
+        for (add, drop, expected) in [
+            ("NET_RAW KILL", "net_raw", ("KILL", "net_raw")),
+            ("ALL KILL", "ALL", ("KILL", "ALL")),
+            ("KILL CHOWN", "ALL CHOWN", ("KILL", "ALL")),
+            ("ALL", "KILL", ("ALL", "KILL")),
+        ] {
+            let [add, drop] = [add, drop].map(|names| Vec::from_iter(names.split(' ')));
+            let context = json!({ "capabilities": { "add": add, "drop": drop } });
+            let spec = spec_with_context(&context, "").unwrap();
+            assert_eq!(
+                (&*spec.cap_add.join(" "), &*spec.cap_drop.join(" ")),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -1,14 +1,12 @@
-//! Translates a pod's volumes into engine volumes, and its volume mounts into engine mounts.
+//! Translates a pod's volumes into engine volumes.
 //!
 //! The engine volumes are created for one pod and removed with it. Content from the API is kept on a tmpfs
 //! and mounted read-only; `content` builds those files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Volume, VolumeMount};
 use orc_base::{Error, Result};
-use orc_host::container::{Mount, Submounts};
 use orc_host::volume::{Access, STAYS, VolumeSpec, csi};
 use orc_kube::Quantity;
 use orc_kube::volume_keys::LOCAL_PROVISIONER;
@@ -17,8 +15,7 @@ use orc_reconcile::volume::mounts::may_have_volumes;
 
 use crate::desired::{DesiredPod, PodContainer};
 use crate::naming;
-use crate::translate::env::Variables;
-use crate::translate::expand::expand;
+use crate::translate::resources::pod_memory_limit;
 
 /// Volume driver options.
 type Options = BTreeMap<String, String>;
@@ -120,7 +117,7 @@ pub(crate) fn backing(desired: &DesiredPod, volume: &Volume) -> Result<Backing> 
         return Ok(Backing::Files(tmpfs_options(None, 0o755, 0)));
     }
     if let Some(empty) = &volume.empty_dir {
-        return empty_dir(desired, empty).map(Backing::Empty);
+        return empty_dir(desired, empty, None);
     }
     if let Some(host_path) = &volume.host_path {
         let create = match host_path.type_.as_deref().unwrap_or_default() {
@@ -143,7 +140,8 @@ pub(crate) fn backing(desired: &DesiredPod, volume: &Volume) -> Result<Backing> 
         return Ok(Backing::Remote(options(&[
             ("type", "nfs"),
             ("device", &format!(":{}", nfs.path)),
-            ("o", &format!("addr={}{mode}", nfs.server)),
+            // It has to be mounted before a container starts, so that a `subPath` can be created.
+            ("o", &format!("addr={}{mode},{STAYS}", nfs.server)),
         ])));
     }
     if let Some(image) = &volume.image {
@@ -156,15 +154,28 @@ pub(crate) fn backing(desired: &DesiredPod, volume: &Volume) -> Result<Backing> 
     )))
 }
 
-fn empty_dir(desired: &DesiredPod, empty: &EmptyDirVolumeSource) -> Result<Options> {
+/// One in memory is no larger than its `sizeLimit`, the pod's memory limit, or the node's `allocatable` memory.
+pub(crate) fn empty_dir(
+    desired: &DesiredPod,
+    empty: &EmptyDirVolumeSource,
+    allocatable: Option<i64>,
+) -> Result<Backing> {
     match empty.medium.as_deref().unwrap_or_default() {
-        "" => Ok(Options::new()),
+        "" => Ok(Backing::Empty(Options::new())),
         "Memory" => {
             let size = empty.size_limit.as_ref();
             let size: Option<Quantity> = size.map(|size| size.0.parse()).transpose()?;
-            let size = size.map(Quantity::value).filter(|bytes| *bytes > 0);
+            let mut limits = vec![size.map(Quantity::value)];
+            if !desired.is_task() {
+                limits.extend([pod_memory_limit(desired), allocatable]);
+            }
+            let size = limits
+                .into_iter()
+                .flatten()
+                .filter(|bytes| *bytes > 0)
+                .min();
             let access = access(desired);
-            Ok(tmpfs_options(size, access.mode, access.gid))
+            Ok(Backing::Empty(tmpfs_options(size, access.mode, access.gid)))
         }
         medium => Err(Error::unsupported(format!(
             "emptyDir medium {medium} is not supported: use Memory, or omit the medium"
@@ -230,119 +241,6 @@ pub(crate) fn persistent_spec(name: String) -> VolumeSpec {
     }
 }
 
-/// A container's mounts, and the volume subdirectories that they need.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mounts {
-    pub(crate) mounts: Vec<Mount>,
-    /// Directories to create in the volumes before mounting.
-    pub(crate) directories: Vec<(VolumeSpec, String)>,
-}
-
-pub(crate) fn mounts(
-    desired: &DesiredPod,
-    container: &PodContainer,
-    variables: &Variables,
-    claims: &Claims,
-) -> Result<Mounts> {
-    let mut result = Mounts::default();
-    for mount in mounts_of(container) {
-        let mut volumes = desired.spec().volumes.iter().flatten();
-        let volume = volumes.find(|volume| volume.name == mount.name);
-        let volume = volume.ok_or_else(|| {
-            Error::invalid(format!("volume {:?} not found in the pod", mount.name))
-        })?;
-        let backing = claims
-            .get(&volume.name)
-            .cloned()
-            .map_or_else(|| backing(desired, volume), Ok)?;
-        let subpath = subpath(mount, variables)?;
-        let read_only = mount.read_only == Some(true) || is_read_only(volume);
-        if let (Backing::Files(options), None) = (&backing, &subpath) {
-            let volume = spec(desired, &mount.name, options.clone());
-            result
-                .directories
-                .extend(nested_mount_points(container, mount).map(|path| (volume.clone(), path)));
-        }
-        let mounted = translate_mount(
-            desired,
-            mount,
-            read_only,
-            backing,
-            subpath,
-            &mut result.directories,
-        )?;
-        result.mounts.push(mounted);
-    }
-    Ok(result)
-}
-
-/// The mount points of whole volumes inside `outer`, which cannot be created once that is mounted read-only.
-fn nested_mount_points<'u>(
-    container: &'u PodContainer,
-    outer: &'u VolumeMount,
-) -> impl Iterator<Item = String> + 'u {
-    let whole = mounts_of(container).filter(|inner| {
-        [&inner.sub_path, &inner.sub_path_expr]
-            .iter()
-            .all(|part| part.as_deref().is_none_or(str::is_empty))
-    });
-    whole
-        .filter_map(|inner| {
-            Path::new(&inner.mount_path)
-                .strip_prefix(&outer.mount_path)
-                .ok()?
-                .to_str()
-        })
-        .filter(|path| !path.is_empty())
-        .map(str::to_owned)
-}
-
-fn translate_mount(
-    desired: &DesiredPod,
-    mount: &VolumeMount,
-    read_only: bool,
-    backing: Backing,
-    subpath: Option<String>,
-    directories: &mut Vec<(VolumeSpec, String)>,
-) -> Result<Mount> {
-    let target = mount.mount_path.clone();
-    let (read_only, creates_subpath) =
-        (read_only || backing.is_read_only(), !backing.is_read_only());
-    let spec = match backing {
-        Backing::Image(image) => {
-            return Ok(Mount::Image {
-                image,
-                target,
-                subpath,
-            });
-        }
-        Backing::HostPath { path, create } if subpath.is_none() => {
-            return Ok(Mount::Bind {
-                source: path.into(),
-                target,
-                read_only,
-                propagation: propagation(mount),
-                create_source: create,
-                submounts: Submounts::Follow,
-            });
-        }
-        other => engine_volume(desired, &mount.name, other)?,
-    };
-    if let Some(subpath) = subpath.as_ref().filter(|_| creates_subpath) {
-        directories.push((spec.clone(), subpath.clone()));
-    }
-    Ok(Mount::Volume {
-        name: spec.name,
-        target,
-        read_only,
-        no_copy: true,
-        subpath,
-        labels: spec.labels,
-        driver: spec.driver,
-        options: spec.options,
-    })
-}
-
 pub(super) fn engine_volume(
     desired: &DesiredPod,
     volume: &str,
@@ -370,120 +268,4 @@ pub(super) fn engine_volume(
             )));
         }
     })
-}
-
-fn propagation(mount: &VolumeMount) -> Option<String> {
-    let mode = match mount.mount_propagation.as_deref()? {
-        "HostToContainer" => "rslave",
-        "Bidirectional" => "rshared",
-        _ => return None,
-    };
-    Some(mode.to_owned())
-}
-
-/// The `subPath` or the expanded `subPathExpr`. `None` mounts the whole volume.
-fn subpath(mount: &VolumeMount, variables: &Variables) -> Result<Option<String>> {
-    let non_empty = |path: &Option<String>| path.clone().filter(|path| !path.is_empty());
-    let Some(expression) = non_empty(&mount.sub_path_expr) else {
-        return Ok(non_empty(&mount.sub_path));
-    };
-    let path = expand(&expression, |name| variables.get(name).map(String::as_str));
-    let inside = !path.starts_with('/') && path.split('/').all(|part| part != "..");
-    match inside && !path.is_empty() && !path.contains("$(") {
-        true => Ok(Some(path)),
-        false => Err(Error::invalid(format!(
-            "subPathExpr {expression:?} does not expand to a path inside volume {:?}",
-            mount.name
-        ))),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::{Value, json};
-
-    fn pod(volume: Value, mount: Value) -> DesiredPod {
-        let mut volume = volume;
-        volume["name"] = "v".into();
-        let mut mount = mount;
-        mount["name"] = "v".into();
-        mount["mountPath"] = "/v".into();
-        DesiredPod::from_object(json!({
-            "metadata": { "name": "p", "namespace": "n", "uid": "u" },
-            "spec": {
-                "securityContext": { "fsGroup": 7 },
-                "volumes": [volume], "containers": [{ "name": "c", "volumeMounts": [mount] }],
-            },
-        }))
-        .unwrap()
-    }
-
-    /// Summarises the translated mount as one line.
-    fn describe_mount(volume: Value, mount: Value) -> String {
-        let desired = pod(volume, mount);
-        let variables = Variables::from([("POD".to_owned(), "p-1".to_owned())]);
-        let result = match mounts(&desired, &desired.containers[0], &variables, &Claims::new()) {
-            Ok(result) => result,
-            Err(error) => return error.to_string(),
-        };
-        let directories: Vec<&String> = result.directories.iter().map(|(_, path)| path).collect();
-        match &result.mounts[0] {
-            Mount::Bind {
-                source,
-                create_source,
-                propagation,
-                ..
-            } => format!("bind {} {create_source} {propagation:?}", source.display()),
-            Mount::Volume {
-                name,
-                read_only,
-                subpath,
-                options,
-                ..
-            } => {
-                let o = options.get("o").map_or("disk", String::as_str);
-                format!("{name} ro={read_only} {subpath:?} {o} {directories:?}")
-            }
-            other => format!("{other:?}"),
-        }
-    }
-
-    #[test]
-    fn translates_each_volume_type() {
-        for (volume, mount, expected) in [
-            (
-                json!({ "emptyDir": {} }),
-                json!({}),
-                "k8s_u_v ro=false None disk []",
-            ),
-            (
-                json!({ "emptyDir": { "medium": "Memory", "sizeLimit": "1Mi" } }),
-                json!({ "subPathExpr": "x/$(POD)" }),
-                "k8s_u_v ro=false Some(\"x/p-1\") mode=2777,gid=7,x-orc.stays,size=1048576 [\"x/p-1\"]",
-            ),
-            (
-                json!({ "secret": { "secretName": "s" } }),
-                json!({ "subPath": "key" }),
-                "k8s_u_v ro=true Some(\"key\") mode=755,gid=0,x-orc.stays []",
-            ),
-            (
-                json!({ "hostPath": { "path": "/srv", "type": "Directory" } }),
-                json!({ "mountPropagation": "HostToContainer" }),
-                "bind /srv false Some(\"rslave\")",
-            ),
-            (
-                json!({ "hostPath": { "path": "/srv" } }),
-                json!({ "subPath": "a" }),
-                "k8s_u_v ro=false Some(\"a\") bind [\"a\"]",
-            ),
-            (
-                json!({ "emptyDir": {} }),
-                json!({ "subPathExpr": "$(NO)" }),
-                "subPathExpr \"$(NO)\" does not expand to a path inside volume \"v\"",
-            ),
-        ] {
-            assert_eq!(describe_mount(volume.clone(), mount), expected, "{volume}");
-        }
-    }
 }

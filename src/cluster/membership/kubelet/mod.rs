@@ -5,6 +5,7 @@ pub(crate) mod containers;
 mod device_proto;
 mod device_registry;
 mod devices;
+mod kernel;
 mod log_file;
 pub(crate) mod logs;
 mod metrics;
