@@ -1,14 +1,16 @@
 //! The kubelet's metrics that are computed for each scrape.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use orc_base::Result;
 use orc_host::container::stats::ContainerStats;
+use orc_host::network::cluster::POD_UID;
 use orc_kube::json::text;
 use orc_kubelet::PodSnapshot;
 
 use crate::kubelet::containers::pod_containers;
+use crate::kubelet::kernel::Counters;
 use crate::kubelet::summary::Sources;
 
 /// Samples in the text format, by metric. `prometheus-client` cannot write the timestamps that metrics-server requires.
@@ -51,7 +53,7 @@ impl Exposition {
         &mut self,
         subject: &str,
         labels: &[(&str, &str)],
-        (cpu_ns, memory_bytes): (u64, u64),
+        [cpu_ns, memory_bytes, swap_bytes]: [u64; 3],
     ) {
         self.add(
             &format!("{subject}_cpu_usage_seconds_total"),
@@ -62,6 +64,11 @@ impl Exposition {
             &format!("{subject}_memory_working_set_bytes"),
             labels,
             memory_bytes as f64,
+        );
+        self.add(
+            &format!("{subject}_swap_usage_bytes"),
+            labels,
+            swap_bytes as f64,
         );
     }
 
@@ -86,6 +93,11 @@ pub(super) async fn node(sources: &Sources) -> Result<String> {
             count as f64,
         );
     }
+    let running = containers
+        .iter()
+        .filter(|container| container.state.is_running());
+    let running = BTreeSet::from_iter(running.map(|container| container.labels.get(POD_UID))).len();
+    output.add("kubelet_running_pods", &[], running as f64);
     let pods = sources.agent.pods();
     let volumes = join_all(pods.iter().map(|pod| sources.volumes(pod))).await;
     // Several pods can mount one claim.
@@ -144,18 +156,26 @@ pub(super) async fn resource(sources: &Sources) -> Result<String> {
     let mut output = Exposition::default();
     output.add("resource_scrape_error", &[], 0.0);
     output.timestamp = format!(" {}", sources.clock.now().nanos() / 1_000_000);
-    output.add_usage("node", &[], (machine.cpu_ns, machine.working_set_bytes));
+    output.add_usage(
+        "node",
+        &[],
+        [
+            machine.cpu_ns,
+            machine.working_set_bytes,
+            Counters::read().used_swap_bytes(),
+        ],
+    );
     let usage = |sample: &ContainerStats| {
-        (
+        [
             sample.stats.cpu_ns.unwrap_or_default(),
             sample.stats.memory_used_bytes(),
-        )
+            sample.stats.swap_bytes.unwrap_or_default(),
+        ]
     };
     for ([namespace, pod], samples) in &pods {
-        let total = samples
-            .iter()
-            .map(usage)
-            .fold((0, 0), |sum, next| (sum.0 + next.0, sum.1 + next.1));
+        let total = samples.iter().map(usage).fold([0; 3], |sum, next| {
+            std::array::from_fn(|index| sum[index] + next[index])
+        });
         output.add_usage("pod", &[("namespace", namespace), ("pod", pod)], total);
         for sample in samples {
             let labels = [
