@@ -1,11 +1,10 @@
 //! The kubelet's metrics that are computed for each scrape.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use orc_base::Result;
 use orc_host::container::stats::ContainerStats;
-use orc_host::network::cluster::POD_UID;
 use orc_kube::json::text;
 use orc_kubelet::PodSnapshot;
 
@@ -93,11 +92,6 @@ pub(super) async fn node(sources: &Sources) -> Result<String> {
             count as f64,
         );
     }
-    let running = containers
-        .iter()
-        .filter(|container| container.state.is_running());
-    let running = BTreeSet::from_iter(running.map(|container| container.labels.get(POD_UID))).len();
-    output.add("kubelet_running_pods", &[], running as f64);
     let pods = sources.agent.pods();
     let volumes = join_all(pods.iter().map(|pod| sources.volumes(pod))).await;
     // Several pods can mount one claim.
