@@ -5,12 +5,17 @@
 
 use orc_base::{Error, Result};
 use orc_kube::kinds::CORE_EVENT;
-use orc_kube::{DeleteOptions, ListOptions, Objects, Reason, Scope, Write, WriteOptions, Written};
+use orc_kube::{
+    DeleteOptions, ListOptions, Objects, Reason, Scope, TransactionError, Write, WriteOptions,
+    Written,
+};
 use orc_reconcile::informer::{into_cached_value, version_of};
 use orc_reconcile::operation::{Action, EventSpec, Operation};
 use orc_reconcile::reference::{Kind, Ref};
 use orc_reconcile::write::{target, write};
 use serde_json::Value;
+
+use crate::driver::refusal::Refusal;
 
 /// The maximum number of operations in one transaction.
 const MAX_BATCH: usize = 64;
@@ -38,6 +43,8 @@ pub(crate) struct Outcome {
     pub(crate) events: Vec<EventSpec>,
     /// The first error. No later operation was attempted.
     pub(crate) error: Option<Error>,
+    /// The write that caused `error`, if the API refused it.
+    pub(crate) refusal: Option<Refusal>,
     /// For bindings: the pods that could not be bound.
     pub(crate) unbound: Vec<Ref>,
 }
@@ -136,8 +143,13 @@ impl<'o> Executor<'o> {
 
     /// Returns false if there was nothing left to do.
     async fn execute_one(&self, operation: &Operation, outcome: &mut Outcome) -> Result<bool> {
-        if let [Action::DeleteCollection { target }] = &operation.actions[..] {
-            return self.delete_collection(target).await.map(|()| true);
+        match &operation.actions[..] {
+            // The operation only records an Event.
+            [] => return Ok(true),
+            [Action::DeleteCollection { target }] => {
+                return self.delete_collection(target).await.map(|()| true);
+            }
+            _ => {}
         }
         for action in &operation.actions {
             if !self.owners_are_gone(action).await? {
@@ -145,17 +157,24 @@ impl<'o> Executor<'o> {
             }
         }
         let actions: Vec<&Action> = operation.actions.iter().collect();
-        match self.transact(&actions, outcome).await {
-            Ok(()) => Ok(true),
-            Err(status) if actions.len() == 1 && is_benign(actions[0], &status) => Ok(false),
-            Err(status) => Err(Error::from(status).within(operation.to_string())),
+        let Err(TransactionError { index, status }) = self.transact(&actions, outcome).await else {
+            return Ok(true);
+        };
+        if actions.len() == 1 && is_benign(actions[0], &status) {
+            return Ok(false);
         }
+        let failed = actions.get(index.unwrap_or(0));
+        outcome.refusal = failed.and_then(|action| Refusal::new(action, &status));
+        Err(Error::from(status).within(operation.to_string()))
     }
 
-    async fn transact(&self, actions: &[&Action], outcome: &mut Outcome) -> orc_kube::Result<()> {
+    async fn transact(
+        &self,
+        actions: &[&Action],
+        outcome: &mut Outcome,
+    ) -> std::result::Result<(), TransactionError> {
         let writes: Vec<Write> = actions.iter().filter_map(|action| write(action)).collect();
-        let written = self.objects.transact(writes, &self.options).await;
-        let written = written.map_err(|rejection| rejection.status)?;
+        let written = self.objects.transact(writes, &self.options).await?;
         let actions = actions.iter().copied();
         outcome
             .written

@@ -11,6 +11,7 @@
 mod execute;
 mod heartbeats;
 mod queue;
+mod refusal;
 pub(crate) mod scheduling;
 mod slow;
 mod supervised;
@@ -27,7 +28,7 @@ use orc_kube::Objects;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::events::EventQueue;
 use orc_reconcile::informer::{self, CacheUpdate, Informers, WatchSpec};
-use orc_reconcile::operation::{Action, EventSpec, Operation, PatchSubresource};
+use orc_reconcile::operation::{Action, Operation, PatchSubresource};
 use orc_reconcile::reference::{Kind, Ref};
 use orc_scheduler::SCHEDULER_NAME;
 use serde_json::Value;
@@ -314,14 +315,13 @@ impl Driver {
             return self.record_success(&key);
         }
         let name = self.controllers[index].name();
-        // A refused creation aborts the rest of the decision. The status of these kinds only describes the
+        // A refused write aborts the rest of the decision. The status of these kinds only describes the
         // pods that exist, so it can go first. That of a CronJob, for example, records the creation.
         if matches!(object_ref.kind.name, "DaemonSet" | "StatefulSet" | "Job")
             && self
                 .cache
                 .create_errors
                 .contains_key(&(name, object_ref.clone()))
-            && decision.operations.iter().any(is_creation)
             && decision.operations.last().is_some_and(is_status_patch)
         {
             decision.operations.rotate_right(1);
@@ -335,7 +335,6 @@ impl Driver {
         key: Option<Key>,
         operations: Vec<Operation>,
     ) {
-        let creates = operations.iter().any(is_creation);
         let (objects, write_key) = (self.objects.clone(), key.clone());
         let writes = async move {
             let executor = Executor::new(&*objects, manager);
@@ -346,7 +345,6 @@ impl Driver {
             FinishedWrites {
                 manager,
                 key: write_key,
-                creates,
                 outcome,
             }
         };
@@ -372,7 +370,6 @@ impl Driver {
         let FinishedWrites {
             manager: name,
             key,
-            creates,
             outcome,
         } = finished;
         let now = self.clock.now();
@@ -409,26 +406,14 @@ impl Driver {
                 } else {
                     tracing::debug!(%error, tries, "{name} failed to reconcile {object_ref}");
                 }
-                // Only the user can resolve a rejection by admission or validation, or a broken webhook.
-                let is_rejection = matches!(
-                    error.kind(),
-                    orc_base::Kind::Denied | orc_base::Kind::Invalid | orc_base::Kind::Internal
-                );
-                if let Some(metadata) = self
-                    .cache
-                    .metadata(object_ref)
-                    .filter(|_| is_rejection && creates)
+                if let Some(refusal) = outcome.refusal
+                    && let Some(metadata) = self.cache.metadata(object_ref)
+                    && let Some(event) = refusal.event(object_ref, &**metadata)
                 {
-                    let event = EventSpec::warning(
-                        object_ref,
-                        &**metadata,
-                        "FailedCreate",
-                        error.to_string(),
-                    );
                     self.events.push(name, event, now);
                     self.cache
                         .create_errors
-                        .insert((name, object_ref.clone()), error.to_string());
+                        .insert((name, object_ref.clone()), refusal.message);
                 }
             }
         }
@@ -484,7 +469,6 @@ impl Driver {
         self.finish(FinishedWrites {
             manager: SCHEDULER_NAME,
             key: None,
-            creates: false,
             outcome: Some(bound),
         });
         self.execute(SCHEDULER_NAME, None, scheduled.updates).await;
@@ -590,13 +574,6 @@ fn store_object(
 fn backoff(failures: u32) -> Duration {
     let doubled = 1_u64 << failures.saturating_sub(1).min(16);
     Duration::from_millis(10 * doubled).min(Duration::from_secs(30))
-}
-
-fn is_creation(operation: &Operation) -> bool {
-    operation
-        .actions
-        .iter()
-        .any(|action| matches!(action, Action::Create { .. }))
 }
 
 fn is_status_patch(operation: &Operation) -> bool {

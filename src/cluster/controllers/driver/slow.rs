@@ -21,7 +21,6 @@ pub(super) struct FinishedWrites {
     pub(super) manager: &'static str,
     /// `None` for the scheduler.
     pub(super) key: Option<Key>,
-    pub(super) creates: bool,
     /// `None` after a panic.
     pub(super) outcome: Option<Outcome>,
 }

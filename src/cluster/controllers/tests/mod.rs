@@ -14,6 +14,7 @@ mod replica_set;
 mod service;
 mod stateful;
 mod volume;
+mod workloads;
 
 use std::path::Path;
 
@@ -28,7 +29,7 @@ fn decide(controller: &dyn Controller, subject: &str, state: &str) -> String {
     let lines = decision
         .operations
         .iter()
-        .map(|operation| operation.to_string());
+        .map(|operation| operation.to_string().trim().to_owned());
     let requeue = decision.requeue_time.map(|at| {
         let wait = at.nanos() - now().nanos();
         format!("look again in {} s", wait as f64 / 1e9)
