@@ -37,6 +37,7 @@ mod ownership;
 pub(crate) mod replacement;
 mod revisions;
 mod rollout;
+mod workload;
 
 use orc_base::Time;
 use orc_reconcile::cache::{Cache, Change};

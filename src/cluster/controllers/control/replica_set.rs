@@ -13,9 +13,9 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use orc_base::Time;
 use orc_kube::selector;
 use orc_reconcile::cache::{Cache, Change};
-use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions};
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::operation::{Action, Decision};
 use orc_reconcile::reference::{Kind, Ref};
 use orc_reconcile::volume::mounts::{has_slot_volumes, may_have_volumes};
 use orc_reconcile::{names, pods, slots};
@@ -24,10 +24,12 @@ use serde_json::json;
 
 use crate::control::Controller;
 use crate::control::failover;
-use crate::control::ownership::{claim_objects, controller_reference};
+use crate::control::ownership::{claim_objects, controller_reference, orphan_labels};
+use crate::control::workload::{created_event, delete_pod, status_patch};
 
 /// The annotation with the replica count of the owning Deployment.
 pub(crate) const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
+const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// The maximum number of pods created or deleted in one reconciliation.
 const MAX_BURST: usize = 500;
 /// How soon a set checks again whether another one has freed a slot.
@@ -58,11 +60,10 @@ impl Controller for ReplicaSetController {
             changed if changed == kind => vec![change.target.clone()],
             pod if pod == Kind::of::<Pod>() => {
                 let owners = owners_of(change, kind);
-                let orphans = change.after.iter().filter(|pod| pod.controller().is_none());
                 let namespace = &change.target.namespace;
-                let adopters = orphans.flat_map(|pod| {
+                let adopters = orphan_labels(change).into_iter().flat_map(|labels| {
                     let sets = cache.replica_sets_of_kind(kind).in_namespace(namespace);
-                    sets.filter(|set| selects(set, pod.labels()))
+                    sets.filter(|set| selects(set, labels))
                         .map(|set| Ref {
                             kind,
                             namespace: namespace.clone(),
@@ -88,6 +89,8 @@ impl Controller for ReplicaSetController {
             return decision;
         };
         let candidates = cache.owned_or_orphan_pods(set.uid(), &object_ref.namespace);
+        let is_replica = |pod: &Pod| pods::is_active(pod) || pods::is_retained(pod);
+        let candidates = candidates.filter(|pod| is_replica(pod) || pod.controller().is_some());
         let owned = claim_objects(
             object_ref,
             &**set,
@@ -95,12 +98,14 @@ impl Controller for ReplicaSetController {
             candidates,
             &mut decision,
         );
-        let (active, inactive): (Vec<_>, Vec<_>) = owned
-            .into_iter()
-            .partition(|pod| pods::is_active(pod) || pods::is_retained(pod));
-        let terminating = inactive.iter().filter(|pod| pod.is_terminating()).count();
+        let (active, inactive): (Vec<_>, Vec<_>) =
+            owned.into_iter().partition(|pod| is_replica(pod));
+        let terminating = inactive
+            .iter()
+            .filter(|pod| !pods::is_terminated(pod))
+            .count();
         let create_error = cache.create_errors.get(&(self.name(), object_ref.clone()));
-        // A failed creation aborts the rest of the decision, so a known failure is reported first.
+        // A refused write aborts the rest of the decision, so a known failure is reported first.
         if create_error.is_some() {
             sync_status(
                 object_ref,
@@ -222,15 +227,8 @@ fn scale(
         active,
         current.saturating_sub(desired).min(MAX_BURST),
     ) {
-        let target = Ref::new::<Pod>(pod.namespace(), pod.name());
-        let event = normal_event(
-            object_ref,
-            set,
-            "SuccessfulDelete",
-            format!("Deleted pod: {}", pod.name()),
-        );
         let cause = format!("{current} active, {desired} desired");
-        decision.push_with_event(Action::delete(target, &**pod), cause, event);
+        delete_pod(object_ref, set, pod, &cause, decision);
     }
 }
 
@@ -263,12 +261,7 @@ fn create(
                 object["metadata"]["annotations"][MOVED_FROM] = json!(reason);
             }
         }
-        let event = normal_event(
-            object_ref,
-            set,
-            "SuccessfulCreate",
-            format!("Created pod: {name}"),
-        );
+        let event = created_event(object_ref, set, &name);
         let cause = format!("{count} of {desired} missing");
         decision.push_with_event(Action::Create { target, object }, cause, event);
     }
@@ -297,10 +290,13 @@ pub(super) fn surplus<'p>(
         per_node.get(node).copied().unwrap_or(0)
     };
     let mut ranked: Vec<&Arc<Pod>> = active.to_vec();
-    // Among ready pods, prefer one whose slot another pod has taken over.
+    // Among ready pods, prefer one whose slot another pod has taken over, unless the user has ranked them.
     let duplicates = slots::duplicated(&all_pods);
+    let has_costs = active
+        .iter()
+        .any(|pod| pod.annotations().contains_key(DELETION_COST));
     ranked.sort_by_cached_key(|pod| {
-        let has_unique_slot = !duplicates.contains(&slots::pod_slot(pod));
+        let has_unique_slot = has_costs || !duplicates.contains(&slots::pod_slot(pod));
         // The remaining slots keep their data, and an update continues with the same ones.
         let keeps_slot = !has_slot_volumes(pod) || slots::pod_slot(pod) <= slot_count(set);
         (
@@ -374,18 +370,27 @@ fn sync_status(
             .and_then(|status| status.conditions.as_ref()),
     );
     let kind = "ReplicaFailure";
-    if active.len() >= usize::try_from(desired_replicas(set)).unwrap_or(0) {
-        conditions.remove(kind);
-    } else if let Some(message) = create_error {
-        conditions.set(
-            ConditionUpdate {
-                kind,
-                status: "True",
-                reason: "FailedCreate",
-                message,
-            },
-            now,
-        );
+    let excess = active
+        .len()
+        .cmp(&usize::try_from(desired_replicas(set)).unwrap_or(0));
+    match create_error.filter(|_| excess.is_ne()) {
+        Some(message) => {
+            let reason = if excess.is_lt() {
+                "FailedCreate"
+            } else {
+                "FailedDelete"
+            };
+            conditions.set(
+                ConditionUpdate {
+                    kind,
+                    status: "True",
+                    reason,
+                    message,
+                },
+                now,
+            );
+        }
+        None => conditions.remove(kind),
     }
     let mut desired = json!({
         "conditions": conditions.to_json(),
@@ -398,20 +403,10 @@ fn sync_status(
     if object_ref.kind == Kind::of::<ReplicaSet>() {
         desired["terminatingReplicas"] = terminating.into();
     }
-    if let Some(status) = diff_patch(&set.status, desired) {
+    if let Some(status) = status_patch(&set.status, desired, &["terminatingReplicas"]) {
         decision.push(
             Action::status(object_ref.clone(), set, status),
             "pods changed",
         );
-    }
-}
-
-fn normal_event(object_ref: &Ref, set: &ReplicaSet, reason: &str, message: String) -> EventSpec {
-    EventSpec {
-        involved: object_ref.clone(),
-        uid: set.uid().to_owned(),
-        warning: false,
-        reason: reason.to_owned(),
-        message,
     }
 }

@@ -157,7 +157,8 @@ fn prunes_history_beyond_limit() {
         )
     };
     let state = format!("
-        deploy default/web replicas=4 generation=9 spec:revisionHistoryLimit=1 annotation:deployment.kubernetes.io/revision=5
+        deploy default/web replicas=4 generation=9 spec:revisionHistoryLimit=1 annotation:deployment.kubernetes.io/revision=5 \
+            status:observedGeneration=9 status:replicas=4 status:updatedReplicas=4 status:availableReplicas=4
         {}
         {}
         {}

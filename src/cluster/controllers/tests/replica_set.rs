@@ -19,7 +19,7 @@ fn creates_missing_pods_with_deterministic_names() {
     let expected = r#"
         create Pod default/web-f2gtz  (2 of 3 missing)
         create Pod default/web-svhwz  (2 of 3 missing)
-        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)"#;
+        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1,"terminatingReplicas":0}  (pods changed)"#;
     check(
         &ReplicaSetController::REPLICA_SETS,
         "rs default/web",
@@ -98,7 +98,7 @@ fn scale_down_deletes_least_valuable_pods_first() {
         delete Pod default/c  (5 active, 2 desired)
         delete Pod default/b  (5 active, 2 desired)
         delete Pod default/e  (5 active, 2 desired)
-        patch ReplicaSet default/web status {"availableReplicas":3,"fullyLabeledReplicas":5,"observedGeneration":1,"readyReplicas":3,"replicas":5}  (pods changed)"#;
+        patch ReplicaSet default/web status {"availableReplicas":3,"fullyLabeledReplicas":5,"observedGeneration":1,"readyReplicas":3,"replicas":5,"terminatingReplicas":0}  (pods changed)"#;
     check(
         &ReplicaSetController::REPLICA_SETS,
         "rs default/web",
@@ -138,7 +138,7 @@ fn adopts_matching_pods_and_releases_others() {
     let expected = r#"
         patch Pod default/lost {"ownerReferences":[]}  (no longer matches the selector of ReplicaSet default/web)
         patch Pod default/stray {"ownerReferences":[{"apiVersion":"apps/v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicaSet","name":"web","uid":"rs-web"}]}  (matches the selector of ReplicaSet default/web)
-        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)"#;
+        patch ReplicaSet default/web status {"availableReplicas":1,"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1,"terminatingReplicas":0}  (pods changed)"#;
     check(
         &ReplicaSetController::REPLICA_SETS,
         "rs default/web",
@@ -163,7 +163,7 @@ fn creates_nothing_while_terminating_and_honors_min_ready_seconds() {
         rs default/web replicas=1 spec:minReadySeconds=40
         pod default/a owner=rs/web label:app=web phase=Running ready=30";
     let expected = r#"
-        patch ReplicaSet default/web status {"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1}  (pods changed)
+        patch ReplicaSet default/web status {"fullyLabeledReplicas":1,"observedGeneration":1,"readyReplicas":1,"replicas":1,"terminatingReplicas":0}  (pods changed)
         look again in 10 s"#;
     check(
         &ReplicaSetController::REPLICA_SETS,

@@ -15,12 +15,12 @@ use orc_base::Time;
 use orc_kube::selector;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::Decision;
+use orc_reconcile::operation::{Action, Decision};
 use orc_reconcile::reference::{Kind, Ref};
 
 use crate::control::Controller;
 use crate::control::deployment::sets::Rollout;
-use crate::control::ownership::claim_objects;
+use crate::control::ownership::{claim_objects, orphan_labels};
 use crate::control::replacement::{self, Feasibility};
 use crate::control::replica_set::owners_of;
 
@@ -39,12 +39,11 @@ impl Controller for DeploymentController {
         match change.target.kind {
             changed if changed == kind => vec![change.target.clone()],
             set if set == Kind::of::<ReplicaSet>() => {
-                let orphans = change.after.iter().filter(|set| set.controller().is_none());
-                let adopters = orphans.flat_map(|set| {
+                let adopters = orphan_labels(change).into_iter().flat_map(|labels| {
                     let all = cache.deployments.in_namespace(namespace);
                     all.filter(|d| {
                         let spec = d.spec.as_ref();
-                        spec.is_some_and(|spec| selector::matches(&spec.selector, set.labels()))
+                        spec.is_some_and(|spec| selector::matches(&spec.selector, labels))
                     })
                     .map(|d| Ref::new::<Deployment>(d.namespace(), d.name()))
                     .collect::<Vec<_>>()
@@ -112,7 +111,18 @@ impl Controller for DeploymentController {
         // Any write triggers another reconciliation, so the status is updated only when there is nothing else
         // to do.
         if decision.operations.is_empty() {
-            status::sync_status(&rollout, now, &mut decision);
+            status::sync_status(&rollout, None, now, &mut decision);
+        } else if let Some(error) = cache.create_errors.get(&(self.name(), object_ref.clone()))
+            && let [Action::Create { target, .. }] = &decision.operations[0].actions[..]
+        {
+            // The refused creation aborts the rest of the decision, so it is reported first.
+            let message = format!(
+                "Failed to create new replica set \"{}\": {error}",
+                target.name
+            );
+            let operations = std::mem::take(&mut decision.operations);
+            status::sync_status(&rollout, Some(&message), now, &mut decision);
+            decision.operations.extend(operations);
         }
         decision
     }

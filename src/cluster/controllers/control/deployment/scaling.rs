@@ -67,7 +67,7 @@ pub(super) fn recreate(
 pub(crate) fn scale(rollout: &Rollout<'_>, decision: &mut Decision) {
     let mut active = rollout.all().filter(|set| desired_replicas(set) > 0);
     if let (only, None) = (active.next(), active.next()) {
-        if let Some(set) = only.or(rollout.new) {
+        if let Some(set) = only.or(rollout.new).or(rollout.old.last().copied()) {
             resize(rollout, set, rollout.replicas(), decision);
         }
     } else if let Some(new) = rollout.new.filter(|new| is_saturated(rollout, new)) {
@@ -218,9 +218,10 @@ fn scale_proportionally(rollout: &Rollout<'_>, decision: &mut Decision) {
         )]
         let share = share.round() as i32 - desired_replicas(set);
         let remaining = missing - distributed;
-        let share = match missing > 0 {
-            true => share.clamp(0, remaining),
-            false => share.clamp(remaining, 0),
+        let share = match remaining.signum() {
+            0 => 0,
+            1 => share.min(remaining),
+            _ => share.max(remaining),
         };
         distributed += share;
         sizes.push(desired_replicas(set) + share);

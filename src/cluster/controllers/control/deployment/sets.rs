@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Pod, PodTemplateSpec};
 use orc_kube::selector::Labels;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::{Action, Decision, EventSpec};
+use orc_reconcile::operation::{Action, Decision, EventSpec, Operation};
 use orc_reconcile::reference::Ref;
 use orc_reconcile::templates::{POD_TEMPLATE_HASH, REVISION, without_hash};
 use orc_reconcile::{names, pods};
@@ -19,8 +19,11 @@ use serde_json::{Map, Value, json};
 use crate::control::ownership::controller_reference;
 use crate::control::replica_set::{DESIRED_REPLICAS, desired_replicas};
 use crate::control::rollout::bounds;
+use crate::control::workload::is_service;
 
-const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
+pub(super) const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
+/// The maximum length of that annotation. The oldest revisions are dropped from it.
+const MAX_HISTORY_BYTES: usize = 2000;
 pub(crate) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 /// The annotations that are not copied from a Deployment to its ReplicaSets.
 const UNINHERITED_ANNOTATIONS: [&str; 6] = [
@@ -121,7 +124,11 @@ impl<'w> Rollout<'w> {
             if current > 0 {
                 let before = new.annotations().get(REVISION_HISTORY);
                 let history = before.map_or(current.to_string(), |old| format!("{old},{current}"));
-                changes.insert(REVISION_HISTORY.to_owned(), json!(history));
+                let mut kept = history.as_str();
+                while kept.len() > MAX_HISTORY_BYTES {
+                    kept = kept.split_once(',').map_or("", |(_, rest)| rest);
+                }
+                changes.insert(REVISION_HISTORY.to_owned(), json!(kept));
             }
         }
         let target = Ref::new::<ReplicaSet>(new.namespace(), new.name());
@@ -171,8 +178,11 @@ impl<'w> Rollout<'w> {
         let target = Ref::new::<ReplicaSet>(&self.object_ref.namespace, &name);
         let object = self.build_replica_set(&name, &hash, size);
         let event = self.scaling_event(format!("Scaled up replica set {name} from 0 to {size}"));
-        let cause = "new template";
-        decision.push_with_event(Action::Create { target, object }, cause, event);
+        decision.operations.push(Operation {
+            actions: vec![Action::Create { target, object }],
+            cause: "new template".to_owned(),
+            event: (size > 0).then_some(event),
+        });
     }
 
     fn build_replica_set(&self, name: &str, hash: &str, size: i32) -> Value {
@@ -208,8 +218,20 @@ impl<'w> Rollout<'w> {
         })
     }
 
-    /// Deletes the empty old sets beyond `revisionHistoryLimit`.
+    /// Deletes the empty old sets beyond `revisionHistoryLimit`. They stay until the rollout is complete or
+    /// paused, because it may yet be undone. A service is rolled back from its previous spec instead.
     pub(crate) fn prune_history(&self, decision: &mut Decision) {
+        let status = self.deployment.status.clone().unwrap_or_default();
+        let counts = [
+            status.replicas,
+            status.updated_replicas,
+            status.available_replicas,
+        ];
+        let is_complete = counts.map(Option::unwrap_or_default) == [self.replicas(); 3]
+            && status.observed_generation >= Some(self.deployment.generation());
+        if !is_complete && !self.is_paused() && !is_service(self.deployment) {
+            return;
+        }
         let limit = usize::try_from(self.spec.revision_history_limit.unwrap_or(10)).unwrap_or(0);
         let empty = |set: &&&Arc<ReplicaSet>| {
             let status = set.status.as_ref();
@@ -241,13 +263,12 @@ impl<'w> Rollout<'w> {
 
     /// A `ScalingReplicaSet` event for the Deployment.
     pub(crate) fn scaling_event(&self, message: String) -> EventSpec {
-        EventSpec {
-            involved: self.object_ref.clone(),
-            uid: self.deployment.uid().to_owned(),
-            warning: false,
-            reason: "ScalingReplicaSet".to_owned(),
+        EventSpec::normal(
+            self.object_ref,
+            self.deployment,
+            "ScalingReplicaSet",
             message,
-        }
+        )
     }
 
     /// The revision of the new set: one more than the highest old one.

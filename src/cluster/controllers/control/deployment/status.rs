@@ -4,23 +4,49 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::{DeploymentStatus, ReplicaSet};
 use orc_base::Time;
-use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
+use orc_kube::json::text;
+use orc_reconcile::conditions::{ConditionUpdate, Conditions};
 use orc_reconcile::object::{ResourceExt, to_kube};
 use orc_reconcile::operation::{Action, Decision};
 use serde_json::json;
 
-use crate::control::deployment::sets::Rollout;
+use crate::control::deployment::sets::{REVISION_HISTORY, Rollout};
 use crate::control::replica_set::desired_replicas;
+use crate::control::workload::status_patch;
 
-/// Writes the status if it has changed.
-pub(crate) fn sync_status(rollout: &Rollout<'_>, now: Time, decision: &mut Decision) {
+const PROGRESSING: &str = "Progressing";
+// The reasons of that condition which later decisions depend on.
+const COMPLETE: &str = "NewReplicaSetAvailable";
+const TIMED_OUT: &str = "ProgressDeadlineExceeded";
+const PAUSED: &str = "DeploymentPaused";
+const RESUMED: &str = "DeploymentResumed";
+const CREATE_ERROR: &str = "ReplicaSetCreateError";
+
+/// Writes the status if it has changed. `refusal` says why the new ReplicaSet could not be created.
+pub(crate) fn sync_status(
+    rollout: &Rollout<'_>,
+    refusal: Option<&str>,
+    now: Time,
+    decision: &mut Decision,
+) {
     let empty = DeploymentStatus::default();
     let old = rollout.deployment.status.as_ref().unwrap_or(&empty);
     let counts = Counts::from_rollout(rollout);
     let mut conditions = Conditions::new(old.conditions.as_ref());
     set_available(rollout, &counts, &mut conditions, now);
     set_replica_failure(rollout, &mut conditions, now);
-    set_progressing(rollout, old, &counts, &mut conditions, now, decision);
+    match (
+        rollout.spec.progress_deadline_seconds.unwrap_or(600),
+        refusal,
+    ) {
+        (i32::MAX, _) => conditions.remove(PROGRESSING),
+        (_, Some(message)) => set_progress(&mut conditions, "False", CREATE_ERROR, message, now),
+        (seconds, None) => {
+            record_progress(rollout, old, &counts, &mut conditions, now);
+            let allowed = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
+            enforce_deadline(rollout, allowed, &mut conditions, now, decision);
+        }
+    }
     let desired = json!({
         "observedGeneration": rollout.deployment.generation(),
         "replicas": counts.replicas,
@@ -28,9 +54,10 @@ pub(crate) fn sync_status(rollout: &Rollout<'_>, now: Time, decision: &mut Decis
         "readyReplicas": counts.ready,
         "availableReplicas": counts.available,
         "unavailableReplicas": counts.unavailable,
+        "terminatingReplicas": counts.terminating,
         "conditions": conditions.to_json(),
     });
-    if let Some(status) = diff_patch(old, desired) {
+    if let Some(status) = status_patch(old, desired, &["terminatingReplicas"]) {
         let action = Action::status(rollout.object_ref.clone(), rollout.deployment, status);
         decision.push(action, "replica sets changed");
     }
@@ -42,6 +69,7 @@ struct Counts {
     ready: i32,
     available: i32,
     unavailable: i32,
+    terminating: i32,
 }
 
 impl Counts {
@@ -56,6 +84,7 @@ impl Counts {
             ready: sum(|set| status_count(set, |s| s.ready_replicas.unwrap_or(0))),
             available,
             unavailable: (sum(desired_replicas) - available).max(0),
+            terminating: sum(|set| status_count(set, |s| s.terminating_replicas.unwrap_or(0))),
         }
     }
 }
@@ -119,44 +148,30 @@ fn set_replica_failure(rollout: &Rollout<'_>, conditions: &mut Conditions, now: 
     }
 }
 
-fn set_progressing(
+/// Updates the `Progressing` condition if the rollout has begun, advanced or ended, or was paused or resumed.
+fn record_progress(
     rollout: &Rollout<'_>,
     old: &DeploymentStatus,
     counts: &Counts,
     conditions: &mut Conditions,
     now: Time,
-    decision: &mut Decision,
 ) {
-    let deadline = rollout.spec.progress_deadline_seconds.unwrap_or(600);
-    if deadline == i32::MAX {
-        conditions.remove("Progressing");
-        return;
-    }
-    let kind = "Progressing";
-    let reason = conditions.get(kind)["reason"]
-        .as_str()
-        .unwrap_or_default()
-        .to_owned();
+    let condition = conditions.get(PROGRESSING).clone();
+    let [reason, message] = ["reason", "message"].map(|field| text(&condition, field));
     if rollout.is_paused() {
-        if reason != "ProgressDeadlineExceeded" {
-            let (reason, message) = ("DeploymentPaused", "Deployment is paused");
-            set_condition(
-                conditions,
-                ConditionUpdate {
-                    kind,
-                    status: "Unknown",
-                    reason,
-                    message,
-                },
-                now,
-            );
+        if reason != TIMED_OUT {
+            set_progress(conditions, "Unknown", PAUSED, "Deployment is paused", now);
         }
         return;
     }
-    let Some(new) = rollout.new else { return };
-    let describe = |text: &str| format!("ReplicaSet \"{}\" {text}", new.name());
+    // The condition of a rollout names its ReplicaSet, except around a pause.
+    let begun = rollout.new.filter(|new| {
+        reason == CREATE_ERROR
+            || reason != RESUMED && !message.contains(&format!("\"{}\"", new.name()))
+    });
     let all_updated = counts.replicas == counts.updated;
-    let is_complete = all_updated
+    let is_complete = rollout.new.is_some()
+        && all_updated
         && counts.updated == rollout.replicas()
         && counts.available == rollout.replicas()
         && is_settled(rollout);
@@ -165,104 +180,80 @@ fn set_progressing(
         || counts.replicas - counts.updated < before.0 - before.1
         || counts.ready > old.ready_replicas.unwrap_or(0)
         || counts.available > old.available_replicas.unwrap_or(0);
-    if is_complete {
-        let message = describe("has successfully progressed.");
-        let reason = "NewReplicaSetAvailable";
-        set_condition(
-            conditions,
-            ConditionUpdate {
-                kind,
-                status: "True",
-                reason,
-                message: &message,
-            },
-            now,
-        );
-    } else if reason.is_empty() {
-        let message = format!("Created new replica set \"{}\"", new.name());
-        let reason = "NewReplicaSetCreated";
-        set_condition(
-            conditions,
-            ConditionUpdate {
-                kind,
-                status: "True",
-                reason,
-                message: &message,
-            },
-            now,
-        );
-    } else if reason == "DeploymentPaused" {
-        let (reason, message) = ("DeploymentResumed", "Deployment is resumed");
-        set_condition(
-            conditions,
-            ConditionUpdate {
-                kind,
-                status: "Unknown",
-                reason,
-                message,
-            },
-            now,
-        );
-    } else if has_progressed || is_new_rollout(rollout, &reason, conditions) {
-        let message = describe("is progressing.");
-        let reason = "ReplicaSetUpdated";
-        set_condition(
-            conditions,
-            ConditionUpdate {
-                kind,
-                status: "True",
-                reason,
-                message: &message,
-            },
-            now,
-        );
-        conditions.set_field(kind, "lastUpdateTime", json!(to_kube(now)));
-    } else if reason != "NewReplicaSetAvailable" && reason != "ProgressDeadlineExceeded" {
-        let allowed = Duration::from_secs(u64::try_from(deadline).unwrap_or(0));
-        let updated = conditions.get(kind)["lastUpdateTime"].as_str();
-        let since: Time = updated.and_then(|text| text.parse().ok()).unwrap_or(now);
-        let end = since.plus(allowed);
-        if now >= end {
-            let message = describe("has timed out progressing.");
-            let reason = "ProgressDeadlineExceeded";
-            set_condition(
-                conditions,
-                ConditionUpdate {
-                    kind,
-                    status: "False",
-                    reason,
-                    message: &message,
-                },
-                now,
-            );
-            return;
+    // Scaling, or the replacement of a pod, is no rollout and has no deadline.
+    let stays_complete = reason == COMPLETE && all_updated;
+    let is_reused = |set: &ReplicaSet| {
+        set.annotations().contains_key(REVISION_HISTORY)
+            || set.created() < rollout.deployment.created()
+    };
+    let (status, reason, message) = match begun {
+        _ if is_complete => (
+            "True",
+            COMPLETE,
+            describe(rollout, "has successfully progressed."),
+        ),
+        _ if reason == PAUSED => ("Unknown", RESUMED, "Deployment is resumed".to_owned()),
+        Some(new) if !is_reused(new) => {
+            let message = format!("Created new replica set \"{}\"", new.name());
+            ("True", "NewReplicaSetCreated", message)
         }
-    }
-    let reason = conditions.get(kind)["reason"].as_str().unwrap_or_default();
-    if !matches!(
-        reason,
-        "NewReplicaSetAvailable" | "ProgressDeadlineExceeded"
-    ) {
-        let allowed = Duration::from_secs(u64::try_from(deadline).unwrap_or(0));
-        let updated = conditions.get(kind)["lastUpdateTime"].as_str();
-        let since: Time = updated.and_then(|text| text.parse().ok()).unwrap_or(now);
-        decision.schedule_requeue(since.plus(allowed));
+        Some(new) if reason.is_empty() => {
+            let message = format!("Found new replica set \"{}\"", new.name());
+            ("True", "FoundNewReplicaSet", message)
+        }
+        None if stays_complete || !has_progressed => return,
+        _ => (
+            "True",
+            "ReplicaSetUpdated",
+            describe(rollout, "is progressing."),
+        ),
+    };
+    set_progress(conditions, status, reason, &message, now);
+    if !is_complete {
+        conditions.set_field(PROGRESSING, "lastUpdateTime", json!(to_kube(now)));
     }
 }
 
-/// Whether a new rollout has begun after the previous one completed or timed out.
-fn is_new_rollout(rollout: &Rollout<'_>, reason: &str, conditions: &Conditions) -> bool {
-    let ended = matches!(
+/// Fails a rollout that has made no progress for the `allowed` time.
+fn enforce_deadline(
+    rollout: &Rollout<'_>,
+    allowed: Duration,
+    conditions: &mut Conditions,
+    now: Time,
+    decision: &mut Decision,
+) {
+    let condition = conditions.get(PROGRESSING);
+    if matches!(
+        text(condition, "reason"),
+        "" | COMPLETE | TIMED_OUT | PAUSED
+    ) {
+        return;
+    }
+    let since: Time = text(condition, "lastUpdateTime").parse().unwrap_or(now);
+    let end = since.plus(allowed);
+    if now < end {
+        return decision.schedule_requeue(end);
+    }
+    let message = describe(rollout, "has timed out progressing.");
+    set_progress(conditions, "False", TIMED_OUT, &message, now);
+}
+
+/// A sentence about the new ReplicaSet, or about the Deployment while `Recreate` has not created that yet.
+fn describe(rollout: &Rollout<'_>, predicate: &str) -> String {
+    match rollout.new {
+        Some(new) => format!("ReplicaSet \"{}\" {predicate}", new.name()),
+        None => format!("Deployment \"{}\" {predicate}", rollout.object_ref.name),
+    }
+}
+
+fn set_progress(conditions: &mut Conditions, status: &str, reason: &str, message: &str, now: Time) {
+    let update = ConditionUpdate {
+        kind: PROGRESSING,
+        status,
         reason,
-        "NewReplicaSetAvailable" | "ProgressDeadlineExceeded"
-    );
-    let message = conditions.get("Progressing")["message"]
-        .as_str()
-        .unwrap_or_default();
-    let names_new_set = rollout
-        .new
-        .is_some_and(|new| message.contains(&format!("\"{}\"", new.name())));
-    ended && !names_new_set
+        message,
+    };
+    set_condition(conditions, update, now);
 }
 
 /// Whether every set has observed its current generation and reached its desired size.
