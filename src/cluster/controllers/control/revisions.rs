@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use orc_kube::selector::Labels;
 use orc_reconcile::cache::Cache;
 use orc_reconcile::names;
@@ -13,12 +14,16 @@ use orc_swarm::keys::is_orc_annotation;
 use serde::Deserialize as _;
 use serde_json::json;
 
-use crate::control::ownership::controller_reference;
+use crate::control::ownership::{claim_objects, controller_reference};
+
+/// The label with the hash of a StatefulSet's revision.
+const STATEFUL_SET_HASH: &str = "controller.kubernetes.io/hash";
 
 /// The revision history of a DaemonSet or StatefulSet, with its current template.
 pub(super) struct RevisionHistory<'w, T> {
     pub(super) object_ref: &'w Ref,
     pub(super) owner: &'w T,
+    pub(super) selector: &'w LabelSelector,
     pub(super) template: &'w PodTemplateSpec,
     pub(super) hash: &'w str,
     /// `revisionHistoryLimit`.
@@ -46,23 +51,25 @@ impl<T: ResourceExt> RevisionHistory<'_, T> {
             .owned_or_orphans::<ControllerRevision>(self.owner.uid(), &self.object_ref.namespace);
         let revisions = revisions
             .filter_map(|candidate| cache.revisions.get(&candidate.namespace, &candidate.name));
-        let mut owned: Vec<&ControllerRevision> = revisions.map(|candidate| &**candidate).collect();
+        let (orphans, owned): (Vec<_>, Vec<_>) =
+            revisions.partition(|revision| revision.controller().is_none());
+        // `kubectl delete --cascade=orphan` leaves the history behind, for the next set to adopt.
+        if !claim_objects(
+            self.object_ref,
+            self.owner,
+            self.selector,
+            orphans.into_iter(),
+            decision,
+        )
+        .is_empty()
+        {
+            return;
+        }
+        let mut owned: Vec<&ControllerRevision> =
+            owned.into_iter().map(|revision| &**revision).collect();
         let target = |revision: &ControllerRevision| {
             Ref::new::<ControllerRevision>(&self.object_ref.namespace, revision.name())
         };
-        // `kubectl delete --cascade=orphan` leaves the revision behind, for the next set with this name to
-        // adopt.
-        let name = self.name();
-        if let Some(orphan) = owned
-            .iter()
-            .find(|candidate| candidate.name() == name && candidate.controller().is_none())
-        {
-            let patch = json!({ "metadata": { "ownerReferences": [controller_reference(self.object_ref, self.owner)] } });
-            return decision.push(
-                Action::patch(target(orphan), *orphan, patch),
-                "orphaned revision",
-            );
-        }
         owned.retain(|revision| revision.is_controlled_by(self.owner.uid()));
         owned.sort_by_key(|revision| revision.revision);
         // A StatefulSet refers to its revisions by name. For a DaemonSet, any revision with an equal template
@@ -72,8 +79,7 @@ impl<T: ResourceExt> RevisionHistory<'_, T> {
                 .labels()
                 .get(REVISION_HASH)
                 .is_some_and(|hash| hash == self.hash)
-                || self.object_ref.kind.name == "DaemonSet"
-                    && template(revision).as_ref() == Some(self.template)
+                || self.is_daemon_set() && template(revision).as_ref() == Some(self.template)
         };
         let newest = owned.last().map_or(0, |revision| revision.revision);
         match owned.iter().rfind(|revision| is_current(revision)) {
@@ -88,11 +94,22 @@ impl<T: ResourceExt> RevisionHistory<'_, T> {
             Some(_) => {}
         }
         let limit = usize::try_from(self.limit.unwrap_or(10)).unwrap_or(usize::MAX);
-        owned.retain(|revision| !is_current(revision) && !is_used(revision));
-        for revision in &owned[..owned.len().saturating_sub(limit)] {
+        owned.retain(|revision| !is_current(revision));
+        let unused = Vec::from_iter(owned.iter().copied().filter(|revision| !is_used(revision)));
+        // The old revisions that are in use count towards the limit of a DaemonSet only.
+        let counted = if self.is_daemon_set() {
+            &owned
+        } else {
+            &unused
+        };
+        for revision in unused.iter().take(counted.len().saturating_sub(limit)) {
             let cause = format!("revision history limit is {limit}");
             decision.push(Action::delete(target(revision), *revision), cause);
         }
+    }
+
+    fn is_daemon_set(&self) -> bool {
+        self.object_ref.kind.name == "DaemonSet"
     }
 
     fn create(&self, number: i64) -> Action {
@@ -103,6 +120,9 @@ impl<T: ResourceExt> RevisionHistory<'_, T> {
         let meta = self.template.metadata.clone().unwrap_or_default();
         let mut labels = meta.labels.unwrap_or_default();
         labels.insert(REVISION_HASH.to_owned(), self.hash.to_owned());
+        if !self.is_daemon_set() {
+            labels.insert(STATEFUL_SET_HASH.to_owned(), self.hash.to_owned());
+        }
         let annotations = self.owner.annotations().iter();
         let inherited: Labels = annotations
             .filter(|(key, _)| !is_orc_annotation(key))

@@ -80,14 +80,14 @@ fn backs_off_after_failure_and_waits_for_terminating_pod() {
         ds default/agent
         node n1
         node n2
-        pod default/a owner=ds/agent label:app=agent node=n1 phase=Failed ended=4
+        pod default/a owner=ds/agent label:app=agent node=n1 phase=Failed age=4
         pod default/b owner=ds/agent label:app=agent node=n2 phase=Running leaving";
     let found = decide(&CONTROLLER, SET, state);
     assert!(
         !found.contains("Pod") && found.ends_with("look again in 6 s"),
         "{found}"
     );
-    let found = decide(&CONTROLLER, SET, &state.replace("ended=4", "ended=11"));
+    let found = decide(&CONTROLLER, SET, &state.replace("age=4", "age=11"));
     assert!(
         found.contains("delete Pod default/a  (pod terminated)"),
         "{found}"

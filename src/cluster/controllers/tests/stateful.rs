@@ -102,7 +102,9 @@ fn pods_are_created_and_deleted_in_order() {
                 'f' => "phase=Failed",
                 _ => "phase=Pending",
             };
-            state += &format!("\npod default/db-{ordinal} owner=sts/db label:app=db {status}");
+            let name = format!("label:statefulset.kubernetes.io/pod-name=db-{ordinal}");
+            state +=
+                &format!("\npod default/db-{ordinal} owner=sts/db label:app=db {name} {status}");
         }
         assert_eq!(
             steps(&StatefulSetController, "sts default/db", &state),

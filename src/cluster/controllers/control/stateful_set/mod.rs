@@ -3,6 +3,8 @@
 //! A pod is replaced only after its object is gone, so two pods never share an identity. With `OrderedReady`,
 //! pods are handled one at a time: created from the lowest ordinal up, and deleted from the highest down.
 
+mod claims;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -12,13 +14,12 @@ use k8s_openapi::api::core::v1::{
 };
 use orc_base::Time;
 use orc_reconcile::cache::{Cache, Change};
-use orc_reconcile::conditions::diff_patch;
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::operation::{Action, Decision, EventSpec};
 use orc_reconcile::reference::{Kind, Ref};
 use orc_reconcile::templates::REVISION_HASH;
 use orc_reconcile::{names, pods};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control::Controller;
 use crate::control::ownership::{claim_objects, controller_reference};
@@ -26,9 +27,12 @@ use crate::control::replacement::{self, Feasibility};
 use crate::control::replica_set::owners_of;
 use crate::control::revisions::{self, RevisionHistory};
 use crate::control::rollout::resolve;
+use crate::control::workload::status_patch;
 
 /// The maximum number of pods created in one reconciliation.
 const MAX_BURST: usize = 500;
+const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
 /// The StatefulSet controller.
 #[derive(Debug, Default)]
@@ -76,6 +80,7 @@ impl Controller for StatefulSetController {
         let history = RevisionHistory {
             object_ref: set_ref,
             owner: set,
+            selector: &spec.selector,
             template: &spec.template,
             hash: &hash,
             limit: spec.revision_history_limit,
@@ -202,7 +207,10 @@ impl StatefulSetState<'_> {
                         self.create_pod(ordinal, decision);
                     }
                 }
-                Some(pod) if self.is_available(pod) => continue,
+                Some(pod) if self.is_available(pod) => {
+                    self.restore_labels(ordinal, pod, decision);
+                    continue;
+                }
                 Some(pod) if pod.is_terminating() => {}
                 Some(pod) if pods::is_terminated(pod) => {
                     self.delete(pod, "pod terminated", decision);
@@ -252,11 +260,10 @@ impl StatefulSetState<'_> {
             .as_ref()
             .and_then(|strategy| strategy.rolling_update.as_ref());
         let limit = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
-        let limit = limit
-            .map_or(1, |limit| {
-                resolve(limit, self.ordinals.end - self.ordinals.start, false)
-            })
-            .max(1);
+        let Some(limit) = limit else {
+            return self.replace_next(partition, decision);
+        };
+        let limit = resolve(limit, self.ordinals.end - self.ordinals.start, false).max(1);
         let is_down = |ordinal: &i32| {
             self.pods
                 .get(ordinal)
@@ -275,6 +282,26 @@ impl StatefulSetState<'_> {
                 }
                 budget -= usize::from(is_available);
                 self.delete(pod, "outdated template", decision);
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the highest outdated pod once all pods above it are available.
+    fn replace_next(&self, partition: i32, decision: &mut Decision) -> Feasibility {
+        for ordinal in (partition..self.ordinals.end).rev() {
+            let Some(pod) = self.pods.get(&ordinal).filter(|pod| pods::is_active(pod)) else {
+                break;
+            };
+            if revision(pod) != self.update_revision {
+                if self.is_available(pod) {
+                    replacement::check(self.cache, &[*pod], &[self.successor(pod)])?;
+                }
+                self.delete(pod, "outdated template", decision);
+                break;
+            }
+            if !self.is_available(pod) {
+                break;
             }
         }
         Ok(())
@@ -304,126 +331,48 @@ impl StatefulSetState<'_> {
     }
 
     fn delete(&self, pod: &Pod, cause: &str, decision: &mut Decision) {
-        decision.push(
-            Action::delete(Ref::new::<Pod>(pod.namespace(), pod.name()), pod),
-            cause,
+        let action = Action::delete(Ref::new::<Pod>(pod.namespace(), pod.name()), pod);
+        decision.push_with_event(action, cause, self.pod_event("Delete", pod.name()));
+    }
+
+    /// Restores the labels by which Services select this one pod.
+    fn restore_labels(&self, ordinal: i32, pod: &Pod, decision: &mut Decision) {
+        if pod
+            .labels()
+            .get(POD_NAME)
+            .is_some_and(|name| name == pod.name())
+        {
+            return;
+        }
+        let labels = json!({ POD_NAME: pod.name(), POD_INDEX: ordinal.to_string() });
+        let target = Ref::new::<Pod>(pod.namespace(), pod.name());
+        let action = Action::patch(target, pod, json!({ "metadata": { "labels": labels } }));
+        decision.push_with_event(
+            action,
+            "identity label is missing",
+            self.pod_event("Update", pod.name()),
         );
     }
 
-    /// The claim templates, each with the name of its claim for an ordinal.
-    fn claims(&self, ordinal: i32) -> impl Iterator<Item = (&PersistentVolumeClaim, Ref)> {
-        let templates = self.spec.volume_claim_templates.iter().flatten();
-        templates.map(move |template| {
-            let name = format!("{}-{}-{ordinal}", template.name(), self.set_ref.name);
-            (
-                template,
-                Ref::new::<PersistentVolumeClaim>(&self.set_ref.namespace, &name),
-            )
-        })
+    fn pod_event(&self, verb: &str, pod: &str) -> EventSpec {
+        let message = format!(
+            "{verb} Pod {pod} in StatefulSet {} successful",
+            self.set_ref.name
+        );
+        EventSpec::normal(
+            self.set_ref,
+            self.set,
+            &format!("Successful{verb}"),
+            message,
+        )
     }
 
-    /// Creates the missing claims of an ordinal. Returns false while a claim of an earlier pod is still to be
-    /// deleted.
-    fn create_claims(&self, ordinal: i32, decision: &mut Decision) -> bool {
-        let mut usable = true;
-        for (template, target) in self.claims(ordinal) {
-            if let Some(claim) = self.cache.claims.get(&target.namespace, &target.name) {
-                usable &= !claim.is_terminating()
-                    && claim.controller().is_none_or(|owner| owner.kind != "Pod");
-                continue;
-            }
-            let mut labels = template.labels().clone();
-            labels.extend(self.spec.selector.match_labels.clone().unwrap_or_default());
-            let object = json!({
-                "apiVersion": "v1",
-                "kind": "PersistentVolumeClaim",
-                "metadata": {
-                    "name": target.name,
-                    "namespace": target.namespace,
-                    "labels": labels,
-                    "annotations": template.annotations(),
-                    "ownerReferences": Vec::from_iter(self.claim_owner(ordinal)),
-                },
-                "spec": template.spec,
-            });
-            decision.push(Action::Create { target, object }, "claim is missing");
-        }
-        usable
-    }
-
-    /// The owner reference for an ordinal's claims under `persistentVolumeClaimRetentionPolicy`.
-    fn claim_owner(&self, ordinal: i32) -> Option<Value> {
-        let policy = self
-            .spec
-            .persistent_volume_claim_retention_policy
-            .as_ref()?;
-        let deletes = |when: &Option<String>| when.as_deref() == Some("Delete");
-        match self.pods.get(&ordinal) {
-            Some(pod) if !self.ordinals.contains(&ordinal) && deletes(&policy.when_scaled) => Some(
-                controller_reference(&Ref::new::<Pod>(pod.namespace(), pod.name()), *pod),
-            ),
-            _ => {
-                deletes(&policy.when_deleted).then(|| controller_reference(self.set_ref, self.set))
-            }
-        }
-    }
-
-    /// Updates the claims' owner references. This must precede any pod deletion, so that the garbage
-    /// collector finds the claims.
-    fn apply_retention(&self, decision: &mut Decision) {
-        for claim in self.cache.claims.in_namespace(&self.set_ref.namespace) {
-            let ordinal = claim
-                .name()
-                .rsplit('-')
-                .next()
-                .and_then(|digits| digits.parse().ok());
-            let Some((ordinal, (_, target))) = ordinal.and_then(|ordinal| {
-                Some((
-                    ordinal,
-                    self.claims(ordinal)
-                        .find(|(_, target)| target.name == claim.name())?,
-                ))
-            }) else {
-                continue;
-            };
-            let pod = self.pods.get(&ordinal).map(|pod| pod.uid());
-            let is_ours = |uid: &str| uid == self.set.uid() || Some(uid) == pod;
-            let (owner, desired_owner) = (
-                claim.controller().map(|owner| owner.uid.as_str()),
-                self.claim_owner(ordinal),
-            );
-            if claim.is_terminating()
-                || !owner.is_none_or(is_ours)
-                || owner
-                    == desired_owner
-                        .as_ref()
-                        .and_then(|entry| entry["uid"].as_str())
-            {
-                continue;
-            }
-            let others = claim
-                .meta()
-                .owner_references
-                .iter()
-                .flatten()
-                .filter(|entry| !is_ours(&entry.uid));
-            let owners: Vec<Value> = others
-                .map(|entry| json!(entry))
-                .chain(desired_owner)
-                .collect();
-            let patch = json!({ "metadata": { "ownerReferences": owners } });
-            decision.push(
-                Action::patch(target, &**claim, patch),
-                "claim retention policy",
-            );
-        }
+    fn pod_name(&self, ordinal: i32) -> String {
+        format!("{}-{ordinal}", self.set_ref.name)
     }
 
     fn create_pod(&self, ordinal: i32, decision: &mut Decision) {
-        let target = Ref::new::<Pod>(
-            &self.set_ref.namespace,
-            &format!("{}-{ordinal}", self.set_ref.name),
-        );
+        let target = Ref::new::<Pod>(&self.set_ref.namespace, &self.pod_name(ordinal));
         if self.cache.metadata(&target).is_some() {
             return;
         }
@@ -444,17 +393,18 @@ impl StatefulSetState<'_> {
             .service_name
             .clone()
             .filter(|name| !name.is_empty());
-        for (claim, target) in self.claims(ordinal) {
+        for (position, (claim, target)) in self.claims(ordinal).enumerate() {
             let volumes = spec.volumes.get_or_insert_default();
             volumes.retain(|volume| volume.name != claim.name());
-            volumes.push(Volume {
+            let volume = Volume {
                 name: claim.name().to_owned(),
                 persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
                     claim_name: target.name,
                     read_only: None,
                 }),
                 ..Volume::default()
-            });
+            };
+            volumes.insert(position.min(volumes.len()), volume);
         }
         let prefix = format!("{}-", self.set_ref.name);
         let mut object = pods::from_template(
@@ -465,19 +415,20 @@ impl StatefulSetState<'_> {
         );
         let labels = &mut object["metadata"]["labels"];
         labels[REVISION_HASH] = revision.into();
-        labels["statefulset.kubernetes.io/pod-name"] = target.name.as_str().into();
-        labels["apps.kubernetes.io/pod-index"] = ordinal.to_string().into();
-        decision.push(Action::Create { target, object }, "pod is missing");
+        labels[POD_NAME] = target.name.as_str().into();
+        labels[POD_INDEX] = ordinal.to_string().into();
+        let event = self.pod_event("Create", &target.name);
+        decision.push_with_event(Action::Create { target, object }, "pod is missing", event);
     }
 
     fn write_status(&self, decision: &mut Decision) {
         let count_revision =
             |name: &str| self.count(|pod| !pod.is_terminating() && revision(pod) == name);
-        let (ready, updated) = (
-            self.count(pods::is_ready),
-            count_revision(self.update_revision),
-        );
-        let is_complete = [self.pods.len(), ready, updated] == [self.ordinals.len(); 3];
+        let is_ready = |pod: &Pod| pods::phase(pod) == "Running" && pods::is_ready(pod);
+        let is_available = |pod: &Pod| is_ready(pod) && self.available_at(pod) <= Some(self.now);
+        let (ready, updated) = (self.count(is_ready), count_revision(self.update_revision));
+        let is_complete = self.partition().is_some()
+            && [self.pods.len(), ready, updated] == [self.ordinals.len(); 3];
         let current = if is_complete {
             self.update_revision
         } else {
@@ -487,13 +438,15 @@ impl StatefulSetState<'_> {
             "observedGeneration": self.set.generation(),
             "replicas": self.pods.len(),
             "readyReplicas": ready,
-            "availableReplicas": self.count(|pod| self.is_available(pod)),
+            "availableReplicas": self.count(is_available),
             "currentReplicas": count_revision(current),
             "updatedReplicas": updated,
             "currentRevision": current,
             "updateRevision": self.update_revision,
+            "collisionCount": self.set.status.as_ref().and_then(|status| status.collision_count).unwrap_or(0),
         });
-        if let Some(status) = diff_patch(&self.set.status, status) {
+        let explicit = ["availableReplicas", "collisionCount"];
+        if let Some(status) = status_patch(&self.set.status, status, &explicit) {
             decision.push(
                 Action::status(self.set_ref.clone(), self.set, status),
                 "pods changed",
