@@ -6,15 +6,17 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use orc_reconcile::cache::Cache;
+use orc_reconcile::conditions::Conditions;
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision};
 use orc_reconcile::pods;
 use orc_reconcile::reference::{Kind, Ref};
 use serde_json::json;
 
-use crate::control::job::indexes::{self, failure_count, index};
+use crate::control::job::indexes::{Failures, Indexes};
 use crate::control::job::policy;
 use crate::control::job::state::{JobState, TRACKING_FINALIZER};
+use crate::control::workload::{delete_pod, is_service};
 
 /// The maximum number of pods counted in one transaction.
 const MAX_COUNTED: usize = 100;
@@ -23,10 +25,12 @@ const MAX_COUNTED: usize = 100;
 pub(crate) struct PodCounts<'w> {
     pub(crate) succeeded: i32,
     pub(crate) failed: i32,
+    /// The failures of pods that stay uncounted until their index has a new pod.
+    pub(crate) held: i32,
     /// The completed indexes of an Indexed Job.
-    pub(crate) completed_indexes: BTreeSet<i32>,
+    pub(crate) completed_indexes: Indexes,
     /// The indexes that have failed permanently under `backoffLimitPerIndex`.
-    pub(crate) failed_indexes: BTreeSet<i32>,
+    pub(crate) failed_indexes: Indexes,
     /// The message of a `FailJob` rule that matched.
     pub(crate) fail_job_message: Option<String>,
     pub(crate) counted: Vec<&'w Arc<Pod>>,
@@ -35,60 +39,111 @@ pub(crate) struct PodCounts<'w> {
 impl<'w> PodCounts<'w> {
     pub(crate) fn from_state(state: &JobState<'w>) -> Self {
         let status = &state.status;
+        let parse = |text: &Option<String>| {
+            Indexes::parse(text.as_deref().unwrap_or_default(), state.completions())
+        };
         let mut counts = Self {
             succeeded: status.succeeded.unwrap_or(0),
             failed: status.failed.unwrap_or(0),
-            completed_indexes: indexes::parse(
-                status.completed_indexes.as_deref().unwrap_or_default(),
-            ),
-            failed_indexes: indexes::parse(status.failed_indexes.as_deref().unwrap_or_default()),
+            held: 0,
+            completed_indexes: parse(&status.completed_indexes),
+            failed_indexes: parse(&status.failed_indexes),
             fail_job_message: None,
-            counted: state.uncounted.iter().copied().take(MAX_COUNTED).collect(),
+            counted: Vec::new(),
         };
-        for pod in counts.counted.clone() {
-            match policy::on_failure(state.spec, pod).filter(|_| pods::phase(pod) == "Failed") {
-                Some(("Ignore", _)) => continue,
-                Some(("FailJob", message)) => drop(counts.fail_job_message.get_or_insert(message)),
-                Some(("FailIndex", _)) => counts.failed_indexes.extend(index(pod)),
-                _ => counts.check_index_limit(state, pod),
+        let running =
+            BTreeSet::from_iter(state.active.iter().filter_map(|pod| state.valid_index(pod)));
+        for pod in state.tracked.iter().copied() {
+            if counts.counted.len() == MAX_COUNTED {
+                break;
             }
-            match (pods::phase(pod), index(pod)) {
-                ("Succeeded", Some(index)) if state.is_indexed() => {
-                    counts.completed_indexes.insert(index);
+            if pods::phase(pod) == "Succeeded" {
+                match state.valid_index(pod) {
+                    Some(index) => counts.completed_indexes.insert(index),
+                    None => counts.succeeded += 1,
                 }
-                ("Succeeded", _) => counts.succeeded += 1,
-                // A pod that was deleted because the Job is suspended does not count as failed.
-                ("Failed", _) => counts.failed += 1,
-                _ if state.is_suspended() => {}
-                _ => counts.failed += 1,
+                counts.counted.push(pod);
+            } else if state.has_failed(pod) {
+                counts.apply_failure(state, pod);
+                if counts.is_awaiting_replacement(state, pod, &running) {
+                    counts.held += i32::from(!policy::ignores(state.spec, pod));
+                } else {
+                    counts.count_failure(state, pod);
+                }
             }
         }
         if state.is_indexed() {
-            let completions = state.spec.completions.unwrap_or(0);
-            counts
-                .completed_indexes
-                .retain(|index| (0..completions).contains(index));
-            counts.succeeded = i32::try_from(counts.completed_indexes.len()).unwrap_or(i32::MAX);
+            counts.succeeded = counts.completed_indexes.count();
         }
         counts
     }
-}
 
-impl PodCounts<'_> {
-    /// The number of completions that have succeeded or failed permanently.
-    pub(crate) fn finished_count(&self) -> i32 {
-        let failed = i32::try_from(self.failed_indexes.len()).unwrap_or(i32::MAX);
-        self.succeeded.saturating_add(failed)
+    /// Once the outcome is decided, gives up on the other pods. They count as failed if the Job does.
+    pub(crate) fn count_remaining(&mut self, state: &JobState<'w>, is_success: bool) {
+        let counted = BTreeSet::from_iter(self.counted.iter().copied().map(|pod| pod.name()));
+        let remaining = state
+            .tracked
+            .iter()
+            .copied()
+            .filter(|pod| !counted.contains(pod.name()));
+        for pod in remaining.take(MAX_COUNTED - counted.len()) {
+            if is_success && !state.has_failed(pod) {
+                self.counted.push(pod);
+            } else {
+                self.count_failure(state, pod);
+            }
+        }
     }
 
-    /// Marks the pod's index as failed if it has exceeded `backoffLimitPerIndex`.
-    fn check_index_limit(&mut self, state: &JobState<'_>, pod: &Pod) {
+    fn count_failure(&mut self, state: &JobState<'w>, pod: &'w Arc<Pod>) {
+        let belongs = !state.is_indexed() || state.valid_index(pod).is_some();
+        self.failed += i32::from(belongs && !policy::ignores(state.spec, pod));
+        self.counted.push(pod);
+    }
+
+    /// Applies `podFailurePolicy` and `backoffLimitPerIndex` to a failed pod.
+    fn apply_failure(&mut self, state: &JobState<'_>, pod: &Pod) {
         let limit = state.spec.backoff_limit_per_index;
-        if let (Some(limit), Some(index), "Failed") = (limit, index(pod), pods::phase(pod))
-            && failure_count(pod) > limit
+        let is_last_attempt = match policy::on_failure(state.spec, pod) {
+            Some(("Ignore", _)) => false,
+            Some(("FailIndex", _)) => true,
+            rule => {
+                if let Some(("FailJob", message)) = rule {
+                    self.fail_job_message.get_or_insert(message);
+                }
+                limit.is_some_and(|limit| Failures::after(pod, false).counted > limit)
+            }
+        };
+        if let Some(index) = state.valid_index(pod)
+            && is_last_attempt
+            && state.fails_its_index(pod)
+            && !self.is_finished(index)
         {
             self.failed_indexes.insert(index);
         }
+    }
+
+    /// Whether a failed pod must stay, because it is the only record of how often its index has failed.
+    fn is_awaiting_replacement(
+        &self,
+        state: &JobState<'_>,
+        pod: &Pod,
+        running: &BTreeSet<i32>,
+    ) -> bool {
+        let index = state
+            .valid_index(pod)
+            .filter(|index| !self.is_finished(*index) && !running.contains(index));
+        let last = index.and_then(|index| state.last_failures.get(&index));
+        last.is_some_and(|(last, _)| last.name() == pod.name()) && !is_service(state.job)
+    }
+
+    pub(crate) fn is_finished(&self, index: i32) -> bool {
+        self.completed_indexes.contains(index) || self.failed_indexes.contains(index)
+    }
+
+    /// The number of completions that have succeeded or failed permanently.
+    pub(crate) fn finished_count(&self) -> i32 {
+        self.succeeded.saturating_add(self.failed_indexes.count())
     }
 }
 
@@ -102,12 +157,16 @@ pub(crate) fn remove_finalizer(pod: &Pod) -> Action {
 }
 
 /// Deletes a pod without counting it.
-pub(crate) fn delete_uncounted(pod: &Pod, cause: &str, decision: &mut Decision) {
+pub(crate) fn delete_uncounted(
+    state: &JobState<'_>,
+    pod: &Pod,
+    cause: &str,
+    decision: &mut Decision,
+) {
     if pod.has_finalizer(TRACKING_FINALIZER) {
         decision.push(remove_finalizer(pod), cause);
     }
-    let target = Ref::new::<Pod>(pod.namespace(), pod.name());
-    decision.push(Action::delete(target, pod), cause);
+    delete_pod(state.job_ref, state.job, pod, cause, decision);
 }
 
 /// Removes the finalizer from pods whose Job no longer exists.
@@ -142,6 +201,25 @@ pub(crate) fn release_orphans(
 pub(crate) fn adopts(job: &Job, pod: &impl ResourceExt) -> bool {
     let selector = job.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     !job.is_terminating()
+        && !is_finished(job)
+        && !is_managed_elsewhere(job)
         && selector
             .is_some_and(|job_selector| orc_kube::selector::matches(job_selector, pod.labels()))
+}
+
+pub(crate) fn is_finished(job: &Job) -> bool {
+    let conditions = Conditions::new(
+        job.status
+            .as_ref()
+            .and_then(|status| status.conditions.as_ref()),
+    );
+    conditions.is_true("Complete") || conditions.is_true("Failed")
+}
+
+pub(crate) fn is_managed_elsewhere(job: &Job) -> bool {
+    let manager = job
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.managed_by.as_deref());
+    manager.is_some_and(|name| name != "kubernetes.io/job-controller")
 }

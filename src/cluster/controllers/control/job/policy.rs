@@ -1,12 +1,10 @@
 //! A Job's `podFailurePolicy` and `successPolicy`.
 
-use std::collections::BTreeSet;
-
 use k8s_openapi::api::batch::v1::{JobSpec, PodFailurePolicyRule};
 use k8s_openapi::api::core::v1::Pod;
 use orc_reconcile::object::ResourceExt;
 
-use crate::control::job::indexes;
+use crate::control::job::indexes::Indexes;
 
 /// The action of the first rule that matches a failed pod, and a message that describes the match.
 pub(super) fn on_failure<'s>(spec: &'s JobSpec, pod: &Pod) -> Option<(&'s str, String)> {
@@ -25,6 +23,11 @@ pub(super) fn on_failure<'s>(spec: &'s JobSpec, pod: &Pod) -> Option<(&'s str, S
             ),
         ))
     })
+}
+
+/// Whether an `Ignore` rule is the first to match a failed pod.
+pub(super) fn ignores(spec: &JobSpec, pod: &Pod) -> bool {
+    matches!(on_failure(spec, pod), Some(("Ignore", _)))
 }
 
 fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
@@ -66,20 +69,20 @@ fn describe_match(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
 }
 
 /// The position of the first `successPolicy` rule that the succeeded indexes satisfy.
-pub(super) fn matching_success_rule(spec: &JobSpec, succeeded: &BTreeSet<i32>) -> Option<usize> {
+pub(super) fn matching_success_rule(spec: &JobSpec, succeeded: &Indexes) -> Option<usize> {
     spec.success_policy
         .iter()
         .flat_map(|policy| &policy.rules)
         .position(|rule| {
-            let listed = rule.succeeded_indexes.as_deref().map(indexes::parse);
-            let count = listed.as_ref().map_or(succeeded.len(), |listed| {
-                listed.intersection(succeeded).count()
-            });
-            let needed = rule
+            let listed = rule.succeeded_indexes.as_deref();
+            let listed = listed.map(|text| Indexes::parse(text, spec.completions.unwrap_or(0)));
+            let count = listed
+                .as_ref()
+                .map_or(succeeded.count(), |listed| listed.count_common(succeeded));
+            let mut needed = rule
                 .succeeded_count
-                .and_then(|count| usize::try_from(count).ok());
-            needed
-                .or(listed.map(|listed| listed.len()))
-                .is_some_and(|needed| count >= needed.max(1))
+                .into_iter()
+                .chain(listed.map(|listed| listed.count()));
+            needed.any(|needed| count >= needed.max(1))
         })
 }

@@ -20,7 +20,7 @@ use orc_reconcile::{names, pods};
 use orc_swarm::keys::SERVICE;
 use serde_json::json;
 
-use crate::control::job::indexes::{failure_count, index};
+use crate::control::job::indexes::{Failures, index};
 use crate::control::job::manage;
 use crate::control::job::state::JobState;
 
@@ -101,13 +101,23 @@ pub(super) fn decide(
             runs.first()
                 .is_some_and(|pod| pods::phase(pod) == "Succeeded"),
         );
-        if let Some(failures) = next_attempt(state, &runs, is_due, decision) {
+        if let Some(counted) = next_attempt(state, &runs, is_due, decision) {
             let name = format!(
                 "{}-{slot}-{}",
                 names::truncate(&object_ref.name, 45),
                 now.secs()
             );
-            actions.push(manage::create_pod(state, &name, Some((slot, failures))));
+            actions.push(manage::create_pod(
+                state,
+                &name,
+                Some((
+                    slot,
+                    Failures {
+                        counted,
+                        ignored: 0,
+                    },
+                )),
+            ));
         }
     }
     if is_due || !actions.is_empty() {
@@ -157,6 +167,7 @@ fn next_attempt(
         return None;
     }
     let limit = state.spec.backoff_limit_per_index.unwrap_or(0);
+    let failure_count = |pod: &Pod| Failures::after(pod, false).counted;
     let Some(failed) = runs
         .first()
         .filter(|pod| pods::phase(pod) == "Failed" && failure_count(pod) <= limit)
