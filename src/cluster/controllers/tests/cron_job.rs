@@ -8,7 +8,9 @@ use crate::control::job::JobController;
 fn latest_missed_run_starts_once() {
     // Kubernetes names a Job after its scheduled time in minutes since the Unix epoch.
     let start = "create c-29453768, status c";
-    let active = "job default/old owner=cj/c";
+    let active = "job default/c-29453764 owner=cj/c \
+        annotation:batch.kubernetes.io/cronjob-scheduled-timestamp=2026-01-01T00:04:00Z";
+    let listed = r#"status:active=[{"apiVersion":"batch/v1","kind":"Job","namespace":"default","name":"c-29453764","uid":"job-c-29453764"}]"#;
     for (fields, jobs, expected) in [
         ("age=3600", "", start),
         ("age=60", "", ""),
@@ -32,11 +34,11 @@ fn latest_missed_run_starts_once() {
             "create c-29453767, status c",
         ),
         ("age=3600", active, start),
-        ("age=3600 spec:concurrencyPolicy=Forbid", active, "status c"),
+        ("age=3600 spec:concurrencyPolicy=Forbid", active, ""),
         (
             "age=3600 spec:concurrencyPolicy=Replace",
             active,
-            "delete old, create c-29453768, status c",
+            "delete c-29453764, create c-29453768, status c",
         ),
         (
             "spec:failedJobsHistoryLimit=1",
@@ -44,7 +46,8 @@ fn latest_missed_run_starts_once() {
             "delete a",
         ),
     ] {
-        let state = format!("cj default/c {fields}\n{jobs}");
+        let status = if jobs == active { listed } else { "" };
+        let state = format!("cj default/c {fields} {status}\n{jobs}");
         assert_eq!(
             steps(&CronJobController, "cj default/c", &state),
             expected,
