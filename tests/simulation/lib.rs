@@ -8,3 +8,4 @@ mod agent;
 mod applied_revision;
 mod sim;
 mod swarm;
+mod workloads;
