@@ -35,6 +35,7 @@ use serde_json::{Value, json};
 use crate::label_index::LabelIndex;
 use crate::object::ResourceExt;
 use crate::reference::{Kind, Ref};
+use crate::scales::CustomScales;
 
 /// Objects of one type by namespace and name.
 #[derive(Debug, Clone)]
@@ -125,6 +126,7 @@ pub struct Cache {
     pub network_policies: Table<NetworkPolicy>,
     /// The kind of each established `CustomResourceDefinition`, in its storage version.
     pub crd_kinds: BTreeMap<String, Kind>,
+    pub custom_scales: CustomScales,
     /// When each node's grace period starts, by the leader's clock: normally at its last heartbeat.
     pub heartbeats: HashMap<String, Time>,
     /// Why the API rejected a controller's last create request, by controller name and reconciled object.
@@ -347,6 +349,8 @@ impl Cache {
         } else {
             if kind == Kind::of::<CustomResourceDefinition>() {
                 self.update_crd(&target.name, object.unwrap_or(&Value::Null));
+            } else if kind.custom.is_some() {
+                self.custom_scales.store(target, object);
             }
             Ok(())
         }
@@ -370,6 +374,7 @@ impl Cache {
                 custom: Some(storage_kind),
             };
             self.crd_kinds.insert(name.to_owned(), kind);
+            self.custom_scales.define(kind, &crd["spec"]);
             for version in versions() {
                 self.kinds.insert(
                     (version.kind.api_version(), storage_kind.kind.to_owned()),

@@ -20,6 +20,7 @@ pub mod operation;
 pub mod pods;
 pub mod predicates;
 pub mod reference;
+pub mod scales;
 pub mod slots;
 pub mod templates;
 pub mod volume;
