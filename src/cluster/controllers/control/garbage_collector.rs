@@ -18,11 +18,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use orc_base::Time;
 use orc_reconcile::cache::{Cache, Change, Metadata};
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::{Action, Decision, DeletionPropagation, Preconditions};
+use orc_reconcile::operation::{Action, Decision, DeletionPropagation, EventSpec, Preconditions};
 use orc_reconcile::reference::Ref;
 use serde_json::json;
 
 use crate::control::Controller;
+use crate::control::notice::notice;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -65,6 +66,8 @@ impl Controller for GarbageCollector {
         };
         if !metadata.is_terminating() {
             collect_dependent(cache, object_ref, metadata, &mut decision);
+            let events = invalid_references(cache, object_ref, metadata);
+            decision.operations.extend(events.map(notice));
         } else if metadata.has_finalizer(ORPHAN) {
             orphan_dependents(cache, object_ref, metadata, &mut decision);
         } else if metadata.has_finalizer(FOREGROUND) {
@@ -151,7 +154,7 @@ fn collect_dependent(
             preconditions: Preconditions::unchanged(metadata),
             patch,
         };
-        if gone.is_empty() || waiting {
+        if gone.is_empty() {
             decision.push(action, "another owner remains");
         } else {
             decision.push(
@@ -176,7 +179,8 @@ fn collect_dependent(
     let action = Action::Delete {
         disruption: None,
         target: object_ref.clone(),
-        preconditions: Preconditions::same_uid(metadata),
+        // It may have been orphaned or adopted since.
+        preconditions: Preconditions::unchanged(metadata),
         grace_seconds: None,
         propagation: if foreground {
             DeletionPropagation::Foreground
@@ -186,6 +190,25 @@ fn collect_dependent(
         absent_owners: gone,
     };
     decision.push(action, cause);
+}
+
+/// A warning for each owner that is in another namespace than its dependent.
+fn invalid_references(
+    cache: &Cache,
+    object_ref: &Ref,
+    metadata: &Metadata,
+) -> impl Iterator<Item = EventSpec> {
+    let owners = metadata.meta.owner_references.iter().flatten();
+    owners
+        .filter_map(|owner| cache.find_by_uid(&owner.uid))
+        .filter(|owner| !owner.namespace.is_empty() && owner.namespace != object_ref.namespace)
+        .map(move |owner| {
+            let message = format!(
+                "ownerRef {} {} does not exist in namespace {:?}",
+                owner.kind.name, owner.name, object_ref.namespace
+            );
+            EventSpec::warning(object_ref, metadata, "OwnerRefInvalidNamespace", message)
+        })
 }
 
 /// Removes the dependents' references to this owner, and then its `orphan` finalizer.

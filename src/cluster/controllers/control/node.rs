@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
 use orc_base::Time;
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::conditions::{
@@ -99,7 +99,7 @@ impl Controller for NodeController {
         };
         self.check_heartbeat(cache, object_ref, node, now, &mut decision);
         if decision.operations.is_empty() {
-            sync_taints(object_ref, node, now, &mut decision);
+            sync_taints(cache, object_ref, node, now, &mut decision);
         }
         if !is_ready(node) {
             mark_pods_not_ready(cache, node, now, &mut decision);
@@ -195,7 +195,7 @@ impl NodeController {
                 match is_readiness_taint && all_nodes_down {
                     true => None,
                     false => self
-                        .eviction_time(pod, taint, is_readiness_taint)
+                        .eviction_time(pod, taint, is_readiness_taint, now)
                         .map(|evict_at| (evict_at, *taint)),
                 }
             });
@@ -256,45 +256,50 @@ impl NodeController {
     }
 
     /// When a taint evicts the pod. `None` if the pod tolerates it indefinitely.
-    fn eviction_time(&self, pod: &Pod, taint: &Taint, is_readiness_taint: bool) -> Option<Time> {
-        let since = taint.time_added.as_ref().map_or(Time::EPOCH, from_kube);
-        let spec = pod.spec.as_ref()?;
-        let matching: Vec<_> = spec
-            .tolerations
-            .iter()
-            .flatten()
-            .filter(|toleration| tolerated(toleration, taint))
-            .collect();
-        if matching.is_empty() {
+    fn eviction_time(
+        &self,
+        pod: &Pod,
+        taint: &Taint,
+        is_readiness_taint: bool,
+        now: Time,
+    ) -> Option<Time> {
+        let added = taint.time_added.as_ref().map(from_kube);
+        let Some(toleration) = toleration(pod, taint) else {
             let wait = match (is_readiness_taint, pod.controller()) {
                 (true, Some(_)) => self.evict_after,
                 (true, None) => BARE_POD_TOLERATION,
                 (false, _) => Duration::ZERO,
             };
-            return Some(since.plus(wait));
-        }
-        let seconds = matching
-            .iter()
-            .filter_map(|toleration| toleration.toleration_seconds)
-            .min()?;
-        Some(since.plus(Duration::from_secs(u64::try_from(seconds).unwrap_or(0))))
+            return Some(added.unwrap_or(Time::EPOCH).plus(wait));
+        };
+        let seconds = u64::try_from(toleration.toleration_seconds?).unwrap_or(0);
+        let since = added.unwrap_or(now).max(arrived_at(pod));
+        Some(since.plus(Duration::from_secs(seconds)))
     }
+}
+
+/// The toleration that decides how long a pod stays: the first that matches.
+fn toleration<'p>(pod: &'p Pod, taint: &Taint) -> Option<&'p Toleration> {
+    let mut all = pod.spec.as_ref()?.tolerations.iter().flatten();
+    all.find(|toleration| tolerated(toleration, taint))
+}
+
+/// When the pod was bound to its node.
+fn arrived_at(pod: &Pod) -> Time {
+    let mut conditions = pod.status.iter().flat_map(|s| &s.conditions).flatten();
+    conditions
+        .find(|condition| condition.type_ == "PodScheduled")
+        .and_then(|condition| condition.last_transition_time.as_ref())
+        .map_or_else(|| pod.created(), from_kube)
 }
 
 /// Whether the eviction would be only a failover: it is required neither by an operator's taint nor by the
 /// pod's own `tolerationSeconds`.
 fn is_failover(pod: &Pod, taints: &[&Taint]) -> bool {
-    let tolerations = || {
-        pod.spec
-            .iter()
-            .flat_map(|spec| spec.tolerations.iter().flatten())
-    };
     pod.controller().is_some()
-        && taints.iter().all(|taint| {
-            match tolerations().find(|toleration| tolerated(toleration, taint)) {
-                Some(toleration) => toleration.toleration_seconds.is_none(),
-                None => matches!(taint.key.as_str(), NOT_READY | UNREACHABLE),
-            }
+        && taints.iter().all(|taint| match toleration(pod, taint) {
+            Some(toleration) => toleration.toleration_seconds.is_none(),
+            None => matches!(taint.key.as_str(), NOT_READY | UNREACHABLE),
         })
 }
 
@@ -305,8 +310,8 @@ fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
         .flatten()
 }
 
-/// Updates the node's taints to match its conditions.
-fn sync_taints(object_ref: &Ref, node: &Node, now: Time, decision: &mut Decision) {
+/// Updates the node's taints to match its conditions, and dates those whose tolerations can expire.
+fn sync_taints(cache: &Cache, object_ref: &Ref, node: &Node, now: Time, decision: &mut Decision) {
     let mut due: Vec<(&str, &str)> = Vec::new();
     match condition(node, "Ready") {
         Some("False") => due.extend([(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")]),
@@ -341,17 +346,29 @@ fn sync_taints(object_ref: &Ref, node: &Node, now: Time, decision: &mut Decision
                 .iter()
                 .any(|(key, effect)| matches_taint(taint, key, effect))
     };
-    let mut desired: Vec<Value> = taints(node)
-        .filter(is_retained)
-        .map(|taint| json!(taint))
-        .collect();
+    // `kubectl taint` sets no time, and the countdown must survive a change of leader.
+    let needs_time = |taint: &Taint| {
+        taint.effect == "NoExecute"
+            && taint.time_added.is_none()
+            && cache.pods_on(node.name()).any(|pod| {
+                toleration(pod, taint).is_some_and(|found| found.toleration_seconds.is_some())
+            })
+    };
+    let dated = |taint: &Taint| {
+        let mut value = json!(taint);
+        if needs_time(taint) {
+            value["timeAdded"] = json!(to_kube(now));
+        }
+        value
+    };
+    let mut desired: Vec<Value> = taints(node).filter(is_retained).map(dated).collect();
     let kept = desired.len();
     for (key, effect) in &due {
         if !taints(node).any(|taint| matches_taint(taint, key, effect)) {
             desired.push(json!({ "key": key, "effect": effect, "timeAdded": to_kube(now) }));
         }
     }
-    if kept != taints(node).count() || desired.len() != kept {
+    if kept != taints(node).count() || desired.len() != kept || taints(node).any(needs_time) {
         let patch = json!({ "spec": { "taints": desired } });
         decision.push(
             Action::patch(object_ref.clone(), node, patch),
@@ -378,7 +395,9 @@ fn mark_pods_not_ready(cache: &Cache, node: &Node, now: Time, decision: &mut Dec
         let target = Ref::new::<Pod>(pod.namespace(), pod.name());
         let status = json!({ "conditions": conditions.to_json() });
         let cause = format!("{} is not ready", node.name());
-        decision.push(Action::status(target, &**pod, status), cause);
+        let message = not_ready.message.to_owned();
+        let event = EventSpec::warning(&target, &**pod, not_ready.reason, message);
+        decision.push_with_event(Action::status(target, &**pod, status), cause, event);
     }
 }
 

@@ -1,5 +1,7 @@
 //! The pod garbage collector: deletes the pods of removed nodes, terminating pods that were never scheduled,
 //! and the oldest terminated pods above a limit.
+//!
+//! A pod that has not ended is marked `Failed` first, because a finalizer may keep it, and no node will report it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,16 +9,20 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use orc_base::Time;
 use orc_reconcile::cache::{Cache, Change};
+use orc_reconcile::conditions::{ConditionUpdate, Conditions, is_node_ready};
 use orc_reconcile::object::{ResourceExt, from_kube};
 use orc_reconcile::operation::{Action, Decision, DeletionPropagation, Preconditions};
 use orc_reconcile::pods;
 use orc_reconcile::reference::{Kind, Ref};
+use serde_json::json;
 
 use crate::control::Controller;
 
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long an evicted replica is kept for diagnosis. Without a limit, a memory leak would accumulate them.
 const EVICTED_POD_TTL: Duration = Duration::from_secs(3600);
+/// How long a pod that was created with the name of an unknown node waits for that node to register.
+const NODE_QUARANTINE: Duration = Duration::from_secs(40);
 
 /// The pod garbage collector.
 #[derive(Debug, Clone)]
@@ -70,8 +76,16 @@ impl Controller for PodGc {
         if *object_ref == all_terminated_pods() {
             self.trim(cache, &mut decision);
         } else if let Some(pod) = cache.pods.get(&object_ref.namespace, &object_ref.name) {
-            if let Some(cause) = orphan_reason(cache, pod) {
-                force_delete(pod, &cause, &mut decision);
+            if let Some(node) = pods::node(pod).filter(|node| cache.nodes.get("", node).is_none()) {
+                let due = pod.created().plus(NODE_QUARANTINE);
+                if now < due && awaits_node(pod) {
+                    decision.schedule_requeue(due);
+                } else {
+                    let cause = format!("node {node} no longer exists");
+                    force_delete(pod, Some(disrupted(pod, now)), &cause, &mut decision);
+                }
+            } else if let Some(cause) = stuck_reason(cache, pod) {
+                force_delete(pod, None, &cause, &mut decision);
             } else if pods::is_evicted(pod)
                 && !pods::is_ready(pod)
                 && !pod.is_terminating()
@@ -102,10 +116,12 @@ impl PodGc {
         if terminated.len() <= self.max_terminated {
             return;
         }
-        terminated.sort_by_key(|pod| (pod.created(), pod.name().to_owned()));
+        terminated
+            .sort_by_key(|pod| (!pods::is_evicted(pod), pod.created(), pod.name().to_owned()));
         for pod in &terminated[..terminated.len() - self.max_terminated] {
             force_delete(
                 pod,
+                None,
                 &format!("more than {} terminated pods", self.max_terminated),
                 decision,
             );
@@ -128,17 +144,35 @@ fn evicted_at(pod: &Pod) -> Time {
         .unwrap_or_else(|| pod.created())
 }
 
+/// Whether neither the scheduler nor a node has seen the pod.
+fn awaits_node(pod: &Pod) -> bool {
+    let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_ref());
+    pods::is_active(pod) && conditions.is_none_or(Vec::is_empty)
+}
+
+/// The conditions of a pod whose node is gone.
+fn disrupted(pod: &Pod, now: Time) -> Conditions {
+    let mut conditions = Conditions::new(pod.status.as_ref().and_then(|s| s.conditions.as_ref()));
+    let condition = ConditionUpdate {
+        kind: "DisruptionTarget",
+        status: "True",
+        reason: "DeletionByPodGC",
+        message: "PodGC: node no longer exists",
+    };
+    conditions.set(condition, now);
+    conditions
+}
+
 /// Why no node will ever finish deleting this pod, if that is so.
-fn orphan_reason(cache: &Cache, pod: &Pod) -> Option<String> {
+fn stuck_reason(cache: &Cache, pod: &Pod) -> Option<String> {
+    if !pod.is_terminating() {
+        return None;
+    }
     let Some(name) = pods::node(pod) else {
-        return pod
-            .is_terminating()
-            .then(|| "pod was never scheduled".to_owned());
+        return Some("pod was never scheduled".to_owned());
     };
-    let Some(node) = cache.nodes.get("", name) else {
-        return Some(format!("node {name} no longer exists"));
-    };
-    (is_out_of_service(node) && pod.is_terminating())
+    let node = cache.nodes.get("", name)?;
+    (is_out_of_service(node) && !is_node_ready(node))
         .then(|| format!("node {name} is out of service"))
 }
 
@@ -151,9 +185,17 @@ pub(super) fn is_out_of_service(node: &Node) -> bool {
         .any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-fn force_delete(pod: &Pod, cause: &str, decision: &mut Decision) {
+fn force_delete(pod: &Pod, conditions: Option<Conditions>, cause: &str, decision: &mut Decision) {
+    let target = Ref::new::<Pod>(pod.namespace(), pod.name());
+    if !pods::is_terminated(pod) {
+        let mut status = json!({ "phase": "Failed" });
+        if let Some(conditions) = conditions {
+            status["conditions"] = conditions.to_json();
+        }
+        decision.push(Action::status(target.clone(), pod, status), cause);
+    }
     let action = Action::Delete {
-        target: Ref::new::<Pod>(pod.namespace(), pod.name()),
+        target,
         preconditions: Preconditions::same_uid(pod),
         grace_seconds: Some(0),
         propagation: DeletionPropagation::Background,

@@ -21,6 +21,8 @@ fn deletes_pods_that_no_node_will_finish() {
     let out_of_service =
         "node n1 taint:node.kubernetes.io/out-of-service:NoExecute\n pod default/a node=n1 leaving";
     check(&controller, "pod default/a", out_of_service, "?out");
+    let running = out_of_service.replace("node n1", "node n1 condition:Ready=True");
+    check(&controller, "pod default/a", &running, "");
     check(
         &controller,
         "pod default/a",
@@ -43,4 +45,6 @@ fn limits_number_of_terminated_pods() {
         found,
         "delete Pod default/b grace=0s  (more than 2 terminated pods)"
     );
+    let evicted = state.replace("Succeeded age=10", "Failed status:reason=Evicted age=10");
+    assert!(decide(&controller, "pod /", &evicted).starts_with("delete Pod default/c"));
 }
