@@ -1,20 +1,25 @@
 //! The namespace controller: creates each namespace's default ServiceAccount and CA ConfigMap, and deletes
 //! the content of terminating namespaces.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace, Pod, ServiceAccount};
 use orc_base::Time;
-use orc_reconcile::cache::{Cache, Change};
+use orc_kube::kinds;
+use orc_reconcile::cache::{Cache, Change, Metadata};
 use orc_reconcile::conditions::{ConditionUpdate, Conditions, diff_patch};
 use orc_reconcile::object::ResourceExt;
 use orc_reconcile::operation::{Action, Decision, PatchSubresource, Preconditions};
 use orc_reconcile::reference::{Kind, Ref};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::control::Controller;
 
 const FINALIZER: &str = "kubernetes";
 const DEFAULT_ACCOUNT: &str = "default";
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
+const DESCRIPTION: &str = "kubernetes.io/description";
 
 /// The namespace controller.
 #[derive(Debug, Clone, Default)]
@@ -85,6 +90,7 @@ impl NamespaceController {
         }
         let target = Ref::new::<ConfigMap>(&object_ref.name, ROOT_CA_CONFIG_MAP);
         let data = json!({ "ca.crt": self.root_certificate });
+        let annotations = json!({ DESCRIPTION: "Contains a CA bundle that can be used to verify the kube-apiserver." });
         match cache.config_maps.get(&object_ref.name, ROOT_CA_CONFIG_MAP) {
             None => {
                 let object = json!({
@@ -93,9 +99,7 @@ impl NamespaceController {
                     "metadata": {
                         "name": ROOT_CA_CONFIG_MAP,
                         "namespace": object_ref.name,
-                        "annotations": {
-                            "kubernetes.io/description": "Contains a CA bundle that can be used to verify the kube-apiserver.",
-                        },
+                        "annotations": annotations,
                     },
                     "data": data,
                 });
@@ -105,10 +109,26 @@ impl NamespaceController {
                 );
             }
             Some(existing) if json!(existing.data) != data => {
-                let patch = json!({ "data": data });
+                let mut patch = json!({ "data": data });
+                let keys = existing.data.iter().flat_map(BTreeMap::keys);
+                for key in keys.filter(|key| data.get(key).is_none()) {
+                    patch["data"][key] = Value::Null;
+                }
                 decision.push(
                     Action::patch(target, &**existing, patch),
                     "CA certificate changed",
+                );
+            }
+            Some(existing)
+                if existing
+                    .annotations()
+                    .get(DESCRIPTION)
+                    .is_none_or(String::is_empty) =>
+            {
+                let patch = json!({ "metadata": { "annotations": annotations } });
+                decision.push(
+                    Action::patch(target, &**existing, patch),
+                    "description is missing",
                 );
             }
             Some(_) => {}
@@ -139,25 +159,7 @@ fn delete_content(
             format!("namespace {} is being deleted", object_ref.name),
         );
     }
-    let finalizing: Vec<String> = content
-        .iter()
-        .filter(|(_, metadata)| {
-            metadata
-                .meta
-                .finalizers
-                .as_ref()
-                .is_some_and(|f| !f.is_empty())
-        })
-        .map(|(target, _)| target.to_string())
-        .collect();
-    sync_status(
-        object_ref,
-        namespace,
-        content.len(),
-        &finalizing,
-        now,
-        decision,
-    );
+    sync_status(object_ref, namespace, &content, now, decision);
     let spec = namespace.spec.as_ref();
     let finalizers = spec.and_then(|spec| spec.finalizers.as_ref());
     let has_finalizer = finalizers.is_some_and(|all| all.iter().any(|name| name == FINALIZER));
@@ -183,71 +185,89 @@ fn delete_content(
     }
 }
 
+/// Describes how often each name occurs, or returns `None` if there are none.
+fn tally(names: impl Iterator<Item = String>, verb: &str) -> Option<String> {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for name in names {
+        *counts.entry(name).or_default() += 1;
+    }
+    let parts = counts
+        .iter()
+        .map(|(name, count)| format!("{name} {verb} {count} resource instances"));
+    (!counts.is_empty()).then(|| Vec::from_iter(parts).join(", "))
+}
+
 fn sync_status(
     object_ref: &Ref,
     namespace: &Namespace,
-    remaining: usize,
-    finalizing: &[String],
+    content: &[(&Ref, &Arc<Metadata>)],
     now: Time,
     decision: &mut Decision,
 ) {
+    let resources = content.iter().filter_map(|(Ref { kind, .. }, _)| {
+        let kind = kind
+            .custom
+            .or_else(|| kinds::by_kind(&kind.api_version(), kind.name))?;
+        Some(format!("{}.{}", kind.plural, kind.group))
+    });
+    let finalizers = content
+        .iter()
+        .flat_map(|(_, metadata)| metadata.meta.finalizers.iter().flatten().cloned());
+    let remaining = tally(resources, "has").map(|text| {
+        let message = format!("Some resources are remaining: {text}");
+        ("SomeResourcesRemain", message)
+    });
+    let finalizing = tally(finalizers, "in").map(|text| {
+        let message = format!("Some content in the namespace has finalizers remaining: {text}");
+        ("SomeFinalizersRemain", message)
+    });
     let old = namespace.status.clone().unwrap_or_default();
     let mut conditions = Conditions::new(old.conditions.as_ref());
-    let kind = "NamespaceContentRemaining";
-    let message = format!("Some resources are remaining: {remaining}");
-    match remaining {
-        0 => conditions.set(
-            ConditionUpdate {
-                kind,
-                status: "False",
-                reason: "ContentRemoved",
-                message: "All content successfully removed",
-            },
-            now,
+    // The type, the reason and message while it is false, and those of the problem.
+    for (kind, reason, message, problem) in [
+        (
+            "NamespaceDeletionDiscoveryFailure",
+            "ResourcesDiscovered",
+            "All resources successfully discovered",
+            None,
         ),
-        _ => conditions.set(
-            ConditionUpdate {
-                kind,
-                status: "True",
-                reason: "SomeResourcesRemain",
-                message: &message,
-            },
-            now,
+        (
+            "NamespaceDeletionGroupVersionParsingFailure",
+            "ParsedGroupVersions",
+            "All legacy kube types successfully parsed",
+            None,
         ),
-    };
-    let kind = "NamespaceFinalizersRemaining";
-    let first: Vec<&str> = finalizing.iter().take(10).map(String::as_str).collect();
-    let message = format!(
-        "Some content in the namespace has finalizers remaining: {}",
-        first.join(", ")
-    );
-    match finalizing.is_empty() {
-        true => conditions.set(
-            ConditionUpdate {
-                kind,
-                status: "False",
-                reason: "ContentHasNoFinalizers",
-                message: "All content-preserving finalizers finished",
-            },
-            now,
+        (
+            "NamespaceDeletionContentFailure",
+            "ContentDeleted",
+            "All content successfully deleted, may be waiting on finalization",
+            None,
         ),
-        false => conditions.set(
-            ConditionUpdate {
-                kind,
-                status: "True",
-                reason: "SomeFinalizersRemain",
-                message: &message,
-            },
-            now,
+        (
+            "NamespaceContentRemaining",
+            "ContentRemoved",
+            "All content successfully removed",
+            remaining,
         ),
-    };
-    let condition = ConditionUpdate {
-        kind: "NamespaceDeletionContentFailure",
-        status: "False",
-        reason: "ContentDeleted",
-        message: "All content successfully deleted, may be waiting on finalization",
-    };
-    conditions.set(condition, now);
+        (
+            "NamespaceFinalizersRemaining",
+            "ContentHasNoFinalizers",
+            "All content-preserving finalizers finished",
+            finalizing,
+        ),
+    ] {
+        let (status, reason, message) = match &problem {
+            Some((reason, message)) => ("True", *reason, message.as_str()),
+            None => ("False", reason, message),
+        };
+        let condition = ConditionUpdate {
+            kind,
+            status,
+            reason,
+            message,
+        };
+        conditions.set(condition, now);
+    }
     let desired = json!({ "phase": "Terminating", "conditions": conditions.to_json() });
     if let Some(status) = diff_patch(&old, desired) {
         let action = Action::Patch {
