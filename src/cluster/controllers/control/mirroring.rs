@@ -1,6 +1,6 @@
 //! Mirrors the Endpoints of a Service without a selector into EndpointSlices, which are what nodes route by.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{EndpointAddress, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -18,7 +18,9 @@ use crate::control::service::{MANAGED_BY_LABEL, SERVICE_NAME_LABEL, sync_slices}
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// The maximum number of addresses mirrored per subset.
+/// The annotation of Endpoints that are a leader election's lock.
+const LEADER: &str = "control-plane.alpha.kubernetes.io/leader";
+/// The maximum number of addresses mirrored per set of ports.
 const MAX_ADDRESSES: usize = 1000;
 
 /// The EndpointSlice mirroring controller.
@@ -69,6 +71,7 @@ impl Controller for MirroringController {
         let endpoints = endpoints.filter(|source| {
             is_manual
                 && !source.is_terminating()
+                && !source.annotations().contains_key(LEADER)
                 && source.labels().get(SKIP).is_none_or(|skip| skip != "true")
         });
         let mut decision = Decision::default();
@@ -79,10 +82,18 @@ impl Controller for MirroringController {
             &endpoints
                 .map(|source| slices(object_ref, source))
                 .unwrap_or_default(),
+            is_mirrored_annotation,
             &mut decision,
         );
         decision
     }
+}
+
+/// orc's own keys are left out, because each has rules for who may set it on which kind.
+fn is_mirrored_annotation(key: &str) -> bool {
+    !key.starts_with("orc.dev/")
+        && key != "endpoints.kubernetes.io/last-change-trigger-time"
+        && key != "kubectl.kubernetes.io/last-applied-configuration"
 }
 
 fn slices(object_ref: &Ref, endpoints: &Endpoints) -> BTreeMap<String, Value> {
@@ -91,30 +102,38 @@ fn slices(object_ref: &Ref, endpoints: &Endpoints) -> BTreeMap<String, Value> {
         (SERVICE_NAME_LABEL.to_owned(), object_ref.name.clone()),
         (MANAGED_BY_LABEL.to_owned(), MANAGER.to_owned()),
     ]);
+    let mut annotations = endpoints.annotations().clone();
+    annotations.retain(|key, _| is_mirrored_annotation(key));
+    let subsets = endpoints.subsets.as_deref().unwrap_or_default();
     let mut slices = BTreeMap::new();
-    for (number, subset) in endpoints.subsets.iter().flatten().enumerate() {
+    for (number, subset) in subsets.iter().enumerate() {
+        // Subsets with the same ports share a slice.
+        if subsets[..number]
+            .iter()
+            .any(|other| other.ports == subset.ports)
+        {
+            continue;
+        }
+        let same = || subsets.iter().filter(|other| other.ports == subset.ports);
         let mut ports = subset.ports.clone().unwrap_or_default();
         for port in &mut ports {
             port.name.get_or_insert_default();
         }
         for family in ["IPv4", "IPv6"] {
-            let ready = subset
-                .addresses
-                .iter()
-                .flatten()
-                .map(|address| (address, true));
-            let all = ready.chain(
-                subset
-                    .not_ready_addresses
-                    .iter()
-                    .flatten()
-                    .map(|address| (address, false)),
-            );
-            let entries = all
-                .filter(|(address, _)| address.ip.contains(':') == (family == "IPv6"))
+            let ready = same().flat_map(|subset| &subset.addresses).flatten();
+            let not_ready = same()
+                .flat_map(|subset| &subset.not_ready_addresses)
+                .flatten();
+            // An address that is listed as both is not ready.
+            let unready: BTreeSet<&String> = not_ready.clone().map(|address| &address.ip).collect();
+            let mut seen = BTreeSet::new();
+            let entries = ready
+                .chain(not_ready)
+                .filter(|address| address.ip.contains(':') == (family == "IPv6"))
+                .filter(|address| seen.insert((&address.ip, &address.hostname)))
                 .take(MAX_ADDRESSES);
             let entries: Vec<Value> = entries
-                .map(|(address, ready)| endpoint(address, ready))
+                .map(|address| endpoint(address, !unready.contains(&address.ip)))
                 .collect();
             if !entries.is_empty() {
                 let name = names::child_name(
@@ -122,7 +141,14 @@ fn slices(object_ref: &Ref, endpoints: &Endpoints) -> BTreeMap<String, Value> {
                     &format!("{}/{family}", endpoints.uid()),
                     number,
                 );
-                let metadata = json!({ "name": name, "namespace": object_ref.namespace, "labels": labels, "ownerReferences": [controller_reference(object_ref, endpoints)] });
+                let metadata = json!({
+                    "name": name,
+                    "generateName": format!("{}-", object_ref.name),
+                    "namespace": object_ref.namespace,
+                    "labels": labels,
+                    "annotations": annotations,
+                    "ownerReferences": [controller_reference(object_ref, endpoints)],
+                });
                 let slice = json!({ "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata, "addressType": family, "ports": ports, "endpoints": entries });
                 slices.insert(name, slice);
             }

@@ -2,7 +2,8 @@
 //!
 //! A pod is listed as soon as it has an address, and is ready when its `Ready` condition is true. A slice
 //! holds up to 100 endpoints. There are separate slices for each set of ports, because a named port may
-//! resolve differently in each pod. Services without a selector are not handled here.
+//! resolve differently in each pod. Services without a selector are not handled here, except that the
+//! Endpoints of every Service are deleted with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +29,8 @@ pub(super) const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 pub(super) const MANAGED_BY_LABEL: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 const HEADLESS: &str = "service.kubernetes.io/headless";
+const ENDPOINTS_MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
+const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 /// The maximum number of endpoints in a slice, and of addresses in an `Endpoints` object.
 const MAX_SLICE_ENDPOINTS: usize = 100;
 const MAX_ENDPOINTS_ADDRESSES: usize = 1000;
@@ -45,6 +48,10 @@ impl Controller for EndpointsController {
         let namespace = &change.target.namespace;
         let service = |name: &str| Ref::new::<Service>(namespace, name);
         match change.target.kind {
+            // Only after a deletion, because Endpoints may be created before their Service.
+            kind if kind == Kind::of::<Service>() && change.after.is_none() => {
+                vec![Ref::new::<Endpoints>(namespace, &change.target.name)]
+            }
             kind if kind == Kind::of::<Service>() => vec![change.target.clone()],
             kind if kind == Kind::of::<Endpoints>() => vec![service(&change.target.name)],
             kind if kind == Kind::of::<EndpointSlice>() => {
@@ -67,27 +74,42 @@ impl Controller for EndpointsController {
 
     fn decide(&self, cache: &Cache, object_ref: &Ref, _: Time) -> Decision {
         let mut decision = Decision::default();
-        let Some(service) = cache.services.get(&object_ref.namespace, &object_ref.name) else {
-            return decision;
-        };
-        let pod_selector = service
-            .spec
-            .as_ref()
-            .and_then(|spec| spec.selector.as_ref());
-        if service.is_terminating() || pod_selector.is_none_or(BTreeMap::is_empty) {
+        let (namespace, name) = (&object_ref.namespace, &object_ref.name);
+        let service = cache.services.get(namespace, name);
+        if object_ref.kind == Kind::of::<Endpoints>() {
+            if let (None, Some(endpoints)) = (service, cache.endpoints.get(namespace, name)) {
+                let action = Action::delete(object_ref.clone(), &**endpoints);
+                decision.push(action, "its Service was deleted");
+            }
             return decision;
         }
+        let Some(service) = service.filter(|service| has_managed_endpoints(service)) else {
+            return decision;
+        };
         let backends = backends(cache, service);
         sync_slices(
             cache,
             object_ref,
             MANAGER,
             &desired_slices(object_ref, service, &backends),
+            |_| false,
             &mut decision,
         );
         sync_endpoints(cache, object_ref, service, &backends, &mut decision);
         decision
     }
+}
+
+/// A terminating Service still gets traffic, but its dependents are left alone once the garbage collector
+/// deletes or orphans them.
+fn has_managed_endpoints(service: &Service) -> bool {
+    let is_collected = service.is_terminating()
+        && (service.has_finalizer("foregroundDeletion") || service.has_finalizer("orphan"));
+    !is_collected
+        && service.spec.as_ref().is_some_and(|spec| {
+            spec.type_.as_deref() != Some("ExternalName")
+                && spec.selector.as_ref().is_some_and(|all| !all.is_empty())
+        })
 }
 
 /// One pod behind a service.
@@ -131,7 +153,8 @@ fn backends<'w>(cache: &'w Cache, service: &'w Service) -> Vec<Backend<'w>> {
                 ready: publishes_unready || serving && !pod.is_terminating(),
                 serving,
                 zone: node.and_then(|node: &Arc<Node>| {
-                    node.labels().get("topology.kubernetes.io/zone").cloned()
+                    let zone = node.labels().get("topology.kubernetes.io/zone");
+                    zone.filter(|zone| !zone.is_empty()).cloned()
                 }),
                 ports: spec
                     .ports
@@ -179,12 +202,13 @@ fn resolve_port(port: &ServicePort, pod: &Pod) -> Option<Value> {
 }
 
 /// Creates, patches and deletes a Service's slices with this `managed-by` label, so that they equal
-/// `desired`.
+/// `desired`. Other annotations than the desired ones stay, unless `owns_annotation` selects them.
 pub(super) fn sync_slices(
     cache: &Cache,
     object_ref: &Ref,
     managed_by: &str,
     desired: &BTreeMap<String, Value>,
+    owns_annotation: fn(&str) -> bool,
     decision: &mut Decision,
 ) {
     let existing = cache
@@ -210,7 +234,8 @@ pub(super) fn sync_slices(
                 decision.push(Action::Create { target, object }, "pods changed");
             }
             Some(slice) => {
-                if let Some(patch) = diff_patch(&json!(***slice), object, &["endpoints", "ports"]) {
+                let (existing, fields) = (json!(***slice), ["endpoints", "ports"]);
+                if let Some(patch) = diff_patch(&existing, object, &fields, owns_annotation) {
                     decision.push(Action::patch(target, &***slice, patch), "pods changed");
                 }
             }
@@ -330,6 +355,18 @@ fn families(service: &Service) -> Vec<&'static str> {
     }
 }
 
+/// The labels that the Endpoints and the slices of a Service have in common.
+fn inherited_labels(service: &Service) -> orc_kube::selector::Labels {
+    let mut labels = service.labels().clone();
+    let spec = service.spec.as_ref();
+    if spec.is_some_and(|spec| spec.cluster_ip.as_deref() == Some("None")) {
+        labels.insert(HEADLESS.to_owned(), String::new());
+    } else {
+        labels.remove(HEADLESS);
+    }
+    labels
+}
+
 fn slice(
     object_ref: &Ref,
     service: &Service,
@@ -338,13 +375,9 @@ fn slice(
     ports: &[Value],
     endpoints: &[Value],
 ) -> Value {
-    let mut labels = service.labels().clone();
+    let mut labels = inherited_labels(service);
     labels.insert(SERVICE_NAME_LABEL.to_owned(), object_ref.name.clone());
     labels.insert(MANAGED_BY_LABEL.to_owned(), MANAGER.to_owned());
-    let spec = service.spec.as_ref();
-    if spec.is_some_and(|spec| spec.cluster_ip.as_deref() == Some("None")) {
-        labels.insert(HEADLESS.to_owned(), String::new());
-    }
     json!({
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
@@ -380,6 +413,16 @@ fn endpoint(service: &Service, backend: &Backend<'_>, addresses: &[&String]) -> 
     if let Some(hostname) = hostname(service, backend.pod) {
         value["hostname"] = json!(hostname);
     }
+    let spec = service.spec.as_ref().filter(|_| backend.ready);
+    let distribution = spec.and_then(|spec| spec.traffic_distribution.as_deref());
+    if let (Some("PreferClose" | "PreferSameZone" | "PreferSameNode"), Some(zone)) =
+        (distribution, &backend.zone)
+    {
+        value["hints"]["forZones"] = json!([{ "name": zone }]);
+    }
+    if let (Some("PreferSameNode"), Some(node)) = (distribution, pods::node(backend.pod)) {
+        value["hints"]["forNodes"] = json!([{ "name": node }]);
+    }
     value
 }
 
@@ -406,14 +449,17 @@ fn sync_endpoints(
     backends: &[Backend<'_>],
     decision: &mut Decision,
 ) {
-    let mut labels = service.labels().clone();
-    let spec = service.spec.as_ref();
-    if spec.is_some_and(|spec| spec.cluster_ip.as_deref() == Some("None")) {
-        labels.insert(HEADLESS.to_owned(), String::new());
-    }
-    let subsets = subsets(service, backends);
+    let mut labels = inherited_labels(service);
+    labels.insert(
+        ENDPOINTS_MANAGED_BY.to_owned(),
+        "endpoint-controller".to_owned(),
+    );
+    let mut listed = listed_addresses(service, backends);
+    let is_truncated = listed.len() > MAX_ENDPOINTS_ADDRESSES;
+    listed.truncate(MAX_ENDPOINTS_ADDRESSES);
+    let subsets = subsets(service, &listed);
     let target = Ref::new::<Endpoints>(&object_ref.namespace, &object_ref.name);
-    let object = json!({
+    let mut object = json!({
         "apiVersion": "v1",
         "kind": "Endpoints",
         "metadata": {
@@ -424,46 +470,80 @@ fn sync_endpoints(
         },
         "subsets": subsets,
     });
+    if is_truncated {
+        object["metadata"]["annotations"] = json!({ OVER_CAPACITY: "truncated" });
+    }
     match cache.endpoints.get(&object_ref.namespace, &object_ref.name) {
         None => decision.push(Action::Create { target, object }, "pods changed"),
         Some(existing) => {
-            if let Some(patch) = diff_patch(&json!(**existing), &object, &["subsets"]) {
+            let is_owned = |key: &str| key == OVER_CAPACITY;
+            if let Some(patch) = diff_patch(&json!(**existing), &object, &["subsets"], is_owned) {
                 decision.push(Action::patch(target, &**existing, patch), "pods changed");
             }
         }
     }
 }
 
-/// Ports, ready addresses and unready addresses.
-type Subset = (Vec<Value>, Vec<Value>, Vec<Value>);
+/// The backends that Endpoints list, the ready ones first, each with its address of the Service's first family.
+fn listed_addresses<'b, 'w>(
+    service: &Service,
+    backends: &'b [Backend<'w>],
+) -> Vec<(&'b Backend<'w>, &'b String)> {
+    let spec = service.spec.as_ref();
+    let family = spec.and_then(|spec| spec.ip_families.as_ref()?.first());
+    let is_ipv6 = family.is_some_and(|family| family == "IPv6");
+    let has_ports = spec.is_some_and(|spec| spec.ports.as_ref().is_some_and(|all| !all.is_empty()));
+    let mut listed: Vec<_> = backends
+        .iter()
+        .filter(|backend| backend.ready || !backend.pod.is_terminating())
+        .filter(|backend| !has_ports || !backend.ports.is_empty())
+        .filter_map(|backend| {
+            let mut addresses = backend.addresses.iter();
+            Some((backend, addresses.find(|ip| ip.contains(':') == is_ipv6)?))
+        })
+        .collect();
+    listed.sort_by_key(|(backend, _)| !backend.ready);
+    listed
+}
 
-fn subsets(service: &Service, backends: &[Backend<'_>]) -> Vec<Value> {
-    let mut groups: BTreeMap<String, Subset> = BTreeMap::new();
-    for backend in backends.iter().take(MAX_ENDPOINTS_ADDRESSES) {
-        let is_terminating = backend.pod.is_terminating();
-        let Some(address) = backend
-            .addresses
-            .first()
-            .filter(|_| backend.ready || !is_terminating)
-        else {
-            continue;
-        };
-        let mut value = json!({ "ip": address, "targetRef": target_ref(backend.pod) });
-        if let Some(node) = pods::node(backend.pod) {
-            value["nodeName"] = json!(node);
-        }
-        if let Some(hostname) = hostname(service, backend.pod) {
-            value["hostname"] = json!(hostname);
-        }
-        let key = json!(backend.ports).to_string();
-        let group = groups.entry(key).or_default();
-        group.0.clone_from(&backend.ports);
-        match backend.ready {
-            true => group.1.push(value),
-            false => group.2.push(value),
+/// Ports share a subset if the same backends serve them.
+fn subsets(service: &Service, listed: &[(&Backend<'_>, &String)]) -> Vec<Value> {
+    let mut by_port: Vec<(&Value, Vec<usize>)> = Vec::new();
+    for (index, (backend, _)) in listed.iter().enumerate() {
+        for port in &backend.ports {
+            match by_port.iter_mut().find(|(other, _)| *other == port) {
+                Some((_, members)) => members.push(index),
+                None => by_port.push((port, vec![index])),
+            }
         }
     }
-    let subset = |(ports, ready, not_ready): Subset| {
+    let mut groups: BTreeMap<Vec<usize>, Vec<Value>> = BTreeMap::new();
+    if by_port.is_empty() && !listed.is_empty() {
+        groups.insert((0..listed.len()).collect(), Vec::new());
+    }
+    for (port, members) in by_port {
+        let mut port = port.clone();
+        if let Some(fields) = port.as_object_mut() {
+            fields.retain(|_, value| value != "");
+        }
+        groups.entry(members).or_default().push(port);
+    }
+    let subset = |(members, ports): (Vec<usize>, Vec<Value>)| {
+        let (mut ready, mut not_ready) = (Vec::new(), Vec::new());
+        for (backend, address) in members.into_iter().map(|index| listed[index]) {
+            let mut value = json!({ "ip": address, "targetRef": target_ref(backend.pod) });
+            if let Some(node) = pods::node(backend.pod) {
+                value["nodeName"] = json!(node);
+            }
+            if let Some(hostname) = hostname(service, backend.pod) {
+                value["hostname"] = json!(hostname);
+            }
+            if backend.ready {
+                ready.push(value);
+            } else {
+                not_ready.push(value);
+            }
+        }
         let mut subset = json!({});
         for (field, values) in [
             ("addresses", ready),
@@ -476,11 +556,16 @@ fn subsets(service: &Service, backends: &[Backend<'_>]) -> Vec<Value> {
         }
         subset
     };
-    groups.into_values().map(subset).collect()
+    groups.into_iter().map(subset).collect()
 }
 
 /// A patch that brings `fields`, the labels and the annotations to the desired values. `None` if they match.
-fn diff_patch(existing: &Value, desired: &Value, fields: &[&str]) -> Option<Value> {
+fn diff_patch(
+    existing: &Value,
+    desired: &Value,
+    fields: &[&str],
+    owns_annotation: fn(&str) -> bool,
+) -> Option<Value> {
     let empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
     let mut patch = json!({});
     for field in fields {
@@ -493,6 +578,12 @@ fn diff_patch(existing: &Value, desired: &Value, fields: &[&str]) -> Option<Valu
         for (key, value) in desired["metadata"][map].as_object().into_iter().flatten() {
             if existing["metadata"][map][key] != *value {
                 patch["metadata"][map][key] = value.clone();
+            }
+        }
+        for (key, _) in orc_kube::json::fields(&existing["metadata"], map) {
+            if desired["metadata"][map][key].is_null() && (map == "labels" || owns_annotation(key))
+            {
+                patch["metadata"][map][key] = Value::Null;
             }
         }
     }

@@ -110,3 +110,70 @@ fn splits_many_endpoints_and_finds_named_ports() {
     let found = decide(&CONTROLLER, "svc default/web", named);
     assert_eq!(found.matches("create EndpointSlice").count(), 2, "{found}");
 }
+
+/// The slices and then the Endpoints that are created for the Service `web`.
+fn created(state: &str) -> Vec<serde_json::Value> {
+    use crate::control::Controller;
+
+    let subject = super::reference("svc default/web");
+    let decision = CONTROLLER.decide(&super::cache(state), &subject, super::now());
+    let actions = decision
+        .operations
+        .into_iter()
+        .flat_map(|operation| operation.actions);
+    let objects = actions.filter_map(|action| match action {
+        orc_reconcile::operation::Action::Create { object, .. } => Some(object),
+        _ => None,
+    });
+    objects.collect()
+}
+
+#[test]
+fn endpoints_have_the_first_family_and_slices_have_both() {
+    let objects = created(
+        r#"svc default/web pick:app=web serves=80 spec:ipFamilies=["IPv6","IPv4"] spec:publishNotReadyAddresses=true
+           pod default/a label:app=web ip=10.0.0.1 status:podIPs=[{"ip":"10.0.0.1"},{"ip":"fd00::1"}] leaving"#,
+    );
+    assert_eq!(objects[0]["endpoints"][0]["addresses"][0], "10.0.0.1");
+    assert_eq!(objects[1]["endpoints"][0]["addresses"][0], "fd00::1");
+    assert_eq!(
+        objects[1]["endpoints"][0]["conditions"],
+        serde_json::json!({ "ready": true, "serving": false, "terminating": true })
+    );
+    assert_eq!(objects[2]["subsets"][0]["addresses"][0]["ip"], "fd00::1");
+}
+
+#[test]
+fn endpoints_over_capacity_keep_the_ready_addresses() {
+    let pods: String = (0..1001)
+        .map(|n| {
+            let ready = if n == 1000 { "ready" } else { "" };
+            format!(
+                "pod default/p{n:04} label:app=web ip=10.0.{}.{} {ready}\n",
+                n / 250,
+                n % 250
+            )
+        })
+        .collect();
+    let objects = created(&format!("svc default/web pick:app=web serves=80\n{pods}"));
+    let endpoints = objects.last().unwrap();
+    let annotations = &endpoints["metadata"]["annotations"];
+    assert_eq!(
+        annotations["endpoints.kubernetes.io/over-capacity"],
+        "truncated"
+    );
+    let counts = ["addresses", "notReadyAddresses"]
+        .map(|list| endpoints["subsets"][0][list].as_array().unwrap().len());
+    assert_eq!(counts, [1, 999]);
+}
+
+#[test]
+fn a_named_port_may_be_that_of_a_sidecar() {
+    for (policy, count) in [(r#","restartPolicy":"Always""#, 1), ("", 0)] {
+        let objects = created(&format!(
+            r#"svc default/web pick:app=web serves=80:http
+               pod default/a label:app=web ip=10.0.0.1 spec:initContainers=[{{"name":"i","ports":[{{"name":"http","containerPort":8}}]{policy}}}]"#
+        ));
+        assert_eq!(objects[0]["ports"].as_array().unwrap().len(), count);
+    }
+}
