@@ -106,7 +106,7 @@ def paths(client, server, version, nodes):
             yield "pod", *target, (server.addresses[version], port["targetPort"])
             yield "service", *target, (by_version(server.service["clusterIPs"])[version], port["port"])
         for name, node in nodes.items():
-            if client.namespace or name == server.node or server.service["externalTrafficPolicy"] != "Local":
+            if name == server.node or (client.namespace and name == client.node) or server.service["externalTrafficPolicy"] != "Local":
                 yield "node port", *target, (node[version], port["nodePort"])
     if version == 4 or not ROOTLESS:
         for node in nodes.values():

@@ -7,6 +7,7 @@ use std::time::Duration;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use k8s_openapi::api::core::v1::Service;
 use orc_base::Context as _;
 use orc_base::duty::Duty;
 use orc_base::task::Tasks;
@@ -17,6 +18,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::network::slices::is_ready;
+use crate::network::table::proxied_spec;
 
 const MAX_CONNECTIONS: usize = 64;
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,7 +32,7 @@ impl HealthChecks {
     pub(super) fn update(&mut self, cache: &Cache, node: &str) {
         let mut used = BTreeSet::new();
         for service in cache.services.all() {
-            let spec = service.spec.as_ref().filter(|spec| {
+            let spec = proxied_spec(service).filter(|spec| {
                 spec.type_.as_deref() == Some("LoadBalancer")
                     && spec.external_traffic_policy.as_deref() == Some("Local")
             });
@@ -38,23 +40,7 @@ impl HealthChecks {
             else {
                 continue;
             };
-            let (namespace, name) = (service.namespace(), service.name());
-            let count = cache
-                .endpoint_slices
-                .in_namespace(namespace)
-                .filter(|slice| {
-                    slice
-                        .labels()
-                        .get("kubernetes.io/service-name")
-                        .is_some_and(|owner| owner == name)
-                })
-                .flat_map(|slice| &slice.endpoints)
-                .flatten()
-                .filter(|endpoint| {
-                    is_ready(endpoint) && endpoint.node_name.as_deref() == Some(node)
-                })
-                .count();
-            let body = json!({ "service": { "namespace": namespace, "name": name }, "localEndpoints": count });
+            let body = report(cache, service, node);
             let (sender, _) = self.0.entry(port).or_insert_with(|| {
                 let ((sender, receiver), tasks) = (watch::channel(body.clone()), Tasks::default());
                 tasks.spawn("health check node port", serve(port, receiver));
@@ -65,6 +51,37 @@ impl HealthChecks {
         }
         self.0.retain(|port, _| used.contains(port));
     }
+}
+
+/// The body of the response. A pod of a dual-stack Service counts once.
+fn report(cache: &Cache, service: &Service, node: &str) -> Value {
+    let (namespace, name) = (service.namespace(), service.name());
+    let mut by_family: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+    for slice in cache.endpoint_slices.in_namespace(namespace) {
+        let owner = slice.labels().get("kubernetes.io/service-name");
+        if owner.is_some_and(|owner| owner == name) {
+            let local = slice.endpoints.iter().flatten().filter(|endpoint| {
+                is_ready(endpoint) && endpoint.node_name.as_deref() == Some(node)
+            });
+            let addresses = by_family.entry(&slice.address_type).or_default();
+            addresses.extend(local.filter_map(|endpoint| endpoint.addresses.first()));
+        }
+    }
+    json!({
+        "service": { "namespace": namespace, "name": name },
+        "localEndpoints": by_family.values().map(BTreeSet::len).max().unwrap_or(0),
+        "serviceProxyHealthy": true,
+    })
+}
+
+fn response(body: &Value) -> hyper::http::Result<hyper::Response<String>> {
+    let count = body["localEndpoints"].as_u64().unwrap_or(0);
+    hyper::Response::builder()
+        .status(if count == 0 { 503 } else { 200 })
+        .header("content-type", "application/json")
+        .header("x-content-type-options", "nosniff")
+        .header("x-load-balancing-endpoint-weight", count)
+        .body(body.to_string())
 }
 
 async fn serve(port: u16, body: watch::Receiver<Value>) {
@@ -79,18 +96,7 @@ async fn serve(port: u16, body: watch::Receiver<Value>) {
         .await;
     let handle = |(stream, _)| {
         let body = body.clone();
-        let respond = service_fn(move |_| {
-            let body = body.borrow();
-            let status: u16 = if body["localEndpoints"] == 0 {
-                503
-            } else {
-                200
-            };
-            let response = hyper::Response::builder()
-                .status(status)
-                .header("content-type", "application/json");
-            std::future::ready(response.body(body.to_string()))
-        });
+        let respond = service_fn(move |_| std::future::ready(response(&body.borrow())));
         http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIMEOUT)
@@ -104,4 +110,26 @@ async fn serve(port: u16, body: watch::Receiver<Value>) {
         handle,
     )
     .await;
+}
+
+#[test]
+fn reports_ready_local_endpoints() {
+    let slice = |family: &str, address: &str| {
+        format!(
+            r#"slice default/{family} label:kubernetes.io/service-name=web :addressType={family} :endpoints=[{{"addresses":["{address}1"],"nodeName":"n1"}},{{"addresses":["{address}2"],"nodeName":"n2","conditions":{{"ready":false}}}}]"#
+        )
+    };
+    let (ipv4, ipv6) = (slice("IPv4", "10.0.0."), slice("IPv6", "fd00::"));
+    let cache = orc_reconcile::fake::cache(&format!("svc default/web\n{ipv4}\n{ipv6}"));
+    let service = cache.services.get("default", "web").unwrap();
+    for (node, status, count) in [("n1", 200, 1), ("n2", 503, 0)] {
+        let response = response(&report(&cache, service, node)).unwrap();
+        assert_eq!(response.status(), status);
+        let weight = &response.headers()["x-load-balancing-endpoint-weight"];
+        assert_eq!(*weight, count.to_string());
+        assert_eq!(
+            response.body().parse::<Value>().unwrap(),
+            json!({ "service": { "namespace": "default", "name": "web" }, "localEndpoints": count, "serviceProxyHealthy": true })
+        );
+    }
 }

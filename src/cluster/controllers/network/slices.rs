@@ -21,7 +21,17 @@ pub(super) fn is_terminating(endpoint: &Endpoint) -> bool {
 fn is_draining(endpoint: &Endpoint) -> bool {
     let conditions = endpoint.conditions.as_ref();
     is_terminating(endpoint)
-        && conditions.is_some_and(|conditions| conditions.serving == Some(true))
+        && conditions.is_some_and(|conditions| conditions.serving != Some(false))
+}
+
+pub(super) fn node_hints(endpoint: &Endpoint) -> Vec<&str> {
+    let nodes = endpoint.hints.iter().flat_map(|hints| &hints.for_nodes);
+    nodes.flatten().map(|node| node.name.as_str()).collect()
+}
+
+pub(super) fn zone_hints(endpoint: &Endpoint) -> Vec<&str> {
+    let zones = endpoint.hints.iter().flat_map(|hints| &hints.for_zones);
+    zones.flatten().map(|zone| zone.name.as_str()).collect()
 }
 
 pub(super) fn is_compose(service: &Service) -> bool {

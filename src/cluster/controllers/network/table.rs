@@ -13,16 +13,18 @@ use orc_host::network::cluster::{
 };
 use orc_kube::annotation::or_warn;
 use orc_kube::node_keys::{ADDRESS, ENCRYPTED, WIREGUARD_KEY};
-use orc_reconcile::cache::Cache;
+use orc_reconcile::cache::{Cache, Table};
 use orc_reconcile::object::ResourceExt;
 use orc_swarm::keys::{ALIASES, LOOPBACK_PORTS, SERVICE};
 
 use crate::network::overlays::{Overlays, stable_address, virtual_port};
 use crate::network::policy::policies;
-use crate::network::slices::{IpFamily, endpoint_tiers, is_ready};
+use crate::network::slices::{IpFamily, endpoint_tiers, is_ready, node_hints, zone_hints};
 
 /// The DNS label for the tasks of a Swarm service, as in `tasks.web`.
 const TASKS: &str = "tasks";
+/// The label of a Service that another proxy implements.
+const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
 
 /// The node for which a network is computed, and the cluster's addressing settings.
 #[derive(Debug, Clone)]
@@ -104,6 +106,7 @@ pub(super) struct Viewer<'a> {
     pub(super) name: &'a str,
     pub(super) zone: Option<&'a String>,
     pub(super) member: &'a Member,
+    pub(super) nodes: &'a Table<Node>,
 }
 
 pub(super) fn zone(node: &Node) -> Option<&String> {
@@ -170,10 +173,11 @@ fn ports(
     family: IpFamily,
     node: Viewer<'_>,
 ) -> Vec<ServicePort> {
-    let Some(spec) = &service.spec else {
+    let Some(spec) = proxied_spec(service) else {
         return Vec::new();
     };
-    let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
+    let only_on =
+        |policy: &Option<String>| (policy.as_deref() == Some("Local")).then_some(node.name);
     let (cluster_ips, external_ips) = (
         cluster_addresses(service, family),
         external_addresses(service, family),
@@ -187,16 +191,10 @@ fn ports(
         let Some(base) = empty_port(port, spec) else {
             continue;
         };
+        let endpoints = |only_on| endpoints(service, port, slices, family, only_on, node);
         let internal = ServicePort {
             addresses: cluster_ips.clone(),
-            endpoints: endpoints(
-                service,
-                port,
-                slices,
-                family,
-                is_local(&spec.internal_traffic_policy),
-                node,
-            ),
+            endpoints: endpoints(only_on(&spec.internal_traffic_policy)),
             ..base.clone()
         };
         let external = ServicePort {
@@ -205,14 +203,7 @@ fn ports(
             loopback: LOOPBACK_PORTS
                 .items(service)
                 .any(|name| port.name.as_deref() == Some(name)),
-            endpoints: endpoints(
-                service,
-                port,
-                slices,
-                family,
-                is_local(&spec.external_traffic_policy),
-                node,
-            ),
+            endpoints: endpoints(only_on(&spec.external_traffic_policy)),
             clients: if preserves_client_ip {
                 NodePortClients::Preserved
             } else {
@@ -220,15 +211,17 @@ fn ports(
             },
             ..base
         };
-        let first = all.len();
+        let mut entrances = vec![external.clone()];
         if load_balancer_ips(service, true).any(|ip| ip == node.member.address.to_string())
             && external.node_port != Some(external.port)
         {
-            all.push(ServicePort {
+            let balanced = ServicePort {
                 addresses: Vec::new(),
                 node_port: Some(external.port),
                 ..external.clone()
-            });
+            };
+            entrances.push(balanced.clone());
+            all.push(balanced);
         }
         if internal.endpoints == external.endpoints {
             all.push(ServicePort {
@@ -238,23 +231,59 @@ fn ports(
         } else {
             all.extend([internal, external]);
         }
-        // As with kube-proxy, the external traffic policy does not apply to pods.
-        if is_local(&spec.external_traffic_policy) {
-            let for_pods = |service_port: &ServicePort| ServicePort {
-                addresses: Vec::new(),
-                endpoints: endpoints(service, port, slices, family, false, node),
-                clients: NodePortClients::Pods,
-                ..service_port.clone()
-            };
-            let pod_ports: Vec<_> = all[first..]
-                .iter()
-                .filter(|entry| !entry.loopback)
-                .map(for_pods)
-                .collect();
-            all.extend(pod_ports);
+        if only_on(&spec.external_traffic_policy).is_some() {
+            for entrance in entrances.into_iter().filter(|entry| !entry.loopback) {
+                all.extend(from_inside(entrance, slices, node, endpoints));
+            }
         }
     }
     all.retain(|port| !port.addresses.is_empty() || port.node_port.is_some());
+    all
+}
+
+/// The Service's spec, unless another proxy implements it.
+pub(super) fn proxied_spec(service: &Service) -> Option<&ServiceSpec> {
+    let is_proxied = !service.labels().contains_key(PROXY_NAME);
+    service.spec.as_ref().filter(|_| is_proxied)
+}
+
+/// How this node and its pods reach a port with the external traffic policy `Local`. As with kube-proxy, they get
+/// all endpoints, except at the address of another node, which offers only its own.
+fn from_inside<'n>(
+    entrance: ServicePort,
+    slices: &[&EndpointSlice],
+    node: Viewer<'n>,
+    endpoints: impl Fn(Option<&'n str>) -> Vec<SocketAddrV4>,
+) -> Vec<ServicePort> {
+    let own = ServicePort {
+        endpoints: endpoints(None),
+        clients: NodePortClients::Pods,
+        ..entrance
+    };
+    // Without any endpoint, the other node itself refuses the connection.
+    let Some(port) = own.node_port.filter(|_| !own.endpoints.is_empty()) else {
+        return vec![own];
+    };
+    let listed = slices.iter().flat_map(|slice| &slice.endpoints).flatten();
+    let hosts: BTreeSet<&str> = listed
+        .filter_map(|item| item.node_name.as_deref())
+        .collect();
+    let peers = node.nodes.all().filter(|peer| peer.name() != node.name);
+    let mut all = Vec::from_iter(peers.filter_map(|peer| {
+        let Member { address, pods, .. } = member(peer)?;
+        Some(ServicePort {
+            addresses: vec![address, pods.address(), pods.first_host()],
+            port,
+            node_port: None,
+            endpoints: if hosts.contains(peer.name()) {
+                endpoints(Some(peer.name()))
+            } else {
+                Vec::new()
+            },
+            ..own
+        })
+    }));
+    all.insert(0, own);
     all
 }
 
@@ -278,13 +307,13 @@ fn empty_port(port: &Port, spec: &ServiceSpec) -> Option<ServicePort> {
     })
 }
 
-/// The endpoints of a port. With `local`, only those on `node`.
+/// The endpoints of a port. Unless they are restricted to one node, their hints can narrow them.
 fn endpoints(
     service: &Service,
     port: &Port,
     slices: &[&EndpointSlice],
     family: IpFamily,
-    local: bool,
+    only_on: Option<&str>,
     node: Viewer<'_>,
 ) -> Vec<SocketAddrV4> {
     let spec = service.spec.as_ref();
@@ -294,14 +323,6 @@ fn endpoints(
     {
         return vec![SocketAddrV4::new(node.member.pods.first_host(), 53)];
     }
-    let is_on_node = |item: &Endpoint| item.node_name.as_deref() == Some(node.name);
-    let is_in_zone = |item: &Endpoint| node.zone.is_some() && item.zone.as_ref() == node.zone;
-    let preferences: &[&dyn Fn(&Endpoint) -> bool] =
-        match spec.and_then(|spec| spec.traffic_distribution.as_deref()) {
-            Some("PreferSameNode") => &[&is_on_node, &is_in_zone],
-            Some("PreferSameZone" | "PreferClose") => &[&is_in_zone],
-            _ => &[],
-        };
     let find = |is_eligible: &dyn Fn(&Endpoint) -> bool| {
         let mut found = Vec::new();
         for slice in slices {
@@ -320,10 +341,11 @@ fn endpoints(
                 .iter()
                 .flatten()
                 .filter(|item| is_eligible(item))
-                .filter(|item| !local || is_on_node(item));
-            found.extend(eligible.flat_map(|item| {
+                .filter(|item| only_on.is_none() || item.node_name.as_deref() == only_on);
+            found.extend(eligible.filter_map(|item| {
                 family
                     .addresses(&item.addresses)
+                    .next()
                     .map(|address| SocketAddrV4::new(address, target))
             }));
         }
@@ -331,9 +353,16 @@ fn endpoints(
         found.dedup();
         found
     };
-    preferences
-        .iter()
-        .map(|is_near| find(&|item| is_ready(item) && is_near(item)))
+    // A kind of hint counts only if every ready endpoint has it.
+    let hinted = |hints: fn(&Endpoint) -> Vec<&str>, own: Option<&str>| {
+        let own = own.filter(|_| only_on.is_none())?;
+        let near = find(&|item| is_ready(item) && hints(item).contains(&own));
+        let is_complete = || find(&|item| is_ready(item) && hints(item).is_empty()).is_empty();
+        (!near.is_empty() && is_complete()).then_some(near)
+    };
+    hinted(node_hints, Some(node.name))
+        .or_else(|| hinted(zone_hints, node.zone.map(String::as_str)))
+        .into_iter()
         .chain(endpoint_tiers(service).map(|tier| find(&tier)))
         .find(|found| !found.is_empty())
         .unwrap_or_default()

@@ -245,6 +245,7 @@ impl Tracker {
                 .get("", name)
                 .and_then(|node| table::zone(node)),
             member: &network.local_node,
+            nodes: &self.cache.nodes,
         };
         table::service_records(service, &slices, &self.addressing, node)
     }

@@ -169,6 +169,7 @@ fn local_traffic_stays_on_the_node() {
         "10.96.0.7:80 -> 10.244.1.2:80 10.244.2.2:80
          *:30080 -> 10.244.1.2:80
          pods:30080 -> 10.244.1.2:80 10.244.2.2:80
+         192.0.2.2:30080 10.244.2.0:30080 10.244.2.1:30080 -> 10.244.2.2:80
          web is 10.96.0.7",
     );
     check(
@@ -182,7 +183,88 @@ fn local_traffic_stays_on_the_node() {
         &format!("{service} {both} {PODS}"),
         "10.96.0.7:80 *:30080 -> 10.244.1.2:80
          pods:30080 -> 10.244.1.2:80 10.244.2.2:80
+         192.0.2.2:30080 10.244.2.0:30080 10.244.2.1:30080 -> 10.244.2.2:80
          web is 10.96.0.7",
+    );
+}
+
+#[test]
+fn local_policy_does_not_apply_to_pods_at_a_load_balancer() {
+    check(
+        r#"svc default/web pick:app=web serves=80 spec:clusterIP=10.96.0.7 spec:type=LoadBalancer spec:externalTrafficPolicy=Local status:loadBalancer.ingress=[{"ip":"203.0.113.1"}]
+           pod default/b label:app=web node=n2 ip=10.244.2.2 phase=Running ready"#,
+        "10.96.0.7:80 -> 10.244.2.2:80
+         203.0.113.1:80 ->
+         203.0.113.1:80 -> 10.244.2.2:80
+         web is 10.96.0.7",
+    );
+}
+
+#[test]
+fn local_policy_falls_back_to_a_terminating_pod_of_the_node() {
+    let pods = PODS.replace("1.2 phase=Running ready", "1.2 phase=Running ready leaving");
+    check(
+        &format!(
+            "svc default/web pick:app=web serves=80 spec:clusterIP=10.96.0.7 spec:internalTrafficPolicy=Local {pods}"
+        ),
+        "10.96.0.7:80 -> 10.244.1.2:80
+         web is 10.96.0.7",
+    );
+}
+
+#[test]
+fn traffic_distribution_prefers_near_endpoints() {
+    let node = |n, zone: &str| {
+        format!(
+            "\nnode n{n} annotation:{ADDRESS}=192.0.2.{n}:2377 spec:podCIDR=10.244.{n}.0/24 label:topology.kubernetes.io/zone={zone}"
+        )
+    };
+    let (near, all) = ("10.244.1.2:80", "10.244.1.2:80 10.244.2.2:80");
+    for (distribution, zones, pods, expected) in [
+        ("PreferSameNode", ["a", "a"], PODS, near),
+        ("PreferSameZone", ["a", "a"], PODS, all),
+        ("PreferSameZone", ["a", "b"], PODS, near),
+        ("PreferClose", ["a", "b"], PODS, near),
+        // One endpoint without a hint disables them all.
+        ("PreferSameZone", ["a", ""], PODS, all),
+        (
+            "PreferSameNode",
+            ["a", "b"],
+            &PODS.replace("1.2 phase=Running ready", "1.2"),
+            "10.244.2.2:80",
+        ),
+    ] {
+        let nodes = node(1, zones[0]) + &node(2, zones[1]);
+        check(
+            &format!(
+                "svc default/web pick:app=web serves=80 spec:clusterIP=10.96.0.7 spec:trafficDistribution={distribution} {pods} {nodes}"
+            ),
+            &format!("10.96.0.7:80 -> {expected}\nweb is 10.96.0.7"),
+        );
+    }
+}
+
+#[test]
+fn hints_of_any_slice_are_followed() {
+    let endpoint = |host, node| json!({ "addresses": [format!("10.0.0.{host}"), "10.9.9.9"], "hints": { "forNodes": [{ "name": node }] } });
+    let endpoints = json!([endpoint(1, "n2"), endpoint(2, "n1")]);
+    check(
+        &format!(
+            r#"svc default/web serves=80 spec:clusterIP=10.96.0.7
+               slice default/own label:kubernetes.io/service-name=web :ports=[{{"port":80}}] :endpoints={endpoints}"#
+        ),
+        "10.96.0.7:80 -> 10.0.0.2:80
+         web is 10.96.0.7",
+    );
+}
+
+#[test]
+fn a_service_of_another_proxy_only_has_a_name() {
+    check(
+        &format!(
+            "svc default/web pick:app=web serves=80 spec:clusterIP=10.96.0.7 label:service.kubernetes.io/service-proxy-name=other {PODS}"
+        ),
+        "web is 10.96.0.7",
     );
 }
 

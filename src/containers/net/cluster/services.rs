@@ -10,6 +10,8 @@
 //! - Pods keep their source address. Their own node handles their connections to the node ports of any node,
 //!   so that policies see both ends. Other clients are masqueraded if the endpoint is on another node, unless
 //!   they use the client tunnel.
+//! - An entry for [`NodePortClients::Pods`] overrides the others for pods and for the node itself. If its
+//!   addresses are another node's, it applies only to pods, and drops their packets while it has no endpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
@@ -31,6 +33,7 @@ const PRIORITY_BEFORE_DNAT: i32 = -105;
 const PRIORITY_BEFORE_SNAT: i32 = 95;
 /// The map from virtual IPs to their chains. It exists only while one of them has endpoints.
 const VIRTUAL_IPS: &str = "virtual_ips";
+const ADDRESS_KEY: &[Type] = &[Type::Address, Type::Protocol, Type::Port];
 
 pub(crate) fn table_name(main_table: &str) -> String {
     format!("{main_table}_services")
@@ -124,7 +127,8 @@ pub(crate) fn render(
         return Ruleset::default();
     }
     let targets = Targets::new(services);
-    let mut sets = targets.sets();
+    let mut sets = targets.sets(nodes);
+    sets.extend(peer_sets(services, nodes));
     sets.extend(reject_sets(services));
     sets.push(address_set("nodes", nodes.clone()));
     let has_virtual_ips = sets.iter().any(|set| set.name == VIRTUAL_IPS);
@@ -182,8 +186,9 @@ impl<'s> Targets<'s> {
         )
     }
 
-    fn sets(&self) -> Vec<Set> {
+    fn sets(&self, nodes: &BTreeSet<Ipv4Addr>) -> Vec<Set> {
         let mut by_address = BTreeMap::new();
+        let mut by_address_for_pods = BTreeMap::new();
         let mut by_port = BTreeMap::new();
         let mut for_pods = BTreeMap::new();
         let mut virtual_ips = BTreeMap::new();
@@ -195,12 +200,12 @@ impl<'s> Targets<'s> {
                     virtual_ips.insert(vec![Value::Address(IpAddr::V4(*address))], verdict());
                     continue;
                 }
-                let key = vec![
-                    Value::Address(IpAddr::V4(*address)),
-                    protocol.clone(),
-                    Value::Port(service.port),
-                ];
-                by_address.insert(key, verdict());
+                let key = address_key(service, *address);
+                if service.clients != NodePortClients::Pods {
+                    by_address.insert(key, verdict());
+                } else if !nodes.contains(address) {
+                    by_address_for_pods.insert(key, verdict());
+                }
             }
             match service.node_port {
                 Some(port) if service.loopback => {
@@ -214,18 +219,9 @@ impl<'s> Targets<'s> {
                 None => {}
             }
         }
-        let verdicts = |name: &'static str, key: &[Type], verdicts: BTreeMap<_, _>| Set {
-            name: name.into(),
-            key: key.to_vec(),
-            to: Some(MapValueType::Verdict),
-            elements: Elements::Verdicts(verdicts.into_iter().collect()),
-        };
         let mut sets = vec![
-            verdicts(
-                "services",
-                &[Type::Address, Type::Protocol, Type::Port],
-                by_address,
-            ),
+            verdicts("services", ADDRESS_KEY, by_address),
+            verdicts("pod_services", ADDRESS_KEY, by_address_for_pods),
             verdicts("node_ports", &[Type::Protocol, Type::Port], by_port),
             verdicts("pod_ports", &[Type::Protocol, Type::Port], for_pods),
         ];
@@ -236,9 +232,58 @@ impl<'s> Targets<'s> {
     }
 }
 
+fn address_key(service: &ServicePort, address: Ipv4Addr) -> Vec<Value> {
+    vec![
+        Value::Address(IpAddr::V4(address)),
+        Value::Protocol(service.protocol),
+        Value::Port(service.port),
+    ]
+}
+
+fn verdicts(name: &'static str, key: &[Type], verdicts: BTreeMap<Vec<Value>, Verdict>) -> Set {
+    Set {
+        name: name.into(),
+        key: key.to_vec(),
+        to: Some(MapValueType::Verdict),
+        elements: Elements::Verdicts(verdicts.into_iter().collect()),
+    }
+}
+
+/// Where pods get to at the node ports of other nodes, and for which ports that holds: those that this node has
+/// bound, so that no service takes over a port that is reserved.
+fn peer_sets(services: &[ServicePort], nodes: &BTreeSet<Ipv4Addr>) -> [Set; 2] {
+    let (mut by_address, mut ports) = (BTreeMap::new(), BTreeSet::new());
+    for service in services {
+        if service.clients != NodePortClients::Pods {
+            continue;
+        }
+        let port = service.node_port.map(Value::Port);
+        ports.extend(port.map(|port| vec![Value::Protocol(service.protocol), port]));
+        for address in service.addresses.iter().filter(|ip| nodes.contains(ip)) {
+            let verdict = if service.endpoints.is_empty() {
+                Verdict::Drop
+            } else {
+                Verdict::Goto(chain_name(service))
+            };
+            by_address.insert(address_key(service, *address), verdict);
+        }
+    }
+    [
+        verdicts("peer_services", ADDRESS_KEY, by_address),
+        Set::from_keys(
+            "peer_ports",
+            &[Type::Protocol, Type::Port],
+            ports.into_iter().collect(),
+        ),
+    ]
+}
+
 /// The addresses and node ports that are rejected unless a connection was DNATed to an endpoint.
 fn reject_sets(services: &[ServicePort]) -> [Set; 2] {
-    let addresses = services.iter().flat_map(|service| &service.addresses);
+    let addresses = services
+        .iter()
+        .filter(|service| service.clients != NodePortClients::Pods)
+        .flat_map(|service| &service.addresses);
     let addresses: BTreeSet<_> = addresses
         .map(|address| vec![Value::Address(IpAddr::V4(*address))])
         .collect();
@@ -269,14 +314,14 @@ fn reject_sets(services: &[ServicePort]) -> [Set; 2] {
 /// An address or a node port belongs to only one service, so either makes the name unique.
 fn chain_name(service: &ServicePort) -> String {
     let ServicePort { protocol, port, .. } = service;
+    let is_for_pods = service.clients == NodePortClients::Pods;
     match (service.addresses.first(), service.node_port) {
         (Some(address), _) => {
             let [a, b, c, d] = address.octets();
-            format!("to_{a}_{b}_{c}_{d}_{protocol}_{port}")
+            let prefix = if is_for_pods { "from_pods" } else { "to" };
+            format!("{prefix}_{a}_{b}_{c}_{d}_{protocol}_{port}")
         }
-        (None, Some(port)) if service.clients == NodePortClients::Pods => {
-            format!("from_pods_{protocol}_{port}")
-        }
+        (None, Some(port)) if is_for_pods => format!("from_pods_{protocol}_{port}"),
         (None, Some(port)) => format!("to_node_{protocol}_{port}"),
         (None, None) => format!("to_none_{protocol}_{port}"),
     }
@@ -325,20 +370,33 @@ fn base_chains(pods: Option<Subnet>, overlay: Option<&str>, has_virtual_ips: boo
         Oifname, Reject, Vmap,
     };
     let dnat_chain = |name, point: HookPoint| {
-        let key = vec![Destination, Field::Protocol, DestinationPort];
-        let to_service = Vmap(key, "services");
-        let by_port = |map| Vmap(vec![Field::Protocol, DestinationPort], map);
-        let mut rules = vec![vec![to_service]];
-        if let Some(pods) = pods.filter(|_| point == Prerouting) {
+        let by_address = |map| Vmap(vec![Destination, Field::Protocol, DestinationPort], map);
+        let port = || vec![Field::Protocol, DestinationPort];
+        let by_port = |map| Vmap(port(), map);
+        let from_pods = pods.map(|pods| InSubnet(Source, pods.into()));
+        let mut rules = Vec::new();
+        if point == Output {
+            rules.extend([
+                vec![by_address("pod_services")],
+                vec![by_address("services")],
+                vec![FibDaddrLocal, by_port("pod_ports")],
+            ]);
+        } else if let Some(from_pods) = from_pods {
             let peer = || InSet(vec![Destination], "nodes".into());
             let cases = [
-                (FibDaddrLocal, "pod_ports"),
-                (peer(), "pod_ports"),
-                (peer(), "node_ports"),
+                (
+                    InSet(port(), "peer_ports".into()),
+                    by_address("peer_services"),
+                ),
+                (FibDaddrLocal, by_port("pod_ports")),
+                (peer(), by_port("pod_ports")),
+                (peer(), by_port("node_ports")),
             ];
-            rules.extend(
-                cases.map(|(node, map)| vec![InSubnet(Source, pods.into()), node, by_port(map)]),
-            );
+            rules.push(vec![from_pods.clone(), by_address("pod_services")]);
+            rules.push(vec![by_address("services")]);
+            rules.extend(cases.map(|(condition, map)| vec![from_pods.clone(), condition, map]));
+        } else {
+            rules.push(vec![by_address("services")]);
         }
         rules.push(vec![FibDaddrLocal, by_port("node_ports")]);
         if has_virtual_ips {

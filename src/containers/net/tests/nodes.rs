@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsFd;
 use std::path::Path;
 
-use orc_host::network::cluster::{POD_NETWORK, ServicePort};
+use orc_host::network::cluster::{NodePortClients, POD_NETWORK, ServicePort};
 
 use super::harness::{
     HOST, NEIGHBOUR, TestEnv, in_namespace, is_unreachable, round_trip, tcp_request, udp_request,
@@ -340,6 +340,56 @@ fn containers_of_two_nodes_reach_each_other() {
         })
         .unwrap();
         assert_eq!(remaining, None);
+    });
+}
+
+/// The only endpoint is on node 1, and the external traffic policy is `Local`.
+#[test]
+fn local_policy_depends_on_the_client() {
+    on_two_nodes(|node1, node2| {
+        let (pods1, pods2) = (pod_network(node1, 1), pod_network(node2, 2));
+        let (a, b) = (
+            node1.container("a", &[&pods1]),
+            node2.container("b", &[&pods2]),
+        );
+        node1.serve(&a.namespace, "a", 80);
+        let balancer = Ipv4Addr::new(203, 0, 113, 1);
+        let entries = |local: &[&Sandbox], peer, remote: &[&Sandbox]| {
+            let external = |endpoints: &[&Sandbox], clients| ServicePort {
+                addresses: vec![balancer],
+                clients,
+                ..service(Protocol::Tcp, endpoints)
+            };
+            let at_peer = ServicePort {
+                addresses: vec![peer],
+                port: 30080,
+                node_port: None,
+                ..external(remote, NodePortClients::Pods)
+            };
+            vec![
+                external(local, NodePortClients::Any),
+                external(&[&a], NodePortClients::Pods),
+                at_peer,
+            ]
+        };
+        let set = |env: &TestEnv, overlay| env.run(env.net.set_overlay(Some(overlay))).unwrap();
+        set(node1, overlay(1, &[(2, NEIGHBOUR)], HOST));
+        set(node2, overlay(2, &[(1, HOST)], NEIGHBOUR));
+        set_services(node1, entries(&[&a], NEIGHBOUR, &[]));
+        set_services(node2, entries(&[], HOST, &[&a]));
+
+        let (host1, host2) = (node1.host_namespace(), node2.host_namespace());
+        assert!(tcp_request(&host2, NEIGHBOUR, 30080).starts_with("a tcp"));
+        assert_eq!(
+            tcp_request(&host2, HOST, 30080),
+            format!("a tcp {NEIGHBOUR}")
+        );
+        assert!(is_refused(&host1, NEIGHBOUR, 30080));
+        let from_b = format!("a tcp {}", b.endpoints[0].address);
+        for (address, port) in [(NEIGHBOUR, 30080), (HOST, 30080), (balancer, 8000)] {
+            assert_eq!(tcp_request(&b.namespace, address, port), from_b);
+        }
+        assert!(is_unreachable(&a.namespace, NEIGHBOUR, 30080));
     });
 }
 
