@@ -15,7 +15,7 @@ use orc_host::swarm::STACK;
 use orc_host::swarm::claims::{StorageRequest, claim_name, storage_request};
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::{Action, Decision};
+use orc_reconcile::operation::{Action, Decision, EventSpec};
 use orc_reconcile::pods;
 use orc_reconcile::reference::{Kind, Ref};
 use orc_reconcile::volume::{claims, inventory, mounts, service_claims};
@@ -23,6 +23,7 @@ use orc_swarm::keys::NAME;
 use serde_json::json;
 
 use crate::control::Controller;
+use crate::control::notice::notice;
 use crate::control::ownership::controller_reference;
 
 /// How often a task that waits for a storage class, or for the removal of conflicting data, is checked.
@@ -78,8 +79,28 @@ impl Controller for PodClaimsController {
                 .as_ref()
                 .and_then(|source| source.volume_claim_template.clone())
                 && let Some(name) = claims::claim_name(pod, volume)
-                && cache.claims.get(pod.namespace(), &name).is_none()
             {
+                let existing = cache.claims.get(pod.namespace(), &name);
+                let problem = match existing {
+                    Some(claim) if claims::may_use(pod, volume, claim) => None,
+                    Some(_) => Some(format!("PVC {name} was not created for this pod")),
+                    None => cache
+                        .create_errors
+                        .get(&(self.name(), pod_ref.clone()))
+                        .cloned(),
+                };
+                decision.operations.extend(problem.map(|problem| {
+                    let message = format!("ephemeral volume {}: {problem}", volume.name);
+                    notice(EventSpec::warning(
+                        pod_ref,
+                        &**pod,
+                        "FailedBinding",
+                        message,
+                    ))
+                }));
+                if existing.is_some() {
+                    continue;
+                }
                 let ObjectMeta {
                     labels,
                     annotations,

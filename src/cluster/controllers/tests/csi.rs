@@ -156,7 +156,7 @@ fn an_ephemeral_volume_uses_only_its_own_claim() {
 
 #[test]
 fn a_claim_shows_its_old_size_until_the_node_has_expanded_it() {
-    let claim = r#"pvc default/c phase=Bound spec:volumeName=v status:accessModes=["ReadWriteOnce"] status:capacity.storage=1Gi"#;
+    let claim = r#"pvc default/c phase=Bound spec:volumeName=v status:accessModes=["ReadWriteOnce"] status:capacity.storage=1Gi finalizer=kubernetes.io/pvc-protection annotation:pv.kubernetes.io/bind-completed=yes"#;
     let state = format!("{BOUND} spec:capacity.storage=2Gi\n{claim}");
     assert_eq!(
         steps(&PersistentVolumeController, "pvc default/c", &state),

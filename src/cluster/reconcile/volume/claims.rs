@@ -192,39 +192,64 @@ pub fn is_reachable(volume: &PersistentVolume, node: &Node) -> bool {
     })
 }
 
-/// The volumes that an unbound claim can bind to: one reserved for it first, then by increasing size.
+fn capacity(volume: &PersistentVolume) -> i64 {
+    let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref());
+    bytes(capacity.and_then(|capacity| capacity.get("storage")))
+}
+
+/// Why a volume cannot satisfy a claim, if that is so. One that is reserved for the claim may have any class.
+pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let (Some(offered), Some(wanted)) = (&volume.spec, &claim.spec) else {
+        return Some("the volume has no spec");
+    };
+    let differs = |one: &Option<String>, other: &Option<String>| {
+        one.as_deref().unwrap_or_default() != other.as_deref().unwrap_or_default()
+    };
+    let is_offered = |mode| offered.access_modes.iter().flatten().any(|one| one == mode);
+    if volume.is_terminating() {
+        Some("the volume is marked for deletion")
+    } else if capacity(volume) < requested_bytes(claim) {
+        Some("requested PV is too small")
+    } else if differs(&offered.storage_class_name, &wanted.storage_class_name)
+        && !is_reserved_for(volume, claim)
+    {
+        Some("storageClassName does not match")
+    } else if differs(
+        &offered.volume_attributes_class_name,
+        &wanted.volume_attributes_class_name,
+    ) {
+        Some("volumeAttributesClassName does not match")
+    } else if offered.volume_mode != wanted.volume_mode {
+        Some("incompatible volumeMode")
+    } else if !wanted.access_modes.iter().flatten().all(is_offered) {
+        Some("incompatible accessMode")
+    } else {
+        None
+    }
+}
+
+/// The volumes that an unbound claim can bind to: one reserved for it first, then those with the fewest access
+/// modes, then by increasing size.
 pub fn candidates<'w>(
     cache: &'w Cache,
     claim: &PersistentVolumeClaim,
 ) -> Vec<&'w PersistentVolume> {
-    let Some(claim_spec) = &claim.spec else {
-        return Vec::new();
-    };
-    let needed = requested_bytes(claim);
+    let wanted_labels = claim.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     let rank = |volume: &'w PersistentVolume| {
         let spec = volume.spec.as_ref()?;
-        let (is_reserved, size) = (
-            is_reserved_for(volume, claim),
-            bytes(spec.capacity.as_ref()?.get("storage")),
-        );
-        let is_selected = spec.claim_ref.is_none()
-            && spec.storage_class_name.as_deref().unwrap_or_default()
-                == class_name(claim).unwrap_or_default()
-            && claim_spec
-                .selector
-                .as_ref()
-                .is_none_or(|claim_spec| selector::matches(claim_spec, volume.labels()));
-        let modes = spec.access_modes.as_ref()?;
-        let fits = (is_reserved || is_selected && !volume.is_terminating())
-            && volume_name(claim).is_none_or(|name| name == volume.name())
-            && size >= needed
-            && spec.volume_mode == claim_spec.volume_mode
-            && claim_spec
-                .access_modes
-                .iter()
-                .flatten()
-                .all(|mode| modes.contains(mode));
-        fits.then_some(((!is_reserved, size), volume))
+        let (is_reserved, is_free) = (is_reserved_for(volume, claim), spec.claim_ref.is_none());
+        let matches = || mismatch(volume, claim).is_none();
+        let fits = match volume_name(claim) {
+            // If both name each other, the user has decided.
+            Some(name) => name == volume.name() && (is_reserved || is_free && matches()),
+            None => {
+                let is_selected = is_free
+                    && wanted_labels.is_none_or(|all| selector::matches(all, volume.labels()));
+                (is_reserved || is_selected) && matches()
+            }
+        };
+        let modes = spec.access_modes.as_ref().map_or(0, Vec::len);
+        fits.then(|| ((!is_reserved, modes, capacity(volume)), volume))
     };
     let mut ranked: Vec<_> = cache
         .volumes

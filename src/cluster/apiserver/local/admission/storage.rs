@@ -1,26 +1,36 @@
 //! Admission of persistent volumes and claims.
 
 use async_trait::async_trait;
+use orc_kube::field::{Causes, Path};
 use orc_kube::kinds::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS};
 use orc_kube::volume_keys::{LOCAL_PROVISIONER, PV_PROTECTION, PVC_PROTECTION, SERVICE_VOLUMES};
-use orc_kube::{Object, Quantity, Result};
+use orc_kube::{Object, Quantity, Result, Status, format_time};
 use orc_store::Consistency;
 
 use crate::local::admission::request::{Plugin, Request};
 
 const CLASS: &[&str] = &["spec", "storageClassName"];
 const SIZE: &[&str] = &["spec", "resources", "requests", "storage"];
+const PHASE: &[&str] = &["status", "phase"];
+const PHASE_TIME: &[&str] = &["status", "lastPhaseTransitionTime"];
 
-/// Adds the finalizers that protect volumes and claims from deletion while they are in use.
+/// Adds the finalizers that protect volumes and claims from deletion while they are in use, and dates each phase
+/// of a volume.
 pub(super) struct StorageProtection;
 
 #[async_trait]
 impl Plugin for StorageProtection {
     fn handles(&self, request: &Request<'_>) -> bool {
-        request.creates(&PERSISTENT_VOLUME) || request.creates(&PERSISTENT_VOLUME_CLAIM)
+        request.kind == &PERSISTENT_VOLUME || request.creates(&PERSISTENT_VOLUME_CLAIM)
     }
 
     async fn mutate(&self, request: &Request<'_>, object: &mut Object) -> Result<()> {
+        if request.kind == &PERSISTENT_VOLUME {
+            date_phase(request, object);
+        }
+        if request.old.is_some() {
+            return Ok(());
+        }
         let finalizer = if request.kind.namespaced {
             PVC_PROTECTION
         } else {
@@ -32,6 +42,22 @@ impl Plugin for StorageProtection {
             object.set(&["metadata", "finalizers"], finalizers);
         }
         Ok(())
+    }
+}
+
+/// A time that the client sets is kept.
+fn date_phase(request: &Request<'_>, volume: &mut Object) {
+    let old_time = request.old.map_or("", |old| old.text(PHASE_TIME));
+    if !["", old_time].contains(&volume.text(PHASE_TIME)) {
+        return;
+    }
+    if request
+        .old
+        .is_none_or(|old| old.text(PHASE) != volume.text(PHASE))
+    {
+        volume.set(PHASE_TIME, format_time(request.cluster.clock.now()));
+    } else if !old_time.is_empty() {
+        volume.set(PHASE_TIME, old_time);
     }
 }
 
@@ -56,16 +82,22 @@ impl Plugin for ClaimResize {
             .list_stored(&STORAGE_CLASS, "", Consistency::Latest)
             .await?;
         let class = classes.iter().find(|class| class.name() == old.text(CLASS));
-        let Some(class) = class.filter(|class| class.text(&["provisioner"]) != LOCAL_PROVISIONER)
-        else {
+        if old.text(CLASS) == SERVICE_VOLUMES
+            || class.is_some_and(|class| class.text(&["provisioner"]) == LOCAL_PROVISIONER)
+        {
             return Ok(());
-        };
-        if size > bytes(old, SIZE) && !class.flag(&["allowVolumeExpansion"]) {
-            let reason = format!(
-                "storage class {} does not support resize: it needs allowVolumeExpansion",
-                class.name()
-            );
-            return request.forbid(object, &reason);
+        }
+        if old.text(PHASE) != "Bound" {
+            let mut causes = Causes::default();
+            let rule = "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+            causes.forbidden(&Path::new("spec"), rule);
+            return Err(Status::invalid(request.kind, object.name(), causes));
+        }
+        if size > bytes(old, SIZE)
+            && !class.is_some_and(|class| class.flag(&["allowVolumeExpansion"]))
+        {
+            let reason = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
+            return request.forbid(object, reason);
         }
         if size < bytes(old, SIZE) && size <= bytes(old, &["status", "capacity", "storage"]) {
             return request.forbid(
