@@ -2,7 +2,9 @@
 //! transaction, so a quota is never exceeded and needs no controller.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use orc_base::Time;
 use orc_kube::json::{has, is_non_empty, items, strings, text};
 use orc_kube::kinds::{PERSISTENT_VOLUME_CLAIM, POD, RESOURCE_QUOTA, SERVICE, qos_class};
 use orc_kube::resources::{self, ResourceList, parse_list};
@@ -14,6 +16,19 @@ use crate::local::context::Context;
 use crate::local::keys;
 
 const COMPUTE_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+/// The kinds that a quota can count without the prefix `count/`.
+const LEGACY_COUNTS: [&str; 7] = [
+    "configmaps",
+    "persistentvolumeclaims",
+    "pods",
+    "replicationcontrollers",
+    "resourcequotas",
+    "secrets",
+    "services",
+];
+const DEVICES_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
+/// What a request for all devices of a class counts as: the most that one claim can be given.
+const ALL_DEVICES: i64 = 32;
 
 /// An object before and after a write.
 pub(crate) struct Usage<'u> {
@@ -27,10 +42,10 @@ impl Usage<'_> {
         self.after.or(self.before).expect("a write has an object")
     }
 
-    fn amounts(&self, quota: &Object) -> [ResourceList; 2] {
+    fn amounts(&self, quota: &Object, now: Time) -> [ResourceList; 2] {
         [self.before, self.after].map(|object| {
             object
-                .map(|object| used_by(quota, self.kind, object))
+                .map(|object| used_by(quota, self.kind, object, now))
                 .unwrap_or_default()
         })
     }
@@ -53,7 +68,7 @@ pub(super) async fn charge<'c>(
         index: None,
         status,
     };
-    let mut charge = Charge::default();
+    let (mut charge, now) = (Charge::default(), context.clock.now());
     let namespaces: BTreeSet<&str> = writes
         .iter()
         .map(|write| write.object().namespace())
@@ -65,7 +80,8 @@ pub(super) async fn charge<'c>(
         let affects = |quota: &Object, write: &Usage<'_>| {
             let is_itself = write.kind == &RESOURCE_QUOTA && write.object().name() == quota.name();
             write.object().namespace() == namespace && !is_itself && {
-                let [before, after] = write.amounts(quota);
+                // The status may still include a pod that has stopped counting since.
+                let [before, after] = write.amounts(quota, Time::EPOCH);
                 before != after || write.before.is_none() && write.kind == &POD
             }
         };
@@ -98,11 +114,11 @@ pub(super) async fn charge<'c>(
             if affecting.is_empty() || writes.iter().any(is_written) {
                 continue;
             }
-            let mut used = current_usage(context, &quota)
+            let mut used = current_usage(context, &quota, now)
                 .await
                 .map_err(transaction_error)?;
             for (index, write) in affecting {
-                consume(&quota, &mut used, write).map_err(|status| TransactionError {
+                consume(&quota, &mut used, write, now).map_err(|status| TransactionError {
                     index: Some(index),
                     status,
                 })?;
@@ -119,9 +135,10 @@ pub(super) async fn charge<'c>(
 
 /// Sets the status of a quota that is being written.
 pub(super) async fn initialize(context: &Context, quota: &mut Object, is_new: bool) -> Result<()> {
-    let mut used = current_usage(context, quota).await?;
+    let now = context.clock.now();
+    let mut used = current_usage(context, quota, now).await?;
     if is_new {
-        resources::add(&mut used, used_by(quota, &RESOURCE_QUOTA, quota));
+        resources::add(&mut used, used_by(quota, &RESOURCE_QUOTA, quota, now));
     }
     set_status(quota, &used);
     Ok(())
@@ -136,22 +153,20 @@ fn set_status(quota: &mut Object, used: &ResourceList) {
     quota.set(&["status"], json!({ "hard": hard, "used": used }));
 }
 
-/// The current usage of each resource that a quota limits.
-async fn current_usage(context: &Context, quota: &Object) -> Result<ResourceList> {
-    let mut used = parse_list(quota.get(&["spec"]), "hard");
-    used.values_mut()
-        .for_each(|amount| *amount = Quantity::ZERO);
-    let mut counted = BTreeSet::new();
+/// The current usage of each resource that a quota limits. A resource that no kind counts towards is left out.
+async fn current_usage(context: &Context, quota: &Object, now: Time) -> Result<ResourceList> {
+    let hard = parse_list(quota.get(&["spec"]), "hard");
+    let (mut used, mut counted) = (ResourceList::new(), BTreeSet::new());
     for kind in context.kinds().await? {
-        if kind.namespaced
-            && used.keys().any(|name| counts_towards(kind, name))
-            && counted.insert(kind.storage())
-        {
+        let names = hard.keys().filter(|name| counts_towards(kind, name));
+        let zeros: ResourceList = names.map(|name| (name.clone(), Quantity::ZERO)).collect();
+        if kind.namespaced && !zeros.is_empty() && counted.insert(kind.storage()) {
+            resources::add(&mut used, zeros);
             for object in context
                 .list_stored(kind, quota.namespace(), Consistency::Latest)
                 .await?
             {
-                resources::add(&mut used, used_by(quota, kind, &object));
+                resources::add(&mut used, used_by(quota, kind, &object, now));
             }
         }
     }
@@ -160,20 +175,32 @@ async fn current_usage(context: &Context, quota: &Object) -> Result<ResourceList
 
 /// Whether objects of `kind` count towards `resource`.
 fn counts_towards(kind: &ObjectKind, resource: &str) -> bool {
+    let compute = resource.strip_prefix("limits.").unwrap_or(resource);
     match resource.strip_prefix("count/") {
         Some(counted) => counted == kind.group_resource(),
         None if resource == "requests.storage" || resource.contains(".storageclass.") => {
             kind == &PERSISTENT_VOLUME_CLAIM
         }
+        None if resource.ends_with(DEVICES_SUFFIX) => is_resource_claim(kind),
         None if resource.starts_with("services.") => kind == &SERVICE,
-        None if resource.contains(['.', '-']) || COMPUTE_RESOURCES.contains(&resource) => {
-            kind == &POD
+        None if LEGACY_COUNTS.contains(&resource) => {
+            kind.group.is_empty() && kind.plural == resource
         }
-        None => kind.group.is_empty() && kind.plural == resource,
+        // Huge pages and extended resources cannot be overcommitted, so only their requests count.
+        None => {
+            kind == &POD
+                && (COMPUTE_RESOURCES.contains(&compute)
+                    || resource.starts_with("requests.")
+                    || resource.starts_with("hugepages-"))
+        }
     }
 }
 
-fn consume(quota: &Object, used: &mut ResourceList, write: &Usage<'_>) -> Result<()> {
+fn is_resource_claim(kind: &ObjectKind) -> bool {
+    (kind.group, kind.plural) == ("resource.k8s.io", "resourceclaims")
+}
+
+fn consume(quota: &Object, used: &mut ResourceList, write: &Usage<'_>, now: Time) -> Result<()> {
     let forbid = |message: String| {
         Err(Status::forbidden(
             write.kind,
@@ -195,10 +222,10 @@ fn consume(quota: &Object, used: &mut ResourceList, write: &Usage<'_>) -> Result
             ));
         }
     }
-    let [before, after] = write.amounts(quota);
+    let [before, after] = write.amounts(quota, now);
     let amount_of =
         |amounts: &ResourceList, name: &str| amounts.get(name).copied().unwrap_or(Quantity::ZERO);
-    let delta: ResourceList = hard
+    let delta: ResourceList = used
         .keys()
         .map(|name| {
             (
@@ -207,13 +234,17 @@ fn consume(quota: &Object, used: &mut ResourceList, write: &Usage<'_>) -> Result
             )
         })
         .collect();
-    let exceeded: Vec<&String> = hard
+    let exceeded: Vec<&String> = delta
         .keys()
         .filter(|name| {
             delta[*name] > Quantity::ZERO && amount_of(used, name) + delta[*name] > hard[*name]
         })
         .collect();
-    if !exceeded.is_empty() {
+    // A status reports what has happened, so it is never refused.
+    let is_status = write
+        .before
+        .is_some_and(|before| before.get(&["spec"]) == write.object().get(&["spec"]));
+    if !exceeded.is_empty() && !is_status {
         let show = |amounts: &ResourceList| {
             exceeded
                 .iter()
@@ -231,11 +262,13 @@ fn consume(quota: &Object, used: &mut ResourceList, write: &Usage<'_>) -> Result
     Ok(())
 }
 
-/// With a CPU or memory quota, every container must specify that resource. Describes the containers that do
-/// not.
+/// With a CPU or memory quota, every container must specify that resource, unless the pod has resources of
+/// its own. Describes the containers that do not.
 fn unspecified(pod: &Object, resource: &str) -> Option<String> {
     let (list, name) = resource.split_once('.').unwrap_or(("requests", resource));
-    if !matches!(name, "cpu" | "memory") || has(&pod.get(&["spec", "resources"])[list], name) {
+    let own = pod.get(&["spec", "resources"]);
+    let has_own = is_non_empty(own, "requests") || is_non_empty(own, "limits");
+    if !matches!(name, "cpu" | "memory") || has_own {
         return None;
     }
     let containers = ["containers", "initContainers"]
@@ -248,8 +281,40 @@ fn unspecified(pod: &Object, resource: &str) -> Option<String> {
     (!lacking.is_empty()).then(|| format!("{resource} for: {}", Vec::from_iter(lacking).join(",")))
 }
 
+/// Whether a pod has ended, or is stuck a whole grace period beyond its deletion, as on a lost node.
+fn has_ended(pod: &Object, now: Time) -> bool {
+    let grace = pod.number(&["metadata", "deletionGracePeriodSeconds"]);
+    let is_overdue = |(deadline, grace): (Time, i64)| {
+        now > deadline.plus(Duration::from_secs(grace.unsigned_abs()))
+    };
+    matches!(pod.text(&["status", "phase"]), "Succeeded" | "Failed")
+        || pod.deletion_time().zip(grace).is_some_and(is_overdue)
+}
+
+/// The devices that a ResourceClaim can get, by class. Of alternatives, each class counts with its largest.
+fn devices(spec: &Value) -> ResourceList {
+    let mut total = ResourceList::new();
+    for request in items(&spec["devices"], "requests") {
+        let mut most = ResourceList::new();
+        for option in items(request, "firstAvailable")
+            .iter()
+            .chain(request.get("exactly"))
+        {
+            let count = match text(option, "allocationMode") {
+                "All" => ALL_DEVICES,
+                _ => option["count"].as_i64().unwrap_or(1),
+            };
+            let name = format!("{}{DEVICES_SUFFIX}", text(option, "deviceClassName"));
+            let entry = most.entry(name).or_insert(Quantity::ZERO);
+            *entry = Quantity::from_int(count).max(*entry);
+        }
+        resources::add(&mut total, most);
+    }
+    total
+}
+
 /// An object's usage of the resources that a quota limits.
-fn used_by(quota: &Object, kind: &ObjectKind, object: &Object) -> ResourceList {
+fn used_by(quota: &Object, kind: &ObjectKind, object: &Object, now: Time) -> ResourceList {
     let hard = quota.get(&["spec", "hard"]);
     let is_limited = hard
         .as_object()
@@ -259,7 +324,7 @@ fn used_by(quota: &Object, kind: &ObjectKind, object: &Object) -> ResourceList {
     }
     let (spec, one) = (object.get(&["spec"]), Quantity::from_int(1));
     let mut used = vec![(format!("count/{}", kind.group_resource()), one)];
-    if kind != &POD || !matches!(object.text(&["status", "phase"]), "Succeeded" | "Failed") {
+    if kind != &POD || !has_ended(object, now) {
         used.push((kind.group_resource(), one));
         if kind == &POD {
             for (name, amount) in resources::pod_total(spec, "requests") {
@@ -287,7 +352,10 @@ fn used_by(quota: &Object, kind: &ObjectKind, object: &Object) -> ResourceList {
         ));
     }
     if kind == &PERSISTENT_VOLUME_CLAIM {
+        // The request can be lowered while an expansion is still under way.
+        let allocated = object.get(&["status", "allocatedResources", "storage"]);
         let size = Quantity::from_json(&spec["resources"]["requests"]["storage"])
+            .max(Quantity::from_json(allocated))
             .unwrap_or(Quantity::ZERO);
         let class = |name| {
             format!(
@@ -301,8 +369,11 @@ fn used_by(quota: &Object, kind: &ObjectKind, object: &Object) -> ResourceList {
             (class("persistentvolumeclaims"), one),
         ]);
     }
+    if is_resource_claim(kind) {
+        used.extend(devices(spec));
+    }
     used.into_iter()
-        .filter(|(name, _)| has(hard, name))
+        .filter(|(name, _)| has(hard, name) && counts_towards(kind, name))
         .collect()
 }
 
@@ -317,27 +388,40 @@ fn is_in_scope(quota: &Object, kind: &ObjectKind, object: &Object) -> bool {
                 .cloned(),
         )
         .all(|scope| {
-            let matches_field = |field| {
+            let matches = |name: &str| {
                 let values: Vec<String> = strings(&scope, "values").map(str::to_owned).collect();
-                selector::holds(
-                    text(&scope, "operator"),
-                    spec[field].as_str().filter(|name| !name.is_empty()),
-                    &values,
-                )
+                let name = Some(name).filter(|name| !name.is_empty());
+                selector::holds(text(&scope, "operator"), name, &values)
             };
             match text(&scope, "scopeName") {
                 "VolumeAttributesClass" => {
-                    kind == &PERSISTENT_VOLUME_CLAIM && matches_field("volumeAttributesClassName")
+                    kind == &PERSISTENT_VOLUME_CLAIM
+                        && attributes_classes(object).into_iter().any(matches)
                 }
                 _ if kind != &POD => false,
                 "Terminating" => has(spec, "activeDeadlineSeconds"),
                 "NotTerminating" => !has(spec, "activeDeadlineSeconds"),
                 "BestEffort" => qos_class(object) == "BestEffort",
                 "NotBestEffort" => qos_class(object) != "BestEffort",
-                "PriorityClass" => matches_field("priorityClassName"),
+                "PriorityClass" => matches(text(spec, "priorityClassName")),
                 _ => crosses_namespaces(&spec["affinity"]),
             }
         })
+}
+
+/// The classes that a claim has or is changing to. If there is none, the only name is empty.
+fn attributes_classes(claim: &Object) -> Vec<&str> {
+    let status = claim.get(&["status"]);
+    let mut names = vec![
+        claim.text(&["spec", "volumeAttributesClassName"]),
+        text(status, "currentVolumeAttributesClassName"),
+        text(
+            &status["modifyVolumeStatus"],
+            "targetVolumeAttributesClassName",
+        ),
+    ];
+    names.retain(|name| !name.is_empty());
+    if names.is_empty() { vec![""] } else { names }
 }
 
 fn crosses_namespaces(affinity: &Value) -> bool {

@@ -67,12 +67,15 @@ fn validate_range(range: &Object, causes: &mut Causes) {
     ];
     for (index, limit) in items(range.get(&["spec"]), "limits").iter().enumerate() {
         let path = Path::new("spec.limits").index(index);
-        one_of(
-            &limit["type"],
-            &["Container", "PersistentVolumeClaim", "Pod"],
-            &path.child("type"),
-            causes,
-        );
+        // A qualified type belongs to another admission plugin.
+        if !crate::json::text(limit, "type").contains('/') {
+            one_of(
+                &limit["type"],
+                &["Container", "PersistentVolumeClaim", "Pod"],
+                &path.child("type"),
+                causes,
+            );
+        }
         for (position, (low, low_label)) in ORDER.into_iter().enumerate() {
             for (name, amount) in fields(limit, low) {
                 for (high, high_label) in &ORDER[position + 1..] {
