@@ -3,11 +3,18 @@
 //! <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#algorithm-details>
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use orc_base::Time;
 use orc_kube::json::{items, text};
 use orc_kube::usage::{NodeUsage, Usage, pod_node};
 use orc_kube::{Object, Quantity};
 use serde_json::{Value, json};
+
+/// For how long after its start a pod's CPU usage counts only if the pod was ready during the whole measurement.
+const CPU_INITIALIZATION: Duration = Duration::from_secs(300);
+/// A pod whose readiness last changed within this time of its start has never been ready.
+const INITIAL_READINESS: Duration = Duration::from_secs(30);
 
 /// The relative deviations from the target, down and up, that cause no scaling.
 #[derive(Clone, Copy)]
@@ -68,6 +75,7 @@ impl Samples {
     ) -> Result<i64, &'static str> {
         let (used, target) = self.totals()?;
         let scales_up = used > target;
+        let is_estimate = !self.missing.is_empty() || scales_up && !self.unready.is_empty();
         if scales_up {
             self.measured.extend(
                 self.missing
@@ -82,8 +90,7 @@ impl Samples {
         let (used, target) = self.totals()?;
         let proposed = (used * self.count() / target).ceil() as i64;
         let is_unchanged = tolerance.allows(used / target)
-            || (used > target) != scales_up
-            || (proposed > current) != scales_up;
+            || is_estimate && ((used > target) != scales_up || (proposed > current) != scales_up);
         Ok(if is_unchanged { current } else { proposed })
     }
 }
@@ -98,6 +105,21 @@ pub(super) fn is_ready(pod: &Object) -> bool {
         .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
+/// Whether a pod's CPU usage over the last `window` may be that of its start.
+fn is_starting(pod: &Object, window: Duration, now: Time) -> bool {
+    let mut conditions = pod.list(&["status", "conditions"]).iter();
+    let ready = conditions.find(|condition| condition["type"] == "Ready");
+    let (Some(ready), Some(started)) = (ready, pod.time(&["status", "startTime"])) else {
+        return true;
+    };
+    let changed: Time = text(ready, "lastTransitionTime").parse().unwrap_or(started);
+    if now < started.plus(CPU_INITIALIZATION) {
+        ready["status"] == "False" || now < changed.plus(window)
+    } else {
+        ready["status"] == "False" && changed < started.plus(INITIAL_READINESS)
+    }
+}
+
 /// The proposed replica count, and the metric's entry in `status.currentMetrics`.
 pub(super) fn propose(
     metric: &Value,
@@ -105,6 +127,7 @@ pub(super) fn propose(
     pods: &[Object],
     nodes: &BTreeMap<String, NodeUsage>,
     tolerance: Tolerance,
+    now: Time,
 ) -> Result<(i64, Value), String> {
     let field = match text(metric, "type") {
         "Resource" => "resource",
@@ -127,20 +150,20 @@ pub(super) fn propose(
             None => Quantity::from_json(&source["target"]["averageValue"])
                 .map_or(0.0, |value| value.millis() as f64),
         };
-        let containers = nodes
-            .get(pod_node(pod))
-            .and_then(|node| node.pods.get(pod.uid()));
-        let usage = containers.map(|containers| {
+        let node = nodes.get(pod_node(pod));
+        let containers = node
+            .and_then(|node| node.pods.get(pod.uid()))
+            .filter(|containers| container_name.is_none_or(|name| containers.contains_key(name)));
+        let usage: Option<f64> = containers.map(|containers| {
             let counted = containers
                 .iter()
                 .filter(|(name, _)| container_name.is_none_or(|wanted| wanted == *name));
             counted.map(|(_, usage)| read(usage)).sum()
         });
-        samples.add(
-            usage,
-            target,
-            pod.text(&["status", "phase"]) != "Pending" && (resource != "cpu" || is_ready(pod)),
-        );
+        let window = Duration::from_millis(node.map_or(0, |node| node.window_ms));
+        let is_unready = pod.text(&["status", "phase"]) == "Pending"
+            || resource == "cpu" && usage.is_some() && is_starting(pod, window, now);
+        samples.add(usage, target, !is_unready);
     }
     let (used, total_target) = samples.totals()?;
     let average: Option<Quantity> = format!("{}m", (used / samples.count()).round())
@@ -166,12 +189,16 @@ fn requests(pod: &Object, resource: &str, container_name: Option<&str>) -> Resul
     let sidecars = items(spec, "initContainers")
         .iter()
         .filter(|container| container["restartPolicy"] == "Always");
-    let containers = items(spec, "containers")
+    let mut containers = items(spec, "containers")
         .iter()
         .chain(sidecars)
         .filter(|container| {
             container_name.is_none_or(|container_name| container["name"] == container_name)
-        });
+        })
+        .peekable();
+    if let (Some(name), None) = (container_name, containers.peek()) {
+        return Err(format!("container {name} not found in Pod {}", pod.name()));
+    }
     let request = |container: &Value| match Quantity::from_json(
         &container["resources"]["requests"][resource],
     ) {
@@ -208,7 +235,7 @@ fn follows_the_documented_algorithm() {
             node.pods
                 .extend(usage.map(|usage| (uid.to_string(), [("c".to_owned(), usage)].into())));
             let spec = json!({ "nodeName": "n", "containers": [{ "name": "c", "resources": { "requests": { "cpu": "200m" } } }] });
-            let status = json!({ "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] });
+            let status = json!({ "phase": "Running", "startTime": Time::EPOCH.to_string(), "conditions": [{ "type": "Ready", "status": "True" }] });
             pods.push(Object::from_value(json!({ "metadata": { "uid": uid.to_string() }, "spec": spec, "status": status })).unwrap());
         }
         let proposed = propose(
@@ -217,7 +244,29 @@ fn follows_the_documented_algorithm() {
             &pods,
             &[("n".to_owned(), node)].into(),
             Tolerance::new(&Value::Null),
+            Time::from_secs(60),
         );
         assert_eq!(proposed.unwrap().0, expected, "{millis:?}");
+    }
+}
+
+#[test]
+fn ignores_the_cpu_usage_of_a_start() {
+    let at = |seconds| Time::from_secs(seconds).to_string();
+    for (ready, changed, now, expected) in [
+        ("False", 100, 200, true),
+        ("True", 100, 105, true),
+        ("True", 100, 110, false),
+        ("False", 10, 400, true),
+        ("False", 350, 400, false),
+        ("True", 399, 400, false),
+    ] {
+        let condition =
+            json!({ "type": "Ready", "status": ready, "lastTransitionTime": at(changed) });
+        let pod =
+            json!({ "metadata": {}, "status": { "startTime": at(0), "conditions": [condition] } });
+        let (pod, window) = (Object::from_value(pod).unwrap(), Duration::from_secs(10));
+        let found = is_starting(&pod, window, Time::from_secs(now));
+        assert_eq!(found, expected, "{ready} {changed} {now}");
     }
 }

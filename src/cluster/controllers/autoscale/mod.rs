@@ -4,6 +4,7 @@
 mod custom;
 mod measure;
 mod policy;
+mod report;
 mod requests;
 mod run;
 mod scrape;
