@@ -6,6 +6,7 @@
 
 mod agent;
 mod applied_revision;
+mod controllers;
 mod sim;
 mod swarm;
 mod workloads;
