@@ -9,6 +9,7 @@ use crate::kind::ObjectKind;
 use crate::kinds::checks::{immutable, one_of};
 use crate::kinds::columns::{AGE, NAME, text, text_column};
 use crate::kinds::plain::{plain, with_status};
+use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
 
@@ -68,7 +69,9 @@ fn validate_range(range: &Object, causes: &mut Causes) {
     for (index, limit) in items(range.get(&["spec"]), "limits").iter().enumerate() {
         let path = Path::new("spec.limits").index(index);
         // A qualified type belongs to another admission plugin.
-        if !crate::json::text(limit, "type").contains('/') {
+        if let Some(name) = limit["type"].as_str().filter(|name| name.contains('/')) {
+            causes.check(&path.child("type"), name, names::qualified(name));
+        } else {
             one_of(
                 &limit["type"],
                 &["Container", "PersistentVolumeClaim", "Pod"],
