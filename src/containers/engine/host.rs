@@ -212,7 +212,13 @@ impl orc_host::Containers for Engine {
     }
 
     async fn wait_container(&self, name: &str, until: WaitFor) -> Result<Exit> {
-        let handle = self.core.find(name)?;
+        let handle = match self.core.find(name) {
+            Ok(handle) => handle,
+            Err(error) => {
+                let exits = &self.core.containers.recent_exits;
+                return exits.find(name, self.core.now()).ok_or(error);
+            }
+        };
         let exit_count = handle.wait_state().exit_count;
         let state = handle
             .wait_until(|state| match until {

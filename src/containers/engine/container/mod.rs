@@ -16,6 +16,7 @@ pub(crate) mod probe;
 pub(crate) mod process_tree;
 pub(crate) mod ps;
 pub(crate) mod readings;
+pub(crate) mod recent_exits;
 pub(crate) mod registry;
 pub(crate) mod rejoin;
 pub(crate) mod remove;

@@ -8,10 +8,14 @@ use orc_base::{Error, Id, Name, Result, random_name};
 
 use crate::container::handle::ContainerHandle;
 use crate::container::names::{self, Reservation};
+use crate::container::recent_exits::RecentExits;
 use crate::state::records::ContainerRecord;
 
 #[derive(Default)]
-pub(crate) struct Registry(Mutex<Entries>);
+pub(crate) struct Registry {
+    entries: Mutex<Entries>,
+    pub(crate) recent_exits: RecentExits,
+}
 
 #[derive(Default)]
 struct Entries {
@@ -115,7 +119,7 @@ impl Registry {
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

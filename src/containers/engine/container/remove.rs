@@ -30,6 +30,10 @@ pub(crate) async fn remove(
     }
     let _guard = container.op_lock.lock().await;
     if container.wait_state().removed {
+        // The kill has made it remove itself.
+        if options.force && container.record().spec.auto_remove {
+            return Ok(());
+        }
         return Err(Error::not_found(format!("No such container: {name}")));
     }
     if options.force {
@@ -72,6 +76,14 @@ pub(crate) async fn finish_removal(
     failpoint("remove", "hidden");
     core.emit(container, "destroy", &[]);
     core.execs.remove_all(&record.id);
+    if let Some(exit) = container
+        .wait_state()
+        .exit
+        .filter(|_| record.spec.auto_remove)
+    {
+        let exits = &core.containers.recent_exits;
+        exits.record(record.id.as_str(), record.name.as_str(), exit, core.now());
+    }
     core.containers.remove(&record.id);
     container.mark_removed();
     let inner = core.clone();
