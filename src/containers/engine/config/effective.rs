@@ -99,7 +99,7 @@ pub(crate) fn effective(
             .chain(&spec.labels)
             .map(|(key, value)| (key.clone(), value.clone()))
             .collect(),
-        healthcheck: healthcheck(spec.healthcheck.as_ref(), image.healthcheck.as_ref())?,
+        healthcheck: healthcheck(spec.healthcheck.as_ref(), image.healthcheck.as_ref()),
         stop_signal: stop_signal(spec, image)?,
         hostname: hostname(id, spec)?,
         exposed_ports: exposed_ports(spec, image),
@@ -190,31 +190,15 @@ fn working_dir(spec: &ContainerSpec, image: &ImageConfig) -> Result<String> {
     }
 }
 
-fn healthcheck(
-    spec: Option<&Healthcheck>,
-    image: Option<&Healthcheck>,
-) -> Result<Option<Healthcheck>> {
+/// As in Docker, a check without a valid test is ignored.
+fn healthcheck(spec: Option<&Healthcheck>, image: Option<&Healthcheck>) -> Option<Healthcheck> {
     let empty = Healthcheck::default();
     let check = spec.unwrap_or(&empty).over(image.unwrap_or(&empty));
-    let test = &check.test;
-    match test.first().map(String::as_str) {
-        None | Some("NONE") => return Ok(None),
-        Some("CMD") if test.len() > 1 => {}
-        Some("CMD-SHELL") if test.len() == 2 => {}
-        // Docker ignores an invalid health check that comes from the image.
-        Some(_) if spec.is_none_or(|spec| spec.test.is_empty()) => return Ok(None),
-        Some("CMD" | "CMD-SHELL") => {
-            return Err(Error::invalid(
-                "healthcheck test has no command: use [\"CMD\", executable, …] or [\"CMD-SHELL\", command]",
-            ));
-        }
-        Some(other) => {
-            return Err(Error::invalid(format!(
-                "invalid healthcheck test type `{other}`: use NONE, CMD or CMD-SHELL"
-            )));
-        }
-    }
-    Ok(Some(check))
+    has_command(&check).then_some(check)
+}
+
+pub(crate) fn has_command(check: &Healthcheck) -> bool {
+    matches!(&check.test[..], [kind, _, ..] if kind == "CMD" || kind == "CMD-SHELL")
 }
 
 fn stop_signal(spec: &ContainerSpec, image: &ImageConfig) -> Result<String> {
@@ -440,16 +424,17 @@ mod tests {
             };
             healthcheck(Some(&check), image().healthcheck.as_ref())
         };
-        let inherited = merge(&[], Some(7)).unwrap().unwrap();
+        let inherited = merge(&[], Some(7)).unwrap();
         assert_eq!(
             (inherited.test.len(), inherited.retries, inherited.interval),
             (2, Some(7), Some(Duration::from_secs(5)))
         );
-        assert!(merge(&["NONE"], None).unwrap().is_none());
+        assert!(merge(&["NONE"], None).is_none());
         for bad in [&["CMD"][..], &["CMD-SHELL"], &["curl", "x"]] {
-            assert!(merge(bad, None).is_err(), "{bad:?}");
+            assert!(merge(bad, None).is_none(), "{bad:?}");
         }
-        assert!(healthcheck(None, None).unwrap().is_none());
+        assert!(merge(&["CMD-SHELL", "test $0", "x"], None).is_some());
+        assert!(healthcheck(None, None).is_none());
     }
 
     #[test]

@@ -30,7 +30,12 @@ const MIN_MEMORY_BYTES: u64 = 6 << 20;
 pub(crate) fn validate(spec: &ContainerSpec) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
     check_auto_remove(spec)?;
-    spec.healthcheck.iter().try_for_each(check_healthcheck)?;
+    if let Some(check) = &spec.healthcheck {
+        check_healthcheck(check, &mut warnings)?;
+    }
+    if spec.annotations.contains_key("") {
+        return Err(Error::invalid("invalid annotation: the key is empty"));
+    }
     let action = spec
         .labels
         .get(orc_host::container::HEALTH_ON_FAILURE_LABEL);
@@ -131,8 +136,18 @@ fn check_auto_remove(spec: &ContainerSpec) -> Result<()> {
 }
 
 /// API clients often send seconds where nanoseconds are expected, which would probe without a pause.
-fn check_healthcheck(check: &Healthcheck) -> Result<()> {
-    for (field, duration) in [("interval", check.interval), ("timeout", check.timeout)] {
+fn check_healthcheck(check: &Healthcheck, warnings: &mut Vec<String>) -> Result<()> {
+    if check.test.first().is_some_and(|kind| kind != "NONE")
+        && !super::effective::has_command(check)
+    {
+        warnings.push("the healthcheck was ignored: its test must be NONE, or CMD or CMD-SHELL with a command".into());
+    }
+    for (field, duration) in [
+        ("interval", check.interval),
+        ("timeout", check.timeout),
+        ("start period", check.start_period),
+        ("start interval", check.start_interval),
+    ] {
         if duration
             .is_some_and(|duration| !duration.is_zero() && duration < Duration::from_millis(1))
         {
