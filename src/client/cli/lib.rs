@@ -22,6 +22,7 @@ mod context;
 mod context_group;
 pub mod endpoint;
 pub mod external;
+mod filter_flag;
 pub mod format_flags;
 mod groups;
 mod help;

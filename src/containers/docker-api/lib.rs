@@ -31,6 +31,9 @@ pub mod version;
 mod wire;
 
 pub use crate::client::Client;
+pub use crate::convert::filter::Filters;
+pub use crate::convert::service_check::check_service;
+pub use crate::convert::swarm_filter;
 pub use crate::convert::time::rfc3339_nano_fixed;
 #[cfg(feature = "server")]
 pub use crate::server::listen::{Options, serve};

@@ -4,6 +4,8 @@ use clap::Args;
 use futures_util::StreamExt;
 use orc_base::Error;
 use orc_commands::exit::{OK, OrExit, Outcome};
+use orc_docker_api::Filters;
+use orc_docker_api::client::inspect::EventQuery;
 use orc_host::network::Port;
 use orc_notation::flags::{filter, time};
 use orc_terminal::views::{self, describe};
@@ -89,7 +91,7 @@ impl PortCommand {
 #[derive(Debug, Args)]
 pub(crate) struct Events {
     /// Filter by type=…, event=…, container=… or label=…
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     /// Output format: json, or a Go template such as '{{.Action}}'
     #[arg(long, value_name = "FORMAT")]
@@ -110,11 +112,15 @@ impl Events {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let now = session.now();
 
-        let event_filter = filter::events(
-            &self.filter,
-            time::parse_optional(self.since.as_deref(), now)?,
-            time::parse_optional(self.until.as_deref(), now)?,
-        )?;
+        let query = EventQuery {
+            filters: Filters::from_flags(&self.filter),
+            since: time::parse_optional(self.since.as_deref(), now)?,
+            until: time::parse_optional(self.until.as_deref(), now)?,
+        };
+        if !session.endpoint.client.as_docker {
+            // The daemon ignores a misspelled key, as Docker does.
+            filter::events(&self.filter, None, None)?;
+        }
         let format = self.format.as_deref().or(self.json.then_some("json"));
         if let Some(template) = inspect::template(format)? {
             // Report an unknown template field now, not at the first event.
@@ -125,13 +131,13 @@ impl Events {
             template
                 .render_object(EVENT_GO_TYPE, &empty)
                 .or_exit(inspect::EXIT_BAD_TEMPLATE)?;
-            let mut events = session.client().await?.events_json(&event_filter).await?;
+            let mut events = session.client().await?.events_json(query).await?;
             while let Some(event) = events.next().await {
                 inspect::show(&template.render_object(EVENT_GO_TYPE, &event?)?);
             }
             return Ok(OK);
         }
-        let mut events = session.host().await?.events(event_filter).await?;
+        let mut events = session.client().await?.find_events(query).await?;
         while let Some(event) = events.next().await {
             out::line(&escape::line(&views::event::line(&event?)));
         }

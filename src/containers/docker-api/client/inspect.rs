@@ -1,13 +1,16 @@
 //! The daemon's raw JSON, as Docker's clients receive it, for `inspect` and `--format`.
 
-use orc_base::{Error, Result};
-use orc_host::event::EventFilter;
+use futures_util::StreamExt;
+use orc_base::{Error, Result, Time};
+use orc_host::event::{Event, EventFilter};
 use orc_host::stream::Stream;
 use serde_json::Value;
 
 use crate::client::request::ApiRequest;
 use crate::client::uri::RequestUri;
 use crate::client::{Client, events_uri, until_error};
+use crate::convert::event;
+use crate::convert::filter::Filters;
 use crate::convert::info::{API_VERSION, format_version};
 
 /// The kinds of objects that can be inspected.
@@ -23,6 +26,14 @@ pub enum ObjectKind {
     Node,
     Secret,
     Config,
+}
+
+/// The parameters of `/events`.
+#[derive(Debug)]
+pub struct EventQuery {
+    pub filters: Filters,
+    pub since: Option<Time>,
+    pub until: Option<Time>,
 }
 
 impl Client {
@@ -71,9 +82,33 @@ impl Client {
             .await
     }
 
+    /// The events that match Docker's filters, which the daemon applies.
+    pub async fn find_events(&self, query: EventQuery) -> Result<Stream<Event>> {
+        let lines = self.events_json(query).await?;
+        Ok(Box::pin(lines.map(|line| {
+            event::from_wire(serde_json::from_value(line?)?)
+        })))
+    }
+
     /// The lines of `/events`.
-    pub async fn events_json(&self, filter: &EventFilter) -> Result<Stream<Value>> {
-        let request = ApiRequest::get(events_uri(filter));
+    pub async fn events_json(&self, query: EventQuery) -> Result<Stream<Value>> {
+        let EventQuery {
+            mut filters,
+            since,
+            until,
+        } = query;
+        // Without a scope, orc's client gets neither the events of the cluster nor those of health checks.
+        let mut scopes = filters.take("scope");
+        if scopes.is_empty() {
+            scopes = vec!["local".into(), "swarm".into()];
+        }
+        filters.add("scope", scopes);
+        let period = EventFilter {
+            since,
+            until,
+            ..EventFilter::default()
+        };
+        let request = ApiRequest::get(events_uri(&period).filtered(&filters));
         Ok(until_error(request.lines(&self.connections).await?))
     }
 }

@@ -130,8 +130,14 @@ fn settings(cluster: &Cluster) -> Value {
     let mut spec = json!({
         "Name": "default",
         "Labels": {},
-        "Orchestration": {},
-        "Raft": {"ElectionTick": 0, "HeartbeatTick": 0},
+        "Orchestration": {"TaskHistoryRetentionLimit": 5},
+        "Raft": {
+            "SnapshotInterval": 10000,
+            "KeepOldSnapshots": 0,
+            "LogEntriesForSlowFollowers": 500,
+            "ElectionTick": 10,
+            "HeartbeatTick": 1,
+        },
         "Dispatcher": {"HeartbeatPeriod": time::nanos(Some(cluster.heartbeat))},
         "CAConfig": {"NodeCertExpiry": time::nanos(Some(cluster.certificate_lifetime))},
         "TaskDefaults": {},
@@ -142,9 +148,10 @@ fn settings(cluster: &Cluster) -> Value {
 }
 
 /// Settings that are stored and returned but have no effect, because orc manages task history and its store
-/// itself.
-const STORED_ONLY: [&str; 7] = [
+/// itself. Only a change of [`FORCE_ROTATE`] has one.
+const STORED_ONLY: [&str; 8] = [
     LABELS,
+    FORCE_ROTATE,
     "Orchestration.TaskHistoryRetentionLimit",
     "Raft.SnapshotInterval",
     "Raft.KeepOldSnapshots",
@@ -196,8 +203,9 @@ pub(crate) fn settings_body(settings: &ClusterSettings) -> Value {
 fn changed_settings(requested: &Value, current: &Value) -> Result<ClusterSettings> {
     let changed = |path: &str| {
         let (new, old) = (setting(requested, path), setting(current, path));
-        // Docker's client always sends the tick settings, with the value zero.
-        let is_unset = is_zero_value(new) && path.ends_with("Tick");
+        // Zero is a value only for the members that are pointers in Go.
+        let is_unset =
+            *new == 0 && !path.ends_with("KeepOldSnapshots") && !path.ends_with("RetentionLimit");
         Some(new).filter(|new| !new.is_null() && *new != old && !is_unset)
     };
     let invalid = |path: &str| Error::invalid(format!("invalid cluster setting `{path}`"));
@@ -207,7 +215,8 @@ fn changed_settings(requested: &Value, current: &Value) -> Result<ClusterSetting
         let is_valid = match value {
             Value::Object(labels) => path == LABELS && labels.values().all(Value::is_string),
             other => {
-                path != LABELS && (other.is_u64() || other.is_i64() && !path.starts_with("Raft."))
+                path != LABELS
+                    && (other.is_u64() || other.is_i64() && path.starts_with("Orchestration."))
             }
         };
         if !is_valid {
@@ -265,7 +274,7 @@ fn check_settings(requested: &Value, current: &Value, path: &str) -> Result<()> 
         });
     }
     let same = requested == current || (is_zero_value(requested) && is_zero_value(current));
-    if same || requested.is_null() || [FORCE_ROTATE, HEARTBEAT, CERT_EXPIRY].contains(&path) {
+    if same || requested.is_null() || [HEARTBEAT, CERT_EXPIRY].contains(&path) {
         return Ok(());
     }
     let reason = IMMUTABLE
@@ -278,7 +287,7 @@ fn check_settings(requested: &Value, current: &Value, path: &str) -> Result<()> 
     )))
 }
 
-/// A trigger rather than a setting: changing the number starts a root certificate rotation.
+/// Changing this number starts a root certificate rotation.
 const FORCE_ROTATE: &str = "CAConfig.ForceRotate";
 const HEARTBEAT: &str = "Dispatcher.HeartbeatPeriod";
 
@@ -295,7 +304,8 @@ fn heartbeat(settings: &Value) -> Result<Option<Duration>> {
 
 /// The changes that a cluster update requests.
 pub(crate) struct Changes {
-    pub(crate) rotates_root: bool,
+    /// Set if the root certificate must be rotated: the new counter, to be stored afterwards.
+    pub(crate) root_rotation: Option<ClusterSettings>,
     /// The new node heartbeat interval.
     pub(crate) heartbeat: Option<Duration>,
     pub(crate) settings: ClusterSettings,
@@ -304,11 +314,26 @@ pub(crate) struct Changes {
 /// Compares a requested `Spec` with the cluster. Fails if it changes an immutable setting.
 pub(crate) fn changes(requested: &Value, cluster: &Cluster) -> Result<Changes> {
     check_settings(requested, &settings(cluster), "")?;
+    let mut changed = changed_settings(requested, &settings(cluster))?;
+    let counter = changed.recorded.remove_entry(FORCE_ROTATE);
     Ok(Changes {
-        rotates_root: !is_zero_value(setting(requested, FORCE_ROTATE)),
+        root_rotation: counter.map(|counter| ClusterSettings {
+            recorded: [counter].into(),
+            ..ClusterSettings::default()
+        }),
         heartbeat: heartbeat(requested)?.filter(|interval| *interval != cluster.heartbeat),
-        settings: changed_settings(requested, &settings(cluster))?,
+        settings: changed,
     })
+}
+
+/// orc's client asks for a rotation with a constant. Replaces that with the next value of the counter.
+pub(crate) fn advance_rotation_counter(requested: &mut Value, cluster: &Cluster) {
+    if let Some(counter) = requested.pointer_mut("/CAConfig/ForceRotate") {
+        let current = setting(&settings(cluster), FORCE_ROTATE)
+            .as_u64()
+            .unwrap_or(0);
+        *counter = current.wrapping_add(1).max(1).into();
+    }
 }
 
 /// Parses the body of `POST /swarm/init`.
@@ -581,14 +606,29 @@ mod tests {
         // Clients send the whole spec back when they change one setting.
         let current_spec = to_wire(&cluster()).spec;
         let same = changes(&current_spec, &cluster()).unwrap();
-        assert_eq!((same.rotates_root, same.heartbeat), (false, None));
+        assert_eq!((same.root_rotation, same.heartbeat), (None, None));
         assert!(same.settings.is_empty());
         let mut other = current_spec;
         other["CAConfig"]["ForceRotate"] = 1.into();
         other["Dispatcher"]["HeartbeatPeriod"] = 1_000_000_000.into();
         let other = changes(&other, &cluster()).unwrap();
         assert_eq!(other.heartbeat, Some(Duration::from_secs(1)));
-        assert!(other.rotates_root);
+        assert!(other.root_rotation.is_some());
+    }
+
+    #[test]
+    fn only_a_new_counter_rotates_the_root() {
+        let mut cluster = cluster();
+        let mut spec = json!({"CAConfig": {"ForceRotate": 1}});
+        cluster.recorded = changes(&spec, &cluster)
+            .unwrap()
+            .root_rotation
+            .unwrap()
+            .recorded;
+        assert_eq!(to_wire(&cluster).spec["CAConfig"]["ForceRotate"], 1);
+        assert!(changes(&spec, &cluster).unwrap().root_rotation.is_none());
+        advance_rotation_counter(&mut spec, &cluster);
+        assert!(changes(&spec, &cluster).unwrap().root_rotation.is_some());
     }
 
     #[test]

@@ -320,12 +320,14 @@ fn networks(
         return Ok((mode, Vec::new()));
     }
     let mut specs = endpoint::specs_from_wire(endpoints, warnings)?;
-    if let Network::Named(name) = mode
-        && !specs.iter().any(|spec| spec.network == name)
-    {
-        let first = EndpointSpec {
-            network: name,
-            ..EndpointSpec::default()
+    if let Network::Named(name) = mode {
+        // Go sorts the endpoints by name, so only the mode says which one is primary.
+        let first = match specs.iter().position(|spec| spec.network == name) {
+            Some(index) => specs.remove(index),
+            None => EndpointSpec {
+                network: name,
+                ..EndpointSpec::default()
+            },
         };
         specs.insert(0, first);
     }

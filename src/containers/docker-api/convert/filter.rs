@@ -13,6 +13,7 @@ pub(crate) use orc_host::label::Label;
 pub(crate) use orc_host::label::has_labels;
 use orc_host::network::Port;
 use orc_notation::name_filter::{self, NameFilter};
+use orc_notation::reference::Reference;
 use serde::Deserialize;
 
 use crate::convert::time;
@@ -20,7 +21,7 @@ use crate::convert::unsupported::printable;
 
 /// Filter values by key.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Filters(BTreeMap<String, Vec<String>>);
+pub struct Filters(BTreeMap<String, Vec<String>>);
 
 #[derive(Deserialize)]
 #[serde(untagged)]
@@ -57,6 +58,16 @@ impl Filters {
         ))
     }
 
+    /// Collects the `KEY=VALUE` arguments of `--filter`.
+    pub fn from_flags(flags: &[String]) -> Self {
+        let mut filters = Self::default();
+        for flag in flags {
+            let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
+            filters.add(key, [value.to_owned()]);
+        }
+        filters
+    }
+
     /// Encodes the parameter. Returns `None` if there are no filters.
     pub(crate) fn encode(&self) -> Option<String> {
         let filled: BTreeMap<_, _> = self
@@ -69,28 +80,35 @@ impl Filters {
     }
 
     /// Adds values under `key`.
-    pub(crate) fn add(&mut self, key: &str, values: impl IntoIterator<Item = String>) {
+    pub fn add(&mut self, key: &str, values: impl IntoIterator<Item = String>) {
         self.0.entry(key.into()).or_default().extend(values);
     }
 
     /// Removes and returns the values of `key`.
-    pub(crate) fn take(&mut self, key: &str) -> Vec<String> {
+    pub fn take(&mut self, key: &str) -> Vec<String> {
         self.0.remove(key).unwrap_or_default()
     }
 
     /// Removes and parses a boolean filter.
     pub(crate) fn take_flag(&mut self, key: &str) -> Result<Option<bool>> {
-        let values = self.take(key);
-        let Some(value) = values.first() else {
-            return Ok(None);
-        };
-        match value.to_ascii_lowercase().as_str() {
-            "1" | "true" => Ok(Some(true)),
-            "0" | "false" => Ok(Some(false)),
-            _ => Err(Error::invalid(format!(
-                "invalid filter '{key}={value}': use true or false"
-            ))),
+        let mut flag = None;
+        for value in self.take(key) {
+            let is_set = match value.to_ascii_lowercase().as_str() {
+                "1" | "true" => true,
+                "0" | "false" => false,
+                _ => {
+                    return Err(Error::invalid(format!(
+                        "invalid filter '{key}={value}': use true or false"
+                    )));
+                }
+            };
+            if flag.replace(is_set) == Some(!is_set) {
+                return Err(Error::invalid(format!(
+                    "invalid filter '{key}': it is both true and false"
+                )));
+            }
         }
+        Ok(flag)
     }
 
     /// Removes and parses label filters of the form `key` or `key=value`.
@@ -100,9 +118,10 @@ impl Filters {
 
     /// Removes and parses the `until` filter.
     pub(crate) fn take_until(&mut self, now: Time) -> Result<Option<Time>> {
-        match self.take("until").first() {
-            Some(text) => time::parse_parameter("until", text, now),
-            None => Ok(None),
+        match &self.take("until")[..] {
+            [] => Ok(None),
+            [text] => time::parse_parameter("until", text, now),
+            _ => Err(Error::invalid("more than one until filter specified")),
         }
     }
 
@@ -312,7 +331,7 @@ pub(crate) fn from_container_filter(filter: &ContainerFilter) -> Filters {
 /// Event filters that the host cannot apply itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ExtraEventFilter {
-    /// The event must match a name or ID in each of these lists.
+    /// The name or ID must start with an entry of each of these lists.
     pub(crate) named: Vec<Vec<String>>,
     /// The event must concern one of these images, or a container created from one.
     pub(crate) images: Vec<String>,
@@ -322,23 +341,21 @@ pub(crate) struct ExtraEventFilter {
 
 impl ExtraEventFilter {
     pub(crate) fn matches(&self, event: &Event) -> bool {
-        let named = |names: &Vec<String>| {
-            let names = names.clone();
-            EventFilter {
-                names,
-                origins: Origin::ALL.into(),
-                ..EventFilter::default()
-            }
-            .matches(event)
+        let name = event.attributes.get("name").map_or("", String::as_str);
+        let named = |prefixes: &Vec<String>| {
+            matches_any(prefixes, |prefix| {
+                event.id.starts_with(prefix) || name.starts_with(prefix)
+            })
         };
-        let image = event
-            .attributes
-            .get("image")
-            .or(event.attributes.get("name"));
+        let image = match event.subject {
+            Subject::Image => name,
+            _ => event.attributes.get("image").map_or("", String::as_str),
+        };
         let of_image = |wanted: &String| {
-            event.id == *wanted
-                || image
-                    .is_some_and(|image| image == wanted || image.split(':').next() == Some(wanted))
+            [event.id.as_str(), image].into_iter().any(|image| {
+                image == wanted
+                    || Reference::parse(image).is_ok_and(|image| image.familiar_name() == *wanted)
+            })
         };
         !self.matches_nothing
             && self.named.iter().all(named)
@@ -385,17 +402,14 @@ pub(crate) fn split_event_filters(
     );
     extra.matches_nothing =
         (!types.is_empty() && subjects.is_empty()) || (!scopes.is_empty() && origins.is_empty());
-    let names = match extra.named.len() {
-        1 => extra.named.remove(0),
-        _ => Vec::new(),
-    };
+
     let filter = EventFilter {
         since,
         until,
         subjects,
         origins,
         actions: filters.take("event"),
-        names,
+        names: Vec::new(),
         labels: filters.take_labels("label"),
     };
     // Docker ignores unknown filters here, and only here.

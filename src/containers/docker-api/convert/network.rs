@@ -101,8 +101,13 @@ pub(crate) fn overlay_spec(create_body: &wire::CreateBody) -> Result<(NetworkSpe
     let mut warnings = Vec::new();
     unsupported::check(Section::Network, &create_body.other, &mut warnings)?;
     reject_unsupported(create_body, create_body.scope == "local")?;
-    let pools = create_body.ipam.as_ref().map(|ipam| ipam.config.len());
-    if pools.unwrap_or_default() > 0 {
+    // Stored only so that clients read back what they asked for.
+    let ipam = create_body.ipam.clone().unwrap_or_default();
+    let ipv6 = create_body.enable_ipv6.unwrap_or(false);
+    if ipv6 {
+        warnings.push("`EnableIPv6` was ignored: Swarm services are IPv4 only".into());
+    }
+    if !ipam.config.is_empty() {
         warnings.push(
             "`IPAM` was ignored: task addresses are allocated from each node's subnet".into(),
         );
@@ -124,7 +129,9 @@ pub(crate) fn overlay_spec(create_body: &wire::CreateBody) -> Result<(NetworkSpe
         labels: create_body.labels.clone(),
         internal: create_body.internal,
         attachable: create_body.attachable,
-        ..NetworkSpec::default()
+        ipv6,
+        ipam: ipam_from_wire(&ipam)?,
+        ipam_options: ipam.options.filter(|options| !options.is_empty()),
     };
     Ok((spec, warnings))
 }

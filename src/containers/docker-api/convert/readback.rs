@@ -2,13 +2,14 @@
 //! dockerd's defaults, and restores options as the client wrote them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use orc_base::Result;
 use orc_host::container::system_mounts::{MASKED_PATHS, READONLY_PATHS};
 use orc_host::container::{Container, Mount, MountKind, NetworkMode};
 use serde_json::Value;
 
+use crate::convert::mapping::encode;
 use crate::convert::mount;
 use crate::convert::namespace::DEFAULT_NETWORK;
 use crate::convert::unsupported::is_zero_value;
@@ -109,6 +110,17 @@ fn complete_config(config: &mut Config, container: &Container) {
     config.env = spec.env.iter().chain(inherited).cloned().collect();
     if config.user.is_empty() {
         config.user.clone_from(&details.user);
+    }
+    // A disabled check, or one without a test.
+    if config.healthcheck.is_none() {
+        config.healthcheck = encode(&spec.healthcheck);
+    }
+    if spec.working_dir.is_some() {
+        config.working_dir = path_to_string(Some(
+            Path::new(&config.working_dir)
+                .components()
+                .collect::<PathBuf>(),
+        ));
     }
     // Docker leaves these two empty if neither the client nor the image has set them.
     if spec.working_dir.is_none() && config.working_dir == "/" {

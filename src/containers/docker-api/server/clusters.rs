@@ -44,9 +44,12 @@ pub(crate) async fn leave(call: Call) -> Result<Reply> {
 
 /// `POST /swarm/update`
 pub(crate) async fn update(mut call: Call) -> Result<Reply> {
-    let settings = wire::canonical_spec(call.json().await?);
+    let mut settings = wire::canonical_spec(call.json().await?);
     let current = call.membership.cluster().await?;
     call.check_version(current.version)?;
+    if call.is_from_orc() {
+        cluster::advance_rotation_counter(&mut settings, &current);
+    }
     let changes = cluster::changes(&settings, &current)?;
     if !changes.settings.is_empty() {
         call.membership.update_settings(&changes.settings).await?;
@@ -54,8 +57,15 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
     if let Some(interval) = changes.heartbeat {
         call.membership.set_heartbeat(interval).await?;
     }
+    if let Some(counter) = &changes.root_rotation {
+        // In this order, a client repeats a rotation that has failed.
+        call.membership.rotate(Rotate::Root).await?;
+        match call.membership.update_settings(counter).await {
+            Err(error) if error.kind() == Kind::Unsupported => {}
+            stored => stored?,
+        }
+    }
     let rotations = [
-        (changes.rotates_root, Rotate::Root),
         (call.query.flag("rotateWorkerToken"), Rotate::WorkerToken),
         (call.query.flag("rotateManagerToken"), Rotate::ManagerToken),
         (call.query.flag("rotateManagerUnlockKey"), Rotate::UnlockKey),

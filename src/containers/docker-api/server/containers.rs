@@ -11,7 +11,9 @@ use futures_util::stream;
 use hyper::StatusCode;
 use orc_base::{Error, Kind, Result, Time};
 use orc_host::container::stop::StopOptions;
-use orc_host::container::{ContainerFilter, Exit, RemoveOptions, WaitFor};
+use orc_host::container::{
+    Container, ContainerFilter, Exit, NetworkMode, RemoveOptions, State, WaitFor,
+};
 use orc_host::stream::TerminalSize;
 
 use crate::convert::{
@@ -35,20 +37,39 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     let limit = limit.filter(|limit| *limit > 0);
     let (mut host_filter, post_filter) =
         filter::split_container_filters(call.query.filters()?, call.query.flag("all"), limit)?;
-    if !call.is_extended() {
-        resolve_images(&call, &mut host_filter).await;
-    }
-    let by_network = ContainerFilter {
-        networks: std::mem::take(&mut host_filter.networks),
-        ..ContainerFilter::everything()
+    let images = resolve_images(&call, &mut host_filter).await;
+    let networks = std::mem::take(&mut host_filter.networks);
+    let is_filtered_later = !(networks.is_empty()
+        && host_filter.images.is_empty()
+        && host_filter.exit_codes.is_empty());
+    let late_limit = host_filter.limit.take_if(|_| is_filtered_later);
+    let is_on_network = {
+        let filter = ContainerFilter {
+            networks,
+            ..ContainerFilter::everything()
+        };
+        move |container: &Container| {
+            filter.matches(container)
+                || filter
+                    .networks
+                    .iter()
+                    .any(|name| match container.spec.network_mode {
+                        NetworkMode::Host => name == "host",
+                        NetworkMode::None => name == "none",
+                        NetworkMode::Networks | NetworkMode::Container(_) => false,
+                    })
+        }
     };
-    let late_limit = host_filter
-        .limit
-        .take_if(|_| !by_network.networks.is_empty());
     host_filter.all |= late_limit.is_some();
     let mut containers = call.host.list_containers(&host_filter).await?;
     task_networks::add_to(&call, &mut containers).await;
-    containers.retain(|container| by_network.matches(container));
+    containers.retain(|container| {
+        // The host also matches a name that has moved to another image, and the code of a failed start.
+        is_on_network(container)
+            && (host_filter.images.is_empty() || images.contains(&container.image_id))
+            && (host_filter.exit_codes.is_empty()
+                || matches!(container.state, State::Exited { .. }))
+    });
     containers.truncate(late_limit.unwrap_or(usize::MAX));
     // For Docker's clients, `exited` does not imply `all`.
     if !call.is_extended() && !host_filter.all && limit.is_none() && host_filter.statuses.is_empty()
@@ -85,16 +106,17 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     reply::ok(&rows)
 }
 
-/// Adds the IDs of the filter's images. Docker clients may use any name of an image, but the host compares
+/// Adds and returns the IDs of the filter's images. Clients may use any name of an image, but the host compares
 /// only the name that the container was created with.
-async fn resolve_images(call: &Call, host_filter: &mut ContainerFilter) {
+async fn resolve_images(call: &Call, host_filter: &mut ContainerFilter) -> Vec<String> {
     let mut ids = Vec::new();
     for name in &host_filter.images {
         if let Ok(image) = call.host.inspect_image(name).await {
             ids.push(image.id);
         }
     }
-    host_filter.images.extend(ids);
+    host_filter.images.extend(ids.iter().cloned());
+    ids
 }
 
 /// Replaces a row's image name with the image ID if the name now refers to another image, or to none.
@@ -166,7 +188,7 @@ pub(crate) async fn start(call: Call) -> Result<Reply> {
     if !call.is_from_orc()
         && matches!(
             call.host.inspect_container(&call.name).await?.state,
-            orc_host::container::State::Restarting { .. }
+            State::Restarting { .. }
         )
     {
         return Ok(reply::empty(StatusCode::NOT_MODIFIED));
@@ -318,7 +340,14 @@ pub(crate) async fn wait(call: Call) -> Result<Reply> {
             )));
         }
     };
-    let inspected = call.host.inspect_container(&call.name).await?;
+    let inspected = match call.host.inspect_container(&call.name).await {
+        // The engine still knows the exit code of a container that has just removed itself.
+        Err(error) if error.kind() == Kind::NotFound => {
+            let exit = call.host.wait_container(&call.name, until).await?;
+            return reply::ok(&wait_reply(exit, call.is_extended()));
+        }
+        inspected => inspected?,
+    };
     let (extended, host) = (call.is_extended(), call.host);
     let mut exit: BoxFuture<'static, Result<Exit>> =
         Box::pin(async move { host.wait_container(&inspected.id, until).await });

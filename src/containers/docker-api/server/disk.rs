@@ -11,7 +11,7 @@ use orc_host::storage::{CachePrune, CheckOptions, DiskUsage, UsageQuery};
 use crate::convert::{disk, image, summary, volume};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
-use crate::server::{images, volumes};
+use crate::server::{images, networks, volumes};
 use crate::wire;
 
 /// `GET /system/df`
@@ -150,7 +150,11 @@ pub(crate) async fn prune_containers(call: Call) -> Result<Reply> {
 
 /// `POST /networks/prune`
 pub(crate) async fn prune_networks(call: Call) -> Result<Reply> {
-    let pruned = prune(&call, |_| Ok(PruneKind::Networks)).await?;
+    let mut pruned = prune(&call, |_| Ok(PruneKind::Networks)).await?;
+    let filter = disk::prune_filter(&mut call.query.filters()?, call.now())?;
+    pruned
+        .removed
+        .extend(networks::prune_overlays(&call, &filter).await);
     reply::ok(&wire::network::Pruned {
         networks_deleted: pruned.removed,
     })

@@ -56,7 +56,11 @@ pub(crate) async fn start(mut call: Call) -> Result<Reply> {
 
 /// `GET /exec/{}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
-    let found = call.host.inspect_exec(&call.name).await?;
+    let mut found = call.host.inspect_exec(&call.name).await?;
+    if found.spec.user.is_none() && !call.is_extended() {
+        let container = call.host.inspect_container(&found.container).await?;
+        found.spec.user = container.spec.user.or(Some(container.details.user));
+    }
     reply::ok(&exec::to_wire(&found, call.is_extended()))
 }
 

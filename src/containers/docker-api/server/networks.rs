@@ -2,8 +2,10 @@
 
 use hyper::StatusCode;
 use orc_base::{Error, Kind, Result};
+use orc_host::container::ContainerFilter;
 use orc_host::network::cluster::is_encrypted;
 use orc_host::network::{EndpointSpec, Network};
+use orc_host::storage::unused::PruneFilter;
 use orc_host::swarm;
 use orc_notation::name_filter::NameFilter;
 
@@ -62,7 +64,7 @@ async fn overlays(call: &Call) -> Result<Vec<Network>> {
 
 struct ListFilter {
     names: NameFilter,
-    ids: Vec<String>,
+    ids: NameFilter,
     drivers: Vec<String>,
     labels: Vec<Label>,
     scopes: Vec<String>,
@@ -74,7 +76,7 @@ impl ListFilter {
     fn parse(mut filters: Filters) -> Result<Self> {
         let list_filter = Self {
             names: NameFilter::new(&filters.take("name"))?,
-            ids: filters.take("id"),
+            ids: NameFilter::new(&filters.take("id"))?,
             drivers: filters.take("driver"),
             labels: filters.take_labels("label"),
             scopes: filters.take("scope"),
@@ -99,7 +101,7 @@ impl ListFilter {
             false => "custom",
         };
         self.names.matches(&spec.name)
-            && filter::matches_any(&self.ids, |id| network.id.starts_with(id))
+            && self.ids.matches(&network.id)
             && filter::matches_any(&self.drivers, |driver| driver == spec.driver)
             && filter::matches_any(&self.scopes, |scope| scope == network::scope(network))
             && filter::matches_any(&self.types, |value| value == kind)
@@ -116,11 +118,43 @@ async fn is_in_use(call: &Call, network: &Network) -> Result<bool> {
             .flat_map(|service| &service.spec.task.container.networks);
         return Ok(attachments.any(|attachment| attachment.network == network.id));
     }
-    let attached = orc_host::container::ContainerFilter {
+    let attached = ContainerFilter {
         networks: vec![network.id.clone()],
-        ..orc_host::container::ContainerFilter::everything()
+        ..ContainerFilter::everything()
     };
     Ok(!network.endpoints.is_empty() || !call.host.list_containers(&attached).await?.is_empty())
+}
+
+/// Removes the unused overlay networks that match, and returns their names. As in Docker, a failure is only logged.
+pub(super) async fn prune_overlays(call: &Call, filter: &PruneFilter) -> Vec<String> {
+    let mut removed = Vec::new();
+    for found in overlays(call).await.unwrap_or_default() {
+        if !filter.matches(Some(found.created), &found.spec.labels) {
+            continue;
+        }
+        match remove_if_unused(call, &found).await {
+            Ok(true) => removed.push(found.spec.name),
+            Ok(false) => {}
+            Err(error) => tracing::warn!(%error, "cannot prune network {}", found.spec.name),
+        }
+    }
+    removed
+}
+
+async fn remove_if_unused(call: &Call, overlay: &Network) -> Result<bool> {
+    let attached = ContainerFilter {
+        networks: vec![overlay.id.clone()],
+        ..ContainerFilter::everything()
+    };
+    if is_in_use(call, overlay).await? || !call.host.list_containers(&attached).await?.is_empty() {
+        return Ok(false);
+    }
+    let services = call.membership.services().await?;
+    match services.remove_network(&overlay.id).await {
+        // A container on another node uses it, or it has just been removed.
+        Err(error) if matches!(error.kind(), Kind::Invalid | Kind::NotFound) => Ok(false),
+        removed => removed.map(|()| true),
+    }
 }
 
 /// `GET /networks/{}`
@@ -168,6 +202,19 @@ async fn find_overlay(call: &Call) -> Result<Option<Network>> {
 /// `POST /networks/create`
 pub(crate) async fn create(mut call: Call) -> Result<Reply> {
     let body: wire::CreateBody = call.json().await?;
+    // orc's client needs both while it hands a project over between the host and the cluster.
+    if !call.is_from_orc()
+        && overlays(&call)
+            .await
+            .unwrap_or_default()
+            .iter()
+            .any(|overlay| overlay.spec.name == body.name)
+    {
+        return Err(Error::conflict(format!(
+            "network with name {} already exists",
+            body.name
+        )));
+    }
     let (id, warnings) = if network::is_overlay(&body) {
         let (spec, warnings) = network::overlay_spec(&body)?;
         if is_encrypted(&spec.options) && !call.membership.cluster().await?.encrypted {

@@ -4,17 +4,15 @@ use hyper::StatusCode;
 use orc_base::{Error, Result};
 use orc_host::swarm::{self, Node};
 
-use crate::convert::cluster;
-use crate::convert::filter::{self, Filters, Label};
+use crate::convert::{cluster, swarm_filter};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::wire::cluster as wire;
 
 /// `GET /nodes`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
-    let list_filter = ListFilter::parse(call.query.filters()?)?;
     let mut nodes = call.membership.nodes().await?;
-    nodes.retain(|node| list_filter.matches(node));
+    swarm_filter::retain_nodes(&mut nodes, call.query.filters()?)?;
     let tls = cluster::node_tls_info(&call.membership.cluster().await?);
     let rows: Vec<_> = nodes
         .iter()
@@ -27,44 +25,6 @@ fn to_wire(call: &Call, node: &Node, tls: &wire::TlsInfo) -> wire::Node {
     wire::Node {
         orc_node: call.is_extended().then(|| Box::new(node.clone())),
         ..cluster::node_to_wire(node, tls)
-    }
-}
-
-struct ListFilter {
-    ids: Vec<String>,
-    names: Vec<String>,
-    labels: Vec<Label>,
-    roles: Vec<String>,
-    matches_nothing: bool,
-}
-
-impl ListFilter {
-    fn parse(mut filters: Filters) -> Result<Self> {
-        let mut labels = filters.take_labels("node.label");
-        // `label` selects engine labels in Docker. orc does not separate them from node labels.
-        labels.extend(filters.take_labels("label"));
-        let memberships = filters.take("membership");
-        let list_filter = Self {
-            ids: filters.take("id"),
-            names: filters.take("name"),
-            labels,
-            roles: filters.take("role"),
-            matches_nothing: !memberships.is_empty()
-                && !memberships.iter().any(|value| value == "accepted"),
-        };
-        filters.finish()?;
-        filter::check_values("role", &list_filter.roles, &["manager", "worker"])?;
-        filter::check_values("membership", &memberships, &["accepted", "pending"])?;
-        Ok(list_filter)
-    }
-
-    fn matches(&self, node: &Node) -> bool {
-        let role = cluster::role(node.spec.is_manager);
-        !self.matches_nothing
-            && filter::matches_any(&self.ids, |id| node.id.starts_with(id))
-            && filter::matches_any(&self.names, |name| node.name.starts_with(name))
-            && filter::matches_any(&self.roles, |value| value == role)
-            && filter::has_labels(&node.spec.labels, &self.labels)
     }
 }
 

@@ -6,10 +6,10 @@ use hyper::StatusCode;
 use orc_base::{Context as _, Result};
 use orc_host::swarm::{Service, ServiceSpec, Services, SourceKind};
 
-use crate::convert::filter::{self, Filters, Label};
 use crate::convert::image::auth_from_header;
 use crate::convert::reference::{self, IdAndName, References};
-use crate::convert::{service, service_update, verbatim};
+use crate::convert::service_check::check_service;
+use crate::convert::{service, service_update, swarm_filter, verbatim};
 use crate::server::call::Call;
 use crate::server::networks::PREDEFINED;
 use crate::server::reply::{self, Reply};
@@ -17,14 +17,12 @@ use crate::wire::service as wire;
 
 /// `GET /services`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
-    let list_filter = ListFilter::parse(call.query.filters()?)?;
     let services = call.membership.services().await?;
     let mut found = services.list_services().await?;
+    swarm_filter::retain_services(&mut found, call.query.filters()?)?;
     // Hide services that are part of another one from Docker clients. They have no such concept, and would
     // remove every service that they see in a stack.
-    found.retain(|service| {
-        list_filter.matches(service) && (call.is_extended() || service.parent_service().is_none())
-    });
+    found.retain(|service| call.is_extended() || service.parent_service().is_none());
     let mut rows = to_wire(&call, &services, &found).await?;
     if !call.query.flag("status") {
         rows.iter_mut().for_each(|row| row.service_status = None);
@@ -90,38 +88,6 @@ pub(crate) async fn references(call: &Call, services: &Arc<dyn Services>) -> Res
     })
 }
 
-struct ListFilter {
-    ids: Vec<String>,
-    names: Vec<String>,
-    labels: Vec<Label>,
-    modes: Vec<String>,
-}
-
-impl ListFilter {
-    fn parse(mut filters: Filters) -> Result<Self> {
-        let list_filter = Self {
-            ids: filters.take("id"),
-            names: filters.take("name"),
-            labels: filters.take_labels("label"),
-            modes: filters.take("mode"),
-        };
-        let runtimes = filters.take("runtime");
-        filters.finish()?;
-        filter::check_values("runtime", &runtimes, &["container"])?;
-        let modes = ["replicated", "global", "replicated-job", "global-job"];
-        filter::check_values("mode", &list_filter.modes, &modes)?;
-        Ok(list_filter)
-    }
-
-    fn matches(&self, service: &Service) -> bool {
-        let mode = service.spec.mode.as_str();
-        filter::matches_any(&self.ids, |id| service.id.starts_with(id))
-            && filter::matches_any(&self.names, |name| service.spec.name.starts_with(name))
-            && filter::matches_any(&self.modes, |value| value == mode)
-            && filter::has_labels(&service.spec.labels, &self.labels)
-    }
-}
-
 /// `GET /services/{}`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
     let services = call.membership.services().await?;
@@ -177,11 +143,15 @@ async fn spec_from_request(
     let (mut spec, warnings) = service::spec_from_wire(&body)?;
     // An image that was pulled after the service was created must not cause its tasks to be replaced.
     let mut use_image_config = existing.is_none();
-    if let Some((view, current)) = current {
+    if let Some((view, current)) = &current {
         use_image_config = current.task.container.healthcheck.is_some();
         let (served, _) =
-            service::spec_from_wire(&view).context(|| "read the current spec of the service")?;
-        spec = service_update::apply(&current, &served, &spec)?;
+            service::spec_from_wire(view).context(|| "read the current spec of the service")?;
+        spec = service_update::apply(current, &served, &spec)?;
+    }
+    // orc's client checks its own services, which may be those of a Compose project.
+    if !call.is_from_orc() {
+        check_service(&spec, current.as_ref().map(|(_, spec)| spec))?;
     }
     if use_image_config {
         spec.inherit_image_healthchecks(&*call.host).await;
@@ -199,7 +169,7 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
     let services = call.membership.services().await?;
     let version = call.version()?;
     let warnings = match call.query.get("rollback") {
-        None => {
+        None | Some("none") => {
             let name = call.name.clone();
             let (spec, mut warnings) = spec_from_request(&mut call, &services, Some(&name)).await?;
             warnings.extend(services.update_service(&call.name, version, &spec).await?);
@@ -209,7 +179,13 @@ pub(crate) async fn update(mut call: Call) -> Result<Reply> {
             call.skip_body().await?;
             services.roll_back_service(&call.name, version).await?
         }
-        Some(other) => return Err(service::invalid_value("rollback", other, "previous")),
+        Some(other) => {
+            return Err(service::invalid_value(
+                "rollback",
+                other,
+                "none or previous",
+            ));
+        }
     };
     reply::ok(&wire::Updated { warnings })
 }

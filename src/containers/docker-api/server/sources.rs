@@ -4,8 +4,7 @@ use hyper::StatusCode;
 use orc_base::{Error, Result};
 use orc_host::swarm::{self, Source, SourceKind};
 
-use crate::convert::filter::{self, Filters, Label};
-use crate::convert::source;
+use crate::convert::{source, swarm_filter};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::wire::source as wire;
@@ -34,44 +33,14 @@ impl SourceType for Configs {
 
 /// `GET /secrets`
 pub(crate) async fn list<S: SourceType>(call: Call) -> Result<Reply> {
-    let list_filter = ListFilter::parse(call.query.filters()?)?;
-    let found = list_all::<S>(&call).await?;
-    let rows = found.iter().filter(|source| list_filter.matches(source));
-    reply::ok(&rows.map(source::to_wire).collect::<Vec<_>>())
+    let mut found = list_all::<S>(&call).await?;
+    swarm_filter::retain_sources(&mut found, call.query.filters()?)?;
+    reply::ok(&found.iter().map(source::to_wire).collect::<Vec<_>>())
 }
 
 async fn list_all<S: SourceType>(call: &Call) -> Result<Vec<Source>> {
     let services = call.membership.services().await?;
     services.list_sources(S::KIND).await
-}
-
-struct ListFilter {
-    ids: Vec<String>,
-    name_prefixes: Vec<String>,
-    /// Exact names.
-    names: Vec<String>,
-    labels: Vec<Label>,
-}
-
-impl ListFilter {
-    fn parse(mut filters: Filters) -> Result<Self> {
-        let list_filter = Self {
-            ids: filters.take("id"),
-            name_prefixes: filters.take("name"),
-            names: filters.take("names"),
-            labels: filters.take_labels("label"),
-        };
-        filters.finish()?;
-        Ok(list_filter)
-    }
-
-    fn matches(&self, source: &Source) -> bool {
-        let spec = &source.spec;
-        filter::matches_any(&self.ids, |id| source.id.starts_with(id))
-            && filter::matches_any(&self.name_prefixes, |name| spec.name.starts_with(name))
-            && filter::matches_any(&self.names, |name| spec.name == name)
-            && filter::has_labels(&spec.labels, &self.labels)
-    }
 }
 
 /// `GET /secrets/{}`

@@ -1,14 +1,12 @@
 //! Handlers for Swarm tasks, and for service and task logs.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use futures_util::StreamExt;
 use orc_base::{Error, Result};
 use orc_host::stream::Stream;
-use orc_host::swarm::{self, LogTarget, Node, Service, Task, TaskLogLine};
+use orc_host::swarm::{self, LogTarget, Task, TaskLogLine};
 
-use crate::convert::filter::{self, Filters, Label};
+use crate::convert::swarm_filter::TaskFilter;
 use crate::convert::{reference, task};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
@@ -18,20 +16,18 @@ use crate::wire::service as wire;
 
 /// `GET /tasks`
 pub(crate) async fn list(call: Call) -> Result<Reply> {
-    let list_filter = ListFilter::parse(call.query.filters()?)?;
+    let filter = TaskFilter::parse(call.query.filters()?)?;
     let cluster = call.membership.services().await?;
     let mut tasks = cluster.list_tasks().await?;
-    if list_filter.needs_services_or_nodes() {
-        let services = cluster.list_services().await?;
-        let nodes = match list_filter.nodes.is_empty() {
-            true => Vec::new(),
-            false => call.membership.nodes().await?,
-        };
-        tasks.retain(|task| list_filter.matches_service_and_node(task, &services, &nodes));
+    let (mut services, mut nodes) = (Vec::new(), Vec::new());
+    if filter.needs_services() {
+        services = cluster.list_services().await?;
     }
-    tasks.retain(|task| {
-        list_filter.matches(task) && (call.is_extended() || task.spec.parent_service().is_none())
-    });
+    if filter.needs_nodes() {
+        nodes = call.membership.nodes().await?;
+    }
+    filter.retain(&mut tasks, &services, &nodes)?;
+    tasks.retain(|task| call.is_extended() || task.spec.parent_service().is_none());
     reply::ok(&to_wire(&call, &tasks).await?)
 }
 
@@ -51,73 +47,6 @@ async fn to_wire(call: &Call, tasks: &[Task]) -> Result<Vec<wire::Task>> {
         }
     }
     Ok(rows)
-}
-
-struct ListFilter {
-    ids: Vec<String>,
-    names: Vec<String>,
-    states: Vec<String>,
-    current: Option<bool>,
-    services: Vec<String>,
-    nodes: Vec<String>,
-    /// Matched against the labels of the task's service.
-    labels: Vec<Label>,
-}
-
-impl ListFilter {
-    fn parse(mut filters: Filters) -> Result<Self> {
-        let list_filter = Self {
-            ids: filters.take("id"),
-            names: filters.take("name"),
-            states: filters.take("desired-state"),
-            current: filters.take_flag("_up-to-date")?,
-            services: filters.take("service"),
-            nodes: filters.take("node"),
-            labels: filters.take_labels("label"),
-        };
-        let runtimes = filters.take("runtime");
-        filters.finish()?;
-        filter::check_values("runtime", &runtimes, &["container"])?;
-        let states = ["running", "shutdown", "accepted"];
-        filter::check_values("desired-state", &list_filter.states, &states)?;
-        Ok(list_filter)
-    }
-
-    fn matches(&self, task: &Task) -> bool {
-        filter::matches_any(&self.ids, |id| task.id.starts_with(id))
-            && filter::matches_any(&self.states, |value| value == task.desired_state_filter())
-            && self
-                .current
-                .is_none_or(|current| current == task.is_current)
-    }
-
-    /// Whether the filter needs more than the task itself to be evaluated.
-    fn needs_services_or_nodes(&self) -> bool {
-        let lists = [&self.names, &self.services, &self.nodes];
-        !self.labels.is_empty() || lists.iter().any(|list| !list.is_empty())
-    }
-
-    fn matches_service_and_node(&self, task: &Task, services: &[Service], nodes: &[Node]) -> bool {
-        let service = services.iter().find(|service| service.id == task.service);
-        let name = service.map_or("", |service| service.spec.name.as_str());
-        let no_labels = BTreeMap::new();
-        let labels = service.map_or(&no_labels, |service| &service.spec.labels);
-        let of_service = |value: &str| {
-            let found = swarm::find(services, value, |service| (&service.id, &service.spec.name));
-            found.is_some_and(|found| found.id == task.service)
-        };
-        let on_node = |value: &str| {
-            let found = swarm::find(nodes, value, |node| (&node.id, &node.name));
-            found.is_some_and(|found| found.id == task.node)
-        };
-        filter::matches_any(&self.services, of_service)
-            && filter::matches_any(&self.nodes, on_node)
-            && filter::matches_any(&self.names, |value| {
-                // Match both Docker's `SERVICE.SLOT` name and the task's name in the cluster.
-                format!("{name}.{}", task.slot).starts_with(value) || task.name.starts_with(value)
-            })
-            && filter::has_labels(labels, &self.labels)
-    }
 }
 
 async fn find(call: &Call) -> Result<Task> {
