@@ -5,13 +5,13 @@ use orc_base::Result;
 use orc_commands::cluster;
 use orc_commands::exit::{OK, Outcome};
 use orc_deploy::stack::converge;
+use orc_docker_api::{Filters, swarm_filter};
 use orc_host::swarm::Services;
-use orc_notation::flags::filter;
 use orc_terminal::out;
 use orc_terminal::views::describe::short_id;
 use orc_terminal::views::{pretty, service};
 
-use crate::batch::for_each;
+use crate::batch::{for_each, report};
 use crate::format_flags::{FormatFlags, Listing};
 use crate::inspect::{self, InspectFlags};
 use crate::service::create::{Create, Update, WaitFlags};
@@ -52,7 +52,7 @@ impl Service {
             Self::Logs(command) => command.run(session).await,
             Self::Ls(command) => {
                 let services = session.membership().await?.services().await?;
-                command.show(services.list_services().await?)
+                command.show(&command.select(services.list_services().await?)?)
             }
             Self::Ps(command) => command.run(session).await,
             Self::Rm(command) => command.run(session).await,
@@ -67,7 +67,7 @@ impl Service {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Filter services: name=…, id=…, label=…, mode=replicated|global|replicated-job|global-job
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -77,16 +77,17 @@ pub(crate) struct List {
 }
 
 impl List {
-    /// Prints the services that match the filters.
-    pub(crate) fn show(&self, mut services: Vec<orc_host::swarm::Service>) -> Outcome {
-        let filters = filter::list_filter(&self.filter, &["name", "id", "mode"])?;
+    /// The services that match the filters.
+    pub(crate) fn select(
+        &self,
+        mut services: Vec<orc_host::swarm::Service>,
+    ) -> Result<Vec<orc_host::swarm::Service>> {
+        swarm_filter::retain_services(&mut services, Filters::from_flags(&self.filter))?;
+        Ok(services)
+    }
+
+    pub(crate) fn show(&self, services: &[orc_host::swarm::Service]) -> Outcome {
         let format = self.format.parse_for(Listing::Services)?;
-        services.retain(|service| {
-            filters.labels_match(&service.spec.labels)
-                && filters.field_matches("name", |name| service.spec.name.starts_with(name))
-                && filters.field_matches("id", |id| service.id.starts_with(id))
-                && filters.field_matches("mode", |mode| service.spec.mode.as_str() == mode)
-        });
         if self.quiet {
             services
                 .iter()
@@ -155,16 +156,23 @@ impl Scale {
             .map(|text| orc_notation::flags::service::scale(text));
         let scales: Vec<(&str, u64)> = scales.collect::<Result<_>>()?;
         let services = session.membership().await?.services().await?;
-        for (name, number) in &scales {
-            out::warnings(&cluster::scale(&*services, name, *number).await?);
-            out::line(&format!("{name} scaled to {number}"));
-        }
-        if !self.detach {
-            for (name, _) in &scales {
-                converge::wait(&*services, name, false).await?;
+        let (mut scaled, mut errors) = (Vec::new(), Vec::new());
+        for (name, number) in scales {
+            match cluster::scale(&*services, name, number).await {
+                Ok(warnings) => {
+                    out::warnings(&warnings);
+                    out::line(&format!("{name} scaled to {number}"));
+                    scaled.push(name);
+                }
+                Err(error) => errors.push(Err(error)),
             }
         }
-        Ok(OK)
+        if !self.detach {
+            for name in scaled {
+                errors.extend(converge::wait(&*services, name, false).await.err().map(Err));
+            }
+        }
+        report(errors)
     }
 }
 

@@ -5,6 +5,7 @@ use orc_base::{Context, Error, Result, words};
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
 use orc_deploy::stack::{converge, platforms};
+use orc_docker_api::check_service;
 use orc_host::container::{ContainerSpec, RestartPolicy};
 use orc_host::swarm::{ServiceMode, ServiceSpec, TaskSpec};
 use orc_notation::flags::env::Environment;
@@ -82,6 +83,7 @@ impl Create {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let mut spec = self.spec(&input::environment()?)?;
         refuse_login(&spec.task.container.image)?;
+        check_service(&spec, None)?;
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
         if !self.flags.no_resolve_image {
@@ -192,19 +194,26 @@ impl Update {
         let membership = session.membership().await?;
         let services = membership.services().await?;
         let current = services.inspect_service(&self.service).await?;
+        let networks = if self.removals.network_rm.is_empty() {
+            Vec::new()
+        } else {
+            services.list_networks().await?
+        };
+        let mut spec = current.spec.clone();
+        edit::remove(&self.removals, &mut spec, &networks)?;
+        self.apply_changes(&mut spec, &input::environment()?)?;
         let warnings = if self.rollback {
+            if spec != current.spec {
+                return Err(
+                    Error::invalid("other flags may not be combined with --rollback").into(),
+                );
+            }
             let service = &current.id;
             services.roll_back_service(service, current.version).await?
         } else {
-            let networks = match self.removals.network_rm.is_empty() {
-                true => Vec::new(),
-                false => services.list_networks().await?,
-            };
-            let mut spec = current.spec;
-            let old_image = spec.task.container.image.clone();
-            edit::remove(&self.removals, &mut spec, &networks)?;
-            self.apply_changes(&mut spec, &input::environment()?)?;
+            let old_image = current.spec.task.container.image.clone();
             refuse_login(&spec.task.container.image)?;
+            check_service(&spec, Some(&current.spec))?;
             let (auth, image) = (self.flags.registry_auth, &spec.task.container.image);
             if auth.is_explicit() || *image != old_image {
                 spec.task.credentials = auth.credentials(&*session.host().await?, image).await;

@@ -3,12 +3,14 @@
 //! Entries are identified by name or target, and adding one replaces the entry with the same key. Files and
 //! variables are read only through the `Environment` parameter.
 
+use std::collections::BTreeSet;
+
 use orc_base::{Error, Result};
 use orc_host::container::NetworkMode;
-use orc_host::network::{Network, Port};
+use orc_host::network::Network;
 use orc_host::swarm::{ServicePort, ServiceSpec, SourceKind};
 use orc_notation::flags::env::{self, Environment};
-use orc_notation::flags::{limits, mount, network, port, service};
+use orc_notation::flags::{limits, mount, network, service};
 
 use crate::service::lists::{ListFlags, RemovalFlags};
 
@@ -29,7 +31,7 @@ pub(crate) fn add(
     spec.labels.extend(env::parse_pairs("label", &lists.label)?);
     for port in &lists.publish {
         for port in service::publish(port)? {
-            upsert(&mut spec.ports, port, same_port);
+            upsert(&mut spec.ports, port, same_binding);
         }
     }
     let task = &mut spec.task;
@@ -64,8 +66,15 @@ pub(crate) fn add(
     for group in &lists.group {
         upsert(&mut container.groups, group.clone(), PartialEq::eq);
     }
+    let mut targets = BTreeSet::new();
     for text in &lists.mount {
         let mount = mount::mount(text, &environment.directory)?;
+        if !targets.insert(mount.target().to_owned()) {
+            return Err(Error::invalid(format!(
+                "duplicate mount point: {}",
+                mount.target()
+            )));
+        }
         upsert(&mut container.mounts, mount, |a, b| {
             a.target() == b.target()
         });
@@ -113,7 +122,12 @@ pub(crate) fn add(
     Ok(())
 }
 
-fn same_port(a: &ServicePort, b: &ServicePort) -> bool {
+/// A target port can be published several times.
+fn same_binding(a: &ServicePort, b: &ServicePort) -> bool {
+    same_target(a, b) && (a.published, a.on_host) == (b.published, b.on_host)
+}
+
+fn same_target(a: &ServicePort, b: &ServicePort) -> bool {
     (a.target, a.protocol) == (b.target, b.protocol)
 }
 
@@ -129,15 +143,17 @@ pub(crate) fn remove(
     spec: &mut ServiceSpec,
     networks: &[Network],
 ) -> Result<()> {
-    for port in &removals.publish_rm {
-        let ports = port::expose(port)?;
-        let is_removed = |existing: &ServicePort| {
-            ports.contains(&Port {
-                number: existing.target,
-                protocol: existing.protocol,
-            })
-        };
-        spec.ports.retain(|existing| !is_removed(existing));
+    for text in &removals.publish_rm {
+        for port in service::publish(text)? {
+            // The publish mode matters only if the target is published in both.
+            let has_mode = spec
+                .ports
+                .iter()
+                .any(|other| same_target(other, &port) && other.on_host == port.on_host);
+            spec.ports.retain(|other| {
+                !same_target(other, &port) || has_mode && other.on_host != port.on_host
+            });
+        }
     }
     let task = &mut spec.task;
     remove_matching(&mut task.constraints, &removals.constraint_rm, str::eq);
@@ -237,14 +253,14 @@ mod tests {
         apply_flags(&mut spec, line).unwrap();
         assert_eq!(spec.task.container.env, ["A=2", "B=B of here"]);
         let ports: Vec<_> = spec.ports.iter().map(|port| port.published).collect();
-        assert_eq!(ports, [Some(9090), Some(53)]);
+        assert_eq!(ports, [Some(8080), Some(9090), Some(53)]);
         let secrets = spec.task.secrets.iter().map(|file| file.source.as_str());
         assert_eq!(secrets.collect::<Vec<_>>(), ["other"]);
 
         let line = "--env-rm A --publish-rm 53/udp --publish-rm 81 --secret-rm other --mount-rm /t";
         apply_flags(&mut spec, line).unwrap();
         assert_eq!(spec.task.container.env, ["B=B of here"]);
-        assert_eq!(spec.ports.len(), 1);
+        assert_eq!(spec.ports.len(), 2);
         assert!(spec.task.secrets.is_empty() && spec.task.container.mounts.is_empty());
         assert!(apply_flags(&mut spec, "--network none").is_err());
     }

@@ -1,9 +1,10 @@
 //! Applies the flags of `service create` and `service update` to a service spec. Does no I/O.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orc_base::{Context, Error, Result, units, words};
-use orc_host::container::{RestartPolicy, RestartTiming};
+use orc_host::container::{ContainerSpec, RestartPolicy, RestartTiming};
 use orc_host::image::Healthcheck;
 use orc_host::swarm::{
     FailureAction, Resolution, ServiceMode, ServiceSpec, TaskSpec, UpdatePolicy,
@@ -97,14 +98,7 @@ fn apply_task(flags: &ServiceFlags, task: &mut TaskSpec) -> Result<()> {
     {
         container.stop_timeout = Some(period);
     }
-    for name in &flags.cap_add {
-        container.cap_drop.retain(|dropped| dropped != name);
-        push_unique(&mut container.cap_add, name);
-    }
-    for name in &flags.cap_drop {
-        container.cap_add.retain(|added| added != name);
-        push_unique(&mut container.cap_drop, name);
-    }
+    apply_capabilities(flags, container);
     if let Some(driver) = &flags.log_driver {
         container.log.driver.clone_from(driver);
         container.log.options.clear();
@@ -124,9 +118,49 @@ fn apply_task(flags: &ServiceFlags, task: &mut TaskSpec) -> Result<()> {
     Ok(())
 }
 
-fn push_unique(list: &mut Vec<String>, name: &str) {
-    if !list.iter().any(|current| current == name) {
-        list.push(name.to_owned());
+/// A capability is added, dropped or at its default, and each flag moves it by one step. `RESET` empties a list.
+fn apply_capabilities(flags: &ServiceFlags, container: &mut ContainerSpec) {
+    if flags.cap_add.is_empty() && flags.cap_drop.is_empty() {
+        return;
+    }
+    let [mut added, mut dropped, mut to_add, mut to_drop] = [
+        &container.cap_add,
+        &container.cap_drop,
+        &flags.cap_add,
+        &flags.cap_drop,
+    ]
+    .map(|names| BTreeSet::from_iter(names.iter().map(|name| capability(name))));
+    if to_add.remove("RESET") {
+        added.clear();
+    }
+    if to_drop.remove("RESET") {
+        dropped.clear();
+    }
+    for name in to_drop.difference(&to_add) {
+        if !added.remove(name) {
+            dropped.insert(name.clone());
+        }
+    }
+    for name in to_add {
+        if !dropped.remove(&name) {
+            added.insert(name);
+        }
+    }
+    [container.cap_add, container.cap_drop] = [added, dropped].map(|names| {
+        if names.contains("ALL") {
+            vec!["ALL".to_owned()]
+        } else {
+            Vec::from_iter(names)
+        }
+    });
+}
+
+fn capability(name: &str) -> String {
+    let name = name.trim().to_uppercase();
+    if name.starts_with("CAP_") || name == "ALL" || name == "RESET" {
+        name
+    } else {
+        format!("CAP_{name}")
     }
 }
 

@@ -1,13 +1,16 @@
 //! `service ps`, and the task listing that it shares with `node ps` and `stack ps`.
 
 use clap::Args;
-use orc_base::{Error, Result};
+use orc_base::Result;
+use orc_commands::cluster::{SELF, local_node};
 use orc_commands::exit::{OK, Outcome};
-use orc_host::swarm::{Membership, Node, Service, Task};
-use orc_notation::flags::filter;
+use orc_docker_api::Filters;
+use orc_docker_api::swarm_filter::TaskFilter;
+use orc_host::swarm::{Membership, Task};
 use orc_terminal::out;
 use orc_terminal::views::service::{self, Names};
 
+use crate::batch::report;
 use crate::format_flags::{FormatFlags, Listing};
 use crate::session::Session;
 
@@ -15,7 +18,7 @@ use crate::session::Session;
 #[derive(Debug, Default, Clone, Args)]
 pub(crate) struct TaskFlags {
     /// Filter tasks: id=…, name=…, node=…, desired-state=running|shutdown|accepted
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -45,13 +48,26 @@ impl Ps {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
         let services = membership.services().await?;
-        let mut service_ids = Vec::new();
+        let (mut ids, mut errors) = (Vec::new(), Vec::new());
         for name in &self.services {
-            service_ids.push(services.inspect_service(name).await?.id);
+            match services.inspect_service(name).await {
+                Ok(service) => ids.push(service.id),
+                Err(error) => errors.push(Err(error)),
+            }
         }
-        let is_selected = |task: &Task| service_ids.contains(&task.service);
-        self.flags.show(&*membership, session, is_selected).await
+        if !ids.is_empty() {
+            self.flags
+                .show(&*membership, session, |task| ids.contains(&task.service))
+                .await?;
+        }
+        report(errors)
     }
+}
+
+/// The selected tasks, and what their rows refer to.
+pub(crate) struct TaskList {
+    pub(crate) tasks: Vec<Task>,
+    names: Names,
 }
 
 impl TaskFlags {
@@ -72,57 +88,45 @@ impl TaskFlags {
         session: &Session,
         is_selected: impl Fn(&Task) -> bool,
     ) -> Outcome {
-        let format = self.format.parse_for(Listing::Tasks)?;
+        self.print(&self.list(membership, is_selected).await?, session)
+    }
+
+    pub(crate) async fn list(
+        &self,
+        membership: &dyn Membership,
+        is_selected: impl Fn(&Task) -> bool,
+    ) -> Result<TaskList> {
+        let mut filters = Filters::from_flags(&self.filter);
+        for node in filters.take("node") {
+            let node = if node == SELF {
+                local_node(membership).await?
+            } else {
+                node
+            };
+            filters.add("node", [node]);
+        }
+        let filter = TaskFilter::parse(filters)?;
         let api = membership.services().await?;
         let (services, nodes) = (api.list_services().await?, membership.nodes().await?);
         let mut tasks = api.list_tasks().await?;
         tasks.retain(is_selected);
-        let tasks = self.filtered(tasks, &services, &nodes)?;
-        if self.quiet {
-            tasks.iter().for_each(|task| out::line(&task.id));
-            return Ok(OK);
-        }
-        let names = match self.no_resolve {
-            true => Names::unresolved(),
-            false => Names::new(&services, &nodes),
+        filter.retain(&mut tasks, &services, &nodes)?;
+        let names = if self.no_resolve {
+            Names::unresolved()
+        } else {
+            Names::new(&services, &nodes)
         };
-        let rows = service::tasks(&tasks, &names, session.now(), self.no_trunc);
-        format.print(service::TASK_COLUMNS, &rows)?;
-        Ok(OK)
+        Ok(TaskList { tasks, names })
     }
 
-    fn filtered(
-        &self,
-        mut tasks: Vec<Task>,
-        services: &[Service],
-        nodes: &[Node],
-    ) -> Result<Vec<Task>> {
-        let filters = filter::list_filter(&self.filter, &["id", "name", "node", "desired-state"])?;
-        let states = ["running", "shutdown", "accepted"];
-        let is_valid = |state: &str| states.contains(&state);
-        if let Some((_, other)) = filters
-            .fields
-            .iter()
-            .find(|(key, value)| key == "desired-state" && !is_valid(value))
-        {
-            return Err(Error::invalid(format!(
-                "invalid filter `desired-state={other}`: use one of {}",
-                states.join(", ")
-            )));
+    pub(crate) fn print(&self, list: &TaskList, session: &Session) -> Outcome {
+        let format = self.format.parse_for(Listing::Tasks)?;
+        if self.quiet {
+            list.tasks.iter().for_each(|task| out::line(&task.id));
+            return Ok(OK);
         }
-        let names = Names::new(services, nodes);
-        tasks.retain(|task| {
-            let service = services.iter().find(|service| service.id == task.service);
-            service.is_none_or(|service| filters.labels_match(&service.spec.labels))
-                && filters.field_matches("id", |id| task.id.starts_with(id))
-                && filters.field_matches("name", |name| names.task(task).starts_with(name))
-                && filters.field_matches("node", |node| {
-                    names.node(&task.node) == node || task.node.starts_with(node)
-                })
-                && filters.field_matches("desired-state", |state| {
-                    task.desired_state_filter() == state
-                })
-        });
-        Ok(tasks)
+        let rows = service::tasks(&list.tasks, &list.names, session.now(), self.no_trunc);
+        format.print(service::TASK_COLUMNS, &rows)?;
+        Ok(OK)
     }
 }

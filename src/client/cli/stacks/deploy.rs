@@ -3,15 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
+use orc_base::Error;
 use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_compose::load::{LoadOptions, load};
+use orc_compose::model::Project;
+use orc_compose::model::service::DeployRestart;
 use orc_compose::output::render::{Format, render};
 use orc_compose::record::Location;
 use orc_compose::stack::model::Semantics;
+use orc_compose::stack::service::restarts_by_default;
 use orc_deploy::data::outdated;
-use orc_deploy::stack::deployment::{DeployRequest, deploy_stack};
+use orc_deploy::stack::deployment::{DeployRequest, Prune, deploy_stack};
 use orc_deploy::stack::images;
 use orc_deploy::target::select;
+use orc_host::swarm::LocalState;
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
 
@@ -78,6 +83,18 @@ impl Deploy {
     }
 
     async fn deploy(self, session: &Session) -> Outcome {
+        let as_docker = session.endpoint.client.as_docker;
+        if as_docker {
+            if self.files.is_empty() {
+                return Err(Error::invalid("specify a Compose file with `--compose-file`").into());
+            }
+            if matches!(
+                session.membership().await?.state().await?,
+                LocalState::Inactive
+            ) {
+                return Err(Error::unavailable("this node is not a swarm manager: run `docker swarm init` or `docker swarm join`").into());
+            }
+        }
         let mut flags = ProjectFlags {
             file: self.files,
             stack_syntax: true,
@@ -98,9 +115,17 @@ impl Deploy {
         {
             service.build.take_if(|build| {
                 let context = Path::new(build.context.as_deref().unwrap_or_default());
-                context.is_absolute() && !context.exists()
+                as_docker || context.is_absolute() && !context.exists()
             });
         }
+        if as_docker {
+            restart_on_any_exit(&mut project);
+        }
+        let prune = match (self.prune, as_docker) {
+            (false, _) => Prune::Nothing,
+            (true, true) => Prune::Services,
+            (true, false) => Prune::All,
+        };
         let request = DeployRequest {
             semantics: Semantics::Swarm,
             resolve: self.resolve_image.into(),
@@ -116,11 +141,31 @@ impl Deploy {
         deploy_stack(
             &flags.open_host_target(session, &project).await?,
             &request,
-            self.prune,
+            prune,
             !self.detach,
         )
         .await?;
         Ok(OK)
+    }
+}
+
+/// Applies Swarm's default restart policy, under which a task that exits with 0 is restarted too.
+fn restart_on_any_exit(project: &mut Project) {
+    let services = project.services.iter();
+    let names = Vec::from_iter(
+        services
+            .filter(|(_, service)| !service.is_job() && restarts_by_default(project, service))
+            .map(|(name, _)| name.clone()),
+    );
+    for (_, service) in project
+        .services
+        .iter_mut()
+        .filter(|(name, _)| names.contains(name))
+    {
+        service.deploy.get_or_insert_default().restart_policy = Some(DeployRestart {
+            condition: Some("any".into()),
+            ..DeployRestart::default()
+        });
     }
 }
 

@@ -1,11 +1,13 @@
 //! `orc stack rm`: removes all resources of a stack except its volumes.
 
 use clap::Args;
+use orc_base::Kind;
 use orc_commands::exit::{Failure, OK, Outcome};
+use orc_compose::stack::objects;
 use orc_deploy::stack::removal::remove_stack;
 use orc_terminal::color::Ansi;
-use orc_terminal::error;
 use orc_terminal::progress::{Mode, Progress};
+use orc_terminal::{error, out};
 
 use crate::session::Session;
 
@@ -25,9 +27,16 @@ impl Remove {
         let display = Progress::new(Mode::Auto, Ansi::Auto, "rm");
         let mut failed = false;
         for stack in &self.stacks {
-            if let Err(error) = remove_stack(stack, session, !self.detach, &display).await {
-                error::print(&error);
-                failed = true;
+            match remove_stack(stack, session, !self.detach, &display).await {
+                Ok(()) => {}
+                // Scripts repeat the command until it prints exactly this.
+                Err(error) if error.kind() == Kind::NotFound && is_gone(stack, session).await => {
+                    out::note(&format!("Nothing found in stack: {stack}"));
+                }
+                Err(error) => {
+                    error::print(&error);
+                    failed = true;
+                }
             }
         }
         display.finish();
@@ -36,4 +45,12 @@ impl Remove {
             false => Ok(OK),
         }
     }
+}
+
+async fn is_gone(stack: &str, session: &Session) -> bool {
+    let plan = async {
+        objects::plan_removal(stack, &*session.membership().await?.services().await?).await
+    };
+    plan.await
+        .is_err_and(|error| error.kind() == Kind::NotFound)
 }

@@ -26,12 +26,13 @@ impl Ps {
     pub(super) async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
         let services = services::list(&*membership, &self.stack).await?;
-        if services.is_empty() {
+        let in_stack = |task: &Task| services.iter().any(|service| service.id == task.service);
+        let list = self.flags.list(&*membership, in_stack).await?;
+        if services.is_empty() || list.tasks.is_empty() && session.endpoint.client.as_docker {
             let text = format!("nothing found in stack: {}", self.stack);
             return Err(Error::not_found(text).into());
         }
-        let in_stack = |task: &Task| services.iter().any(|service| service.id == task.service);
-        self.flags.show(&*membership, session, in_stack).await
+        self.flags.print(&list, session)
     }
 }
 
@@ -49,10 +50,11 @@ impl Services {
     pub(super) async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
         let services = services::list(&*membership, &self.stack).await?;
+        let services = self.flags.select(services)?;
         if services.is_empty() {
             out::note(&format!("Nothing found in stack: {}", self.stack));
             return Ok(OK);
         }
-        self.flags.show(services)
+        self.flags.show(&services)
     }
 }

@@ -1,15 +1,16 @@
 //! The `orc node` commands.
 
 use clap::{Args, Subcommand};
-use orc_base::Result;
+use orc_base::{Error, Result};
 use orc_commands::cluster::{SELF, find_nodes, local_node, stranded_volume_warnings};
 use orc_commands::exit::{OK, Outcome};
+use orc_docker_api::{Filters, swarm_filter};
 use orc_host::swarm::{Availability, Node, NodeSpec};
-use orc_notation::flags::{env, filter};
+use orc_notation::flags::env;
 use orc_terminal::format::Format;
 use orc_terminal::{out, views};
 
-use crate::batch::for_each;
+use crate::batch::{for_each, report};
 use crate::format_flags::{FormatFlags, Listing};
 use crate::inspect::{self, InspectFlags};
 use crate::service::tasks::TaskFlags;
@@ -58,7 +59,7 @@ impl Nodes {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Filter by name=…, id=…, role=manager|worker or label=…
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -67,31 +68,18 @@ pub(crate) struct List {
     quiet: bool,
 }
 
-fn role(node: &Node) -> &'static str {
-    match node.spec.is_manager {
-        true => "manager",
-        false => "worker",
-    }
-}
-
 impl List {
     async fn run(self, session: &Session) -> Outcome {
-        let filters = filter::list_filter(&self.filter, &["name", "id", "role", "node.label"])?;
+        let mut filters = Filters::from_flags(&self.filter);
+        if !session.endpoint.client.as_docker {
+            // In Docker, `label` means the labels of the engine.
+            let labels = filters.take("label");
+            filters.add("node.label", labels);
+        }
         let format = self.format.parse_for(Listing::Nodes)?;
         let membership = session.membership().await?;
         let mut nodes = membership.nodes().await?;
-        let has_label = |node: &Node, filters: &str| {
-            let (key, value) = filters.split_once('=').unwrap_or((filters, ""));
-            let found = node.spec.labels.get(key);
-            found.is_some_and(|found| !filters.contains('=') || found == value)
-        };
-        nodes.retain(|node| {
-            filters.labels_match(&node.spec.labels)
-                && filters.field_matches("name", |name| node.name.starts_with(name))
-                && filters.field_matches("id", |id| node.id.starts_with(id))
-                && filters.field_matches("role", |filters| role(node) == filters)
-                && filters.field_matches("node.label", |label| has_label(node, label))
-        });
+        swarm_filter::retain_nodes(&mut nodes, filters)?;
         if self.quiet {
             nodes.iter().for_each(|node| out::line(&node.id));
             return Ok(OK);
@@ -161,10 +149,19 @@ impl Ps {
     async fn run(self, session: &Session) -> Outcome {
         let membership = session.membership().await?;
         let found = find_nodes(&*membership, &self.names).await?;
-        let nodes: Vec<Node> = found.into_iter().collect::<Result<_>>()?;
-        let is_selected =
-            |task: &orc_host::swarm::Task| nodes.iter().any(|node| node.id == task.node);
-        self.flags.show(&*membership, session, is_selected).await
+        let (mut ids, mut errors) = (Vec::new(), Vec::new());
+        for node in found {
+            match node {
+                Ok(node) => ids.push(node.id),
+                Err(error) => errors.push(Err(error)),
+            }
+        }
+        if !ids.is_empty() {
+            self.flags
+                .show(&*membership, session, |task| ids.contains(&task.node))
+                .await?;
+        }
+        report(errors)
     }
 }
 
@@ -233,6 +230,13 @@ impl Update {
         let membership = session.membership().await?;
         let names = std::slice::from_ref(&self.node);
         let node = find_nodes(&*membership, names).await?.remove(0)?;
+        let missing = self
+            .label_rm
+            .iter()
+            .find(|key| !node.spec.labels.contains_key(*key));
+        if let Some(key) = missing.filter(|_| session.endpoint.client.as_docker) {
+            return Err(Error::invalid(format!("key {key} doesn't exist in node's labels")).into());
+        }
         let spec = self.updated_spec(node.spec)?;
         let stranded = if self.availability.is_some() && spec.availability == Availability::Drain {
             stranded_volume_warnings(&*membership, &node.name, false).await

@@ -4,9 +4,10 @@ use clap::{Args, Subcommand};
 use orc_base::Error;
 use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
+use orc_docker_api::{Filters, swarm_filter};
 use orc_host::container::Content;
 use orc_host::swarm::{SourceKind, SourceSpec, find};
-use orc_notation::flags::{env, filter};
+use orc_notation::flags::env;
 use orc_terminal::{out, views};
 
 use crate::batch::for_each;
@@ -75,7 +76,7 @@ impl Create {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Filter by name=…, id=… or label=…
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -86,7 +87,6 @@ pub(crate) struct List {
 
 impl List {
     async fn run(self, session: &Session, kind: SourceKind) -> Outcome {
-        let filters = filter::list_filter(&self.filter, &["name", "id"])?;
         let (listing, columns) = match kind {
             SourceKind::Secret => (Listing::Secrets, views::source::SECRET_COLUMNS),
             SourceKind::Config => (Listing::Configs, views::source::CONFIG_COLUMNS),
@@ -94,11 +94,7 @@ impl List {
         let format = self.format.parse_for(listing)?;
         let services = session.membership().await?.services().await?;
         let mut objects = services.list_sources(kind).await?;
-        objects.retain(|source| {
-            filters.labels_match(&source.spec.labels)
-                && filters.field_matches("name", |name| source.spec.name.starts_with(name))
-                && filters.field_matches("id", |id| source.id.starts_with(id))
-        });
+        swarm_filter::retain_sources(&mut objects, Filters::from_flags(&self.filter))?;
         if self.quiet {
             objects.iter().for_each(|source| out::line(&source.id));
             return Ok(OK);

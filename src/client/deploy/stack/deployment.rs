@@ -37,11 +37,20 @@ pub struct DeployRequest {
     pub drop_pins: bool,
 }
 
+/// What `stack deploy` removes if the file no longer has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Prune {
+    Nothing,
+    Services,
+    /// Also networks, secrets and configs.
+    All,
+}
+
 /// `stack deploy`: builds, and updates all services at once. Initializes a swarm if there is none.
 pub async fn deploy_stack(
     context: &ProjectContext<'_>,
     request: &DeployRequest,
-    prune: bool,
+    prune: Prune,
     wait: bool,
 ) -> Result<()> {
     connect::ensure_cluster(&*context.connection.membership().await?).await?;
@@ -57,7 +66,10 @@ pub async fn deploy_stack(
             .await?;
     }
     let (project, connection) = (context.project, context.connection);
-    let (name, up) = (&project.name, Up::for_stack(project, prune, wait));
+    let (name, up) = (
+        &project.name,
+        Up::for_stack(project, prune != Prune::Nothing, wait),
+    );
     let before = deployed(context).await?;
     let mut stack = desired_stack(context, request, &before.services).await?;
     out::warnings(&std::mem::take(&mut stack.warnings));
@@ -76,7 +88,7 @@ pub async fn deploy_stack(
     let display = Progress::new(context.options.progress, context.options.ansi, "deploy");
     let result: Result<()> = with_ticks(&display, async {
         execute(connection, name, &plan, &display).await?;
-        if prune {
+        if prune == Prune::All {
             execute(
                 connection,
                 name,
