@@ -5,10 +5,12 @@ use std::net::IpAddr;
 use clap::{Args, Subcommand};
 use orc_base::{Error, Kind, Result};
 use orc_commands::exit::{OK, Outcome};
+use orc_host::network::cluster::OVERLAY;
 use orc_host::network::{
     AddressPool, ENDPOINT_INTERFACE, EndpointSpec, Network, NetworkSpec, options_of,
 };
 use orc_notation::flags::{env, filter, network};
+use orc_notation::name_filter::NameFilter;
 use orc_terminal::out;
 use orc_terminal::views::describe;
 
@@ -59,7 +61,7 @@ impl Networks {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Filter by name=…, id=…, driver=…, label=…, scope=…, type=builtin|custom or dangling=true
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -78,6 +80,18 @@ impl List {
             &["name", "id", "driver", "dangling", "scope", "type"],
         )?;
         let names = filters.names()?;
+        let ids = filters.fields.iter().filter(|(key, _)| key == "id");
+        let ids = NameFilter::new(&Vec::from_iter(ids.map(|(_, id)| id)))?;
+        if let Some((_, other)) = filters
+            .fields
+            .iter()
+            .find(|(key, value)| key == "type" && value != "builtin" && value != "custom")
+        {
+            return Err(Error::invalid(format!(
+                "invalid filter 'type={other}': use builtin or custom"
+            ))
+            .into());
+        }
         let format = self.format.parse_for(Listing::Networks)?;
         let mut networks = session.host().await?.list_networks().await?;
         networks.extend(cluster_networks(session).await?);
@@ -85,7 +99,7 @@ impl List {
         let shown = networks.iter().filter(|network| {
             filters.labels_match(&network.spec.labels)
                 && names.matches(&network.spec.name)
-                && filters.field_matches("id", |id| network.id.starts_with(id))
+                && ids.matches(&network.id)
                 && filters.field_matches("driver", |driver| network.spec.driver == driver)
                 && filters.field_matches("scope", |scope| describe::scope(network) == scope)
                 && filters.field_matches("type", |kind| {
@@ -165,7 +179,7 @@ pub(crate) struct Create {
     /// Set a driver option
     #[arg(short, long, value_name = "KEY=VALUE")]
     opt: Vec<String>,
-    // Accepted for Docker compatibility. IPv4 cannot be disabled, and the only scope is `local`.
+    // Accepted for Docker compatibility. IPv4 cannot be disabled, and the driver decides the scope.
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     ipv4: Option<bool>,
     #[arg(long, hide = true)]
@@ -181,9 +195,14 @@ impl Create {
                 "`--ipv4=false` is not supported: IPv4 is always enabled",
             ));
         }
-        if let Some(scope) = self.scope.as_deref().filter(|scope| *scope != "local") {
+        let is_overlay = self.driver == OVERLAY;
+        if let Some(scope) = self
+            .scope
+            .as_deref()
+            .filter(|scope| (*scope == "local") == is_overlay)
+        {
             return Err(Error::unsupported(format!(
-                "`--scope {scope}` is not supported: the only network scope is `local`"
+                "`--scope {scope}` is not supported: overlay networks have the scope `swarm`, and all others `local`"
             )));
         }
         let reserved = env::parse_pairs("reserved address", &self.aux_address)?;
@@ -231,14 +250,28 @@ impl Create {
 
     async fn run(self, session: &Session) -> Outcome {
         let spec = self.spec()?;
-        for option in spec
-            .options
-            .keys()
-            .filter(|key| !options_of(&spec.driver).contains(&key.as_str()))
-        {
+        let is_overlay = spec.driver == OVERLAY;
+        for option in spec.options.keys().filter(|key| {
+            !(options_of(&spec.driver).contains(&key.as_str()) || is_overlay && *key == "encrypted")
+        }) {
             out::warning(&format!(
                 "network option `{option}` is not supported and was ignored"
             ));
+        }
+        if is_overlay && !spec.ipam.is_empty() {
+            out::warning(
+                "`--subnet` was ignored: task addresses are allocated from each node's subnet",
+            );
+        }
+        if cluster_networks(session)
+            .await
+            .unwrap_or_default()
+            .iter()
+            .any(|other| other.spec.name == spec.name)
+        {
+            return Err(
+                Error::conflict(format!("network with name {} already exists", spec.name)).into(),
+            );
         }
         out::line(&session.host().await?.create_network(&spec).await?);
         Ok(OK)

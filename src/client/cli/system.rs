@@ -58,12 +58,22 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// Does not start the daemon.
+    /// Starts the daemon only when called as `docker`, because scripts test with `docker version` whether it works.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         use orc_host::System as _;
         let version = reported_version(session, env!("CARGO_PKG_VERSION"));
         let template = inspect::template(self.format.as_deref())?;
-        let client = connect::connect_if_running(&session.endpoint).await?;
+        let (client, outcome) = if session.endpoint.client.as_docker {
+            match connect::connect(&session.endpoint).await {
+                Ok(client) => (Some(client), Ok(OK)),
+                Err(error) => (None, Err(error.into())),
+            }
+        } else {
+            (
+                connect::connect_if_running(&session.endpoint).await?,
+                Ok(OK),
+            )
+        };
         if let Some(template) = template {
             let server = match client {
                 Some(client) => with_reported_versions(session, client.version_json().await?),
@@ -71,7 +81,7 @@ impl Version {
             };
             let json = json!({"Client": client_version(session), "Server": server});
             inspect::show(&template.render_object("cli.Version", &json)?);
-            return Ok(OK);
+            return outcome;
         }
         let server = match client {
             Some(client) => Some((client.info().await?, client.version_json().await?)),
@@ -94,7 +104,7 @@ impl Version {
             )),
             None => out::line("\nServer: not running"),
         }
-        Ok(OK)
+        outcome
     }
 }
 

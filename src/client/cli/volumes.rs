@@ -65,7 +65,7 @@ impl Volumes {
 #[derive(Debug, Args)]
 pub(crate) struct List {
     /// Filter by name=…, driver=…, label=… or dangling=true
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,

@@ -69,7 +69,8 @@ pub async fn task_container(
             !replicas_only
                 && project.is_some_and(|project| *service == format!("{project}_{name}")),
             !replicas_only && name == service,
-            name == format!("{service}.{slot}") || name == format!("{service}.{slot}.{}", task.id),
+            !replicas_only && name == format!("{service}.{slot}")
+                || name == format!("{service}.{slot}.{}", task.id),
             stack
                 .zip(key)
                 .is_some_and(|(stack, key)| name == format!("{stack}-{key}-{slot}")),

@@ -8,7 +8,7 @@ use orc_host::container::{RemoveOptions, WaitFor};
 use orc_notation::flags::time;
 
 use crate::batch::{for_each, for_each_found};
-use crate::container::targets::Targets;
+use crate::container::targets::{Order, Targets};
 use crate::session::Session;
 
 /// Stop or restart containers
@@ -34,7 +34,7 @@ impl Stop {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let options = self.options();
         self.targets
-            .for_each(session, async |host, name| {
+            .for_each(session, Order::Concurrent, async |host, name| {
                 host.stop_container(name, &options).await
             })
             .await
@@ -42,8 +42,13 @@ impl Stop {
 
     pub(crate) async fn restart(self, session: &Session) -> Outcome {
         let options = self.options();
+        let order = if session.endpoint.client.as_docker {
+            Order::Sequential
+        } else {
+            Order::Concurrent
+        };
         self.targets
-            .for_each(session, async |host, name| {
+            .for_each(session, order, async |host, name| {
                 host.restart_container(name, &options).await
             })
             .await
@@ -72,7 +77,7 @@ impl Kill {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let signal = Some(self.signal.as_str());
         self.targets
-            .for_each(session, async |host, name| {
+            .for_each(session, Order::Concurrent, async |host, name| {
                 host.kill_container(name, signal).await
             })
             .await
@@ -125,10 +130,14 @@ impl Rm {
         let host = session.host().await?;
         let mut names = self.targets.resolve(session, &*host).await;
         if self.force {
-            names.retain(|name| {
-                !name
-                    .as_ref()
-                    .is_err_and(|error| error.kind() == Kind::NotFound)
+            names.retain(|name| match name {
+                Err(error) if error.kind() == Kind::NotFound => {
+                    if session.endpoint.client.as_docker {
+                        orc_terminal::error::print(error);
+                    }
+                    false
+                }
+                _ => true,
             });
         }
         let options = RemoveOptions {
@@ -137,8 +146,10 @@ impl Rm {
         };
         let host = &host;
         for_each_found(names, |name| async move {
-            host.remove_container(&name, options).await?;
-            Ok(name)
+            match host.remove_container(&name, options).await {
+                Err(error) if options.force && error.kind() == Kind::NotFound => Ok(String::new()),
+                removed => removed.map(|()| name),
+            }
         })
         .await
     }

@@ -14,7 +14,14 @@ use crate::format_flags::{FormatFlags, Listing};
 use crate::session::Session;
 
 /// The filters that only the API server applies.
-const SERVER_FILTERS: [&str; 5] = ["before", "since", "publish", "expose", "is-task"];
+const SERVER_FILTERS: [&str; 6] = [
+    "before",
+    "since",
+    "publish",
+    "expose",
+    "is-task",
+    "isolation",
+];
 
 fn server_filter(text: &str) -> Option<(&str, &str)> {
     text.split_once('=')
@@ -29,7 +36,7 @@ pub(crate) struct Ps {
     all: bool,
     /// Filter by name, id, label, status, exited, ancestor, network, volume, health, before, since, publish,
     /// expose or is-task
-    #[arg(short, long, value_name = "FILTER")]
+    #[arg(short, long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     #[command(flatten)]
     format: FormatFlags,
@@ -72,7 +79,7 @@ impl Ps {
         let server_filters =
             Vec::from_iter(self.filter.iter().filter_map(|text| server_filter(text)));
         let lists_projects = session.endpoint.kubeconfig().is_some() || session.member.is_some();
-        let containers = if lists_projects && server_filters.is_empty() {
+        let mut containers = if lists_projects && server_filters.is_empty() {
             let mut tasks = orc_deploy::target::select::all_containers(session, None).await?;
             tasks.retain(|task| selection.matches(task));
             tasks.sort_by_key(|task| std::cmp::Reverse(task.created));
@@ -85,6 +92,14 @@ impl Ps {
                 .find_containers(&selection, &server_filters)
                 .await?
         };
+        // In Docker, `exited` does not imply `--all`.
+        if session.endpoint.client.as_docker
+            && !self.all
+            && selection.limit.is_none()
+            && selection.statuses.is_empty()
+        {
+            containers.retain(|container| container.state.is_active());
+        }
         if self.quiet {
             for container in &containers {
                 out::line(if self.no_trunc {

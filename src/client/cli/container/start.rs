@@ -8,7 +8,7 @@ use orc_commands::settings;
 use orc_commands::stdio::StdioOptions;
 use orc_host::stream::Begin;
 
-use crate::container::targets::Targets;
+use crate::container::targets::{Order, Targets};
 use crate::session::Session;
 
 /// Start stopped containers
@@ -33,7 +33,9 @@ impl Start {
         if !self.attach && !self.interactive {
             return self
                 .targets
-                .for_each(session, async |host, name| host.start_container(name).await)
+                .for_each(session, Order::Sequential, async |host, name| {
+                    host.start_container(name).await
+                })
                 .await;
         }
         let host = session.host().await?;

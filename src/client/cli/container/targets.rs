@@ -13,7 +13,7 @@ use orc_deploy::containers::{self, Target, named};
 use orc_host::Host;
 use orc_host::swarm::STACK;
 
-use crate::batch::for_each_found;
+use crate::batch::{for_each_found, report};
 use crate::project::{ProjectFlags, ServiceFlags};
 use crate::session::Session;
 
@@ -50,6 +50,14 @@ pub(super) async fn find_task(
 ) -> Result<Option<String>> {
     let replicas_only = session.endpoint.client.as_docker;
     task_container(&*session.membership().await?, project, name, replicas_only).await
+}
+
+/// How a command works through several containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    Concurrent,
+    /// In the order of the arguments, because a container may need the links or namespaces of an earlier one.
+    Sequential,
 }
 
 #[derive(Debug, Args)]
@@ -91,15 +99,27 @@ impl Targets {
     pub(crate) async fn for_each(
         self,
         session: &Session,
+        order: Order,
         action: impl AsyncFn(&dyn Host, &str) -> Result<()>,
     ) -> Outcome {
         let (host, action) = (&*session.host().await?, &action);
-        for_each_found(self.resolve(session, host).await, |name| async move {
+        let run = |name: String| async move {
             match action(host, &name).await {
                 Err(error) if error.kind() != Kind::Unchanged => Err(error),
                 _ => Ok(name),
             }
-        })
-        .await
+        };
+        let names = self.resolve(session, host).await;
+        if order == Order::Concurrent {
+            return for_each_found(names, run).await;
+        }
+        let mut results = Vec::new();
+        for name in names {
+            results.push(match name {
+                Ok(name) => run(name).await,
+                Err(error) => Err(error),
+            });
+        }
+        report(results)
     }
 }

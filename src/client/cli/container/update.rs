@@ -8,7 +8,7 @@ use orc_notation::flags::limits;
 use orc_terminal::out;
 
 use crate::container::limit_flags::LimitFlags;
-use crate::container::targets::Targets;
+use crate::container::targets::{Order, Targets};
 use crate::session::Session;
 
 /// Update the resource limits and restart policy of containers
@@ -31,7 +31,7 @@ impl Update {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let update = &self.to_update()?;
         self.targets
-            .for_each(session, async |host, name| {
+            .for_each(session, Order::Concurrent, async |host, name| {
                 out::warnings(&host.update_container(name, update).await?);
                 Ok(())
             })

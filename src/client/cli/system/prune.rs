@@ -21,13 +21,45 @@ pub(crate) struct PruneFlags {
     #[arg(short, long)]
     force: bool,
     /// Filter by until=24h, label=KEY[=VALUE] or label!=KEY[=VALUE]
-    #[arg(long, value_name = "FILTER")]
+    #[arg(long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
 }
 
 impl PruneFlags {
     fn request(&self, kind: PruneKind, session: &Session) -> Result<PruneRequest> {
-        filter::prune(&settings::prune_filters(&self.filter), kind, session.now())
+        let filters = settings::prune_filters(&self.filter);
+        let values = |key: &str| {
+            filters
+                .iter()
+                .filter(|text| text.split('=').next() == Some(key))
+                .count()
+        };
+        let (all, dangling) = match kind {
+            PruneKind::Volumes { named } => (!named, false),
+            PruneKind::Images { named } => (
+                false,
+                !named || filters.iter().any(|text| text == "dangling=false"),
+            ),
+            PruneKind::Containers | PruneKind::Networks => (false, false),
+        };
+        // To ignore a filter would remove more than was asked for.
+        for (key, is_allowed) in [("until", true), ("all", all), ("dangling", dangling)] {
+            match values(key) {
+                0 => {}
+                1 if is_allowed => {}
+                1 => {
+                    return Err(Error::invalid(format!(
+                        "invalid filter '{key}': it does not apply to this command, or conflicts with `--all`"
+                    )));
+                }
+                _ => {
+                    return Err(Error::invalid(format!(
+                        "more than one {key} filter specified"
+                    )));
+                }
+            }
+        }
+        filter::prune(&filters, kind, session.now())
     }
 
     /// Prunes after confirmation, which `--force` skips. `objects` describes them in the prompt.
@@ -125,7 +157,7 @@ pub(crate) struct BuilderPrune {
     #[arg(short, long)]
     force: bool,
     /// Filter by until=24h, type=regular, id=…, description=…, inuse=… or shared=…
-    #[arg(long, value_name = "FILTER")]
+    #[arg(long, value_name = "FILTER", value_parser = crate::filter_flag::parse)]
     filter: Vec<String>,
     /// Amount of the most recently used cache to keep
     #[arg(long, alias = "reserved-space", value_name = "BYTES", value_parser = units::parse_bytes)]
