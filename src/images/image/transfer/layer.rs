@@ -80,7 +80,8 @@ impl LayerPull {
         Ok(())
     }
 
-    fn is_present(&self) -> bool {
+    /// Whether the store has both the blob and the unpacked layer.
+    pub fn is_present(&self) -> bool {
         let store = self.ingest.store();
         store.layers().contains(&self.diff_id) && store.content().contains(&self.blob.digest)
     }

@@ -157,12 +157,16 @@ async fn fetch_layers(
     let session = Arc::new(session);
     let mut tasks = JoinSet::new();
     let mut seen = HashSet::new();
+    // Docker reports no layers for an image that it has, and clients take any for a change.
+    let is_known = ingest
+        .store()
+        .diff_ids(&image.manifest.config.digest)
+        .is_ok();
     for (blob, diff_id) in image.manifest.layers.iter().zip(&image.config.diff_ids) {
         if !seen.insert(&blob.digest) {
             continue;
         }
         let line = Arc::new(LayerProgress::new(blob.digest.short(), &reports));
-        line.report_status("Pulling fs layer");
         let layer = LayerPull {
             session: Arc::clone(&session),
             ingest: ingest.clone(),
@@ -171,6 +175,11 @@ async fn fetch_layers(
             progress: line,
             writeback: Arc::clone(writeback),
         };
+        if !layer.is_present() {
+            layer.progress.report_status("Pulling fs layer");
+        } else if is_known {
+            continue;
+        }
         let permits = Arc::clone(&permits);
         tasks.spawn(async move {
             let blob = layer.blob.digest.clone();

@@ -491,7 +491,13 @@ async fn fetches_only_missing_blobs() {
     assert_eq!(server.count("GET", derived.layers[0].hex()), 0);
     assert_eq!(server.count("GET", derived.layers[1].hex()), 1);
     let phases = recorder.phases(&derived.layers[0]);
-    assert_eq!(phases, ["Pulling fs layer", "Already exists"]);
+    assert_eq!(phases, ["Already exists"]);
+
+    let recorder = Recorder::default();
+    host.pull_with(&name, &options, &recorder).await.unwrap();
+    for layer in &derived.layers {
+        assert!(recorder.phases(layer).is_empty(), "the image is up to date");
+    }
 
     // The layer exists but its blob is missing: the blob is fetched without unpacking.
     host.store.content().remove(&derived.layers[0]).unwrap();
