@@ -7,8 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use orc_archive::pipe::blocking;
-use orc_base::clock::SystemClock;
-use orc_base::{Clock, Error, Result, Time};
+use orc_base::{Error, Result, Time};
 use orc_image::image::Image;
 use orc_image::store::Commit;
 use orc_image::store::cache_records::CacheRecord;
@@ -137,14 +136,14 @@ fn image_config(
         }
     }
     // A config-only instruction takes the time of the preceding entry.
-    let mut last = clamp.or(config.created);
+    let mut last = clamp;
     for line in &mut config.history {
         line.created = line.created.or(last);
         last = line.created.max(last);
     }
-    let now = || clamp.unwrap_or_else(|| SystemClock.now());
     let newest: Option<Time> = config.history.iter().filter_map(|line| line.created).max();
-    config.created = Some(clamp.or(newest).or(config.created).unwrap_or_else(now));
+    // Without any time in the history, the image keeps that of its base, if it has one.
+    config.created = clamp.or(newest).or(config.created);
     config
 }
 

@@ -10,6 +10,27 @@ use orc_hostile::builder::tar_builder;
 use orc_registry::oci::config::ConfigFile;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_history_without_times_gives_the_same_image_each_time() {
+    let fixture = new_fixture();
+    let store = fixture.images.store();
+    for created in [None, Some(orc_base::Time::from_secs(1_000))] {
+        let config = ConfigFile {
+            os: "linux".into(),
+            created,
+            ..ConfigFile::default()
+        };
+        let (descriptor, manifest) = store.content().write_image(&config, Vec::new()).unwrap();
+        let name = Reference::parse("base").unwrap();
+        let commit = orc_image::store::Commit::new(&descriptor.digest, &manifest, Some(&name));
+        store.commit(&store.begin_ingest(), &commit).unwrap();
+        let dockerfile = "FROM base\nENTRYPOINT [\"/app\"]";
+        let first = fixture.build(dockerfile).await.unwrap();
+        assert_eq!(first.created, created);
+        assert_eq!(fixture.build(dockerfile).await.unwrap().id, first.id);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn image_has_tags_config_and_history() {
     let fixture = new_fixture();
     fixture.write("f", "f");

@@ -181,7 +181,6 @@ impl Planner<'_, '_> {
         state.metadata.config.on_build.clear();
         state.metadata.author.clone_from(&file.author);
         state.file = ConfigFile {
-            created: None,
             diff_ids: Vec::new(),
             ..file.clone()
         };
