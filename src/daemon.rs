@@ -25,7 +25,6 @@ pub(crate) mod install;
 mod log;
 mod log_rotation;
 mod memory;
-mod mirrors;
 mod network_config;
 #[cfg(target_env = "gnu")]
 mod nss;

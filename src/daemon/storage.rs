@@ -14,11 +14,15 @@ use orc_base::dirs::Dirs;
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Id, Name, Result};
+use orc_buildkit::Mirrors;
 use orc_compose::state::labels::PROJECT;
-use orc_docker_api::storage::{MAX_HISTORY_BYTES, MirrorUpdate, StagingDirectory, Storage};
+use orc_docker_api::storage::{
+    MAX_HISTORY_BYTES, MirrorUpdate, SessionEvent, StagingDirectory, Storage,
+};
 use orc_engine::Engine;
 use orc_host::Containers as _;
 use orc_host::container::ContainerFilter;
+use orc_host::image::build_session::BuildSession;
 use orc_host::storage::in_use::References;
 use orc_host::stream::{Bytes, Stream, lease};
 use orc_linux::root::Root;
@@ -26,8 +30,6 @@ use serde_json::Value;
 use tokio_util::io::StreamReader;
 
 use orc_archive::pipe::{blocking, tar_stream};
-
-use super::mirrors::Mirrors;
 
 const HISTORY: Format = Format {
     name: "Compose history",
@@ -185,6 +187,14 @@ impl Storage for DiskStorage {
 
     async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>> {
         self.mirrors.open(self.engine.image_store(), key).await
+    }
+
+    async fn open_build_session(&self) -> Result<Stream<SessionEvent>> {
+        self.mirrors.open_session()
+    }
+
+    fn build_session(&self, name: &Name) -> Result<Arc<dyn BuildSession>> {
+        self.mirrors.session(name)
     }
 
     async fn update_mirror(

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use futures_util::TryStreamExt;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use orc_base::{Context, Result};
 use orc_host::progress::Silent;
 use orc_host::stream::{Bytes, Stream};
@@ -11,7 +11,7 @@ use tokio_util::io::StreamReader;
 
 #[cfg(feature = "linux")]
 pub(crate) use crate::linux::local as implementation;
-pub use crate::options::{NamedPath, UnpackOptions};
+pub use crate::options::{Accept, NamedPath, UnpackOptions};
 use crate::pipe;
 #[cfg(not(feature = "linux"))]
 pub(crate) use crate::portable as implementation;
@@ -24,7 +24,14 @@ pub(crate) fn pack_to_stream(
 
 /// Archives `files` without recursing, owned by root. Files that no longer exist are skipped.
 pub fn pack_files(files: Vec<NamedPath>) -> Stream<Bytes> {
-    pack_to_stream(move |out| implementation::pack_files(&files, out))
+    pack_accepted_files(files, Box::new(|_, _| Ok(true)))
+}
+
+/// Like [`pack_files`], without the files that `accept` rejects. Nothing is read until the stream is polled.
+pub fn pack_accepted_files(files: Vec<NamedPath>, accept: Box<Accept<'static>>) -> Stream<Bytes> {
+    let start =
+        async { pack_to_stream(move |out| implementation::pack_files(&files, &*accept, out)) };
+    Box::pin(stream::once(start).flatten())
 }
 
 /// Archives `name` in `directory` recursively, as `archive_name`. Symlinks are not followed.

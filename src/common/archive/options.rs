@@ -1,6 +1,7 @@
 //! Pack and unpack options, shared by the Linux and portable implementations.
 
 use std::collections::BTreeSet;
+use std::fs::Metadata;
 use std::path::PathBuf;
 
 use orc_base::{Error, Result};
@@ -15,6 +16,10 @@ pub struct NamedPath {
     /// Has no leading slash.
     pub archive_name: PathBuf,
 }
+
+/// Decides whether to archive the file with this index in a list, from what has its path when its turn comes.
+/// The metadata is `None` if the file is gone.
+pub type Accept<'a> = dyn Fn(usize, Option<&Metadata>) -> Result<bool> + Send + 'a;
 
 #[derive(Debug, Clone, Default)]
 pub struct UnpackOptions {

@@ -99,8 +99,13 @@ impl Client {
         self.connections.daemon.is_remote()
     }
 
-    /// Starts a build without applying the user's build settings or the build hook.
-    pub async fn send_build(&self, request: BuildRequest) -> Result<Stream<BuildEvent>> {
+    /// Starts a build without applying the user's build settings or the build hook. `session` is the
+    /// [build session](crate::storage::Storage::open_build_session) that has its directories.
+    pub async fn send_build(
+        &self,
+        request: BuildRequest,
+        session: Option<&str>,
+    ) -> Result<Stream<BuildEvent>> {
         if self.is_remote() && !request.spec.ssh.is_empty() {
             return Err(Error::unsupported(
                 "an SSH agent cannot be forwarded to a build on a remote daemon: pass a key with `--secret`, or build here and push the image",
@@ -110,6 +115,7 @@ impl Client {
             .connections
             .build()
             .await?
+            .uri(|uri| uri.optional_param("session", session))
             .build_body(&request.spec, request.archive)?;
         let api_request = self.settings.add_proxies(api_request)?;
         let lines = api_request

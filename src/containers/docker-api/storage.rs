@@ -2,9 +2,11 @@
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use orc_base::{Name, Result};
+use orc_base::{Error, Name, Result};
+use orc_host::image::build_session::BuildSession;
 use orc_host::stream::{Bytes, Stream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -36,6 +38,27 @@ pub struct MirrorUpdate {
     pub added: Vec<(String, u64)>,
 }
 
+/// A line of a build session.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum SessionEvent {
+    /// The first line, with the name that a build request refers to.
+    Opened(Name),
+    /// The build waits for one [`Storage::update_mirror`].
+    Transfer(TransferRequest),
+}
+
+/// Asks the client for files of a build context.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TransferRequest {
+    /// The name of the context's directory in the build spec.
+    pub directory: String,
+    /// Relative paths and glob patterns, whose symlinks are followed. Empty selects everything.
+    pub paths: Vec<String>,
+    pub mirror: Name,
+    /// The versions of the mirror's entries.
+    pub versions: Vec<u64>,
+}
+
 /// The `/orc/v1/compose` and `/orc/v1/staging` routes. Implemented by the daemon and by the client.
 #[async_trait]
 pub trait Storage: Send + Sync {
@@ -65,6 +88,19 @@ pub trait Storage: Send + Sync {
     /// Like [`Storage::upload`], but the directory stays in the build cache, and has what the last client with
     /// this `key` left in it.
     async fn open_mirror(&self, key: &str) -> Result<Stream<StagingDirectory>>;
+
+    /// Opens a session through which a build requests the files that its steps read. It lasts until the stream is
+    /// dropped.
+    async fn open_build_session(&self) -> Result<Stream<SessionEvent>> {
+        Err(Error::unsupported("build sessions are not supported"))
+    }
+
+    /// The builder's end of a session that is open. Only the daemon has it.
+    fn build_session(&self, name: &Name) -> Result<Arc<dyn BuildSession>> {
+        Err(Error::not_found(format!(
+            "build session {name} is not open"
+        )))
+    }
 
     /// Changes a mirror that is open.
     async fn update_mirror(

@@ -179,20 +179,25 @@ impl BuildSession for Client {
             Some(session) => self.sessions.get(session).await?.channel,
             None => self.channel().await?,
         };
-        let headers = headers(&[
-            ("dir-name", vec![name]),
-            (
-                "followpaths",
-                filter.paths.iter().map(String::as_str).collect(),
-            ),
-            (
-                "exclude-patterns",
-                filter.excludes.iter().map(String::as_str).collect(),
-            ),
-        ])?;
-        let (outgoing, queue) = mpsc::channel(2 * receive::WINDOW_FILES);
-        let incoming = with_idle_timeout(channel.call(FILE_SYNC, headers, receiver_stream(queue)));
-        receive::receive(incoming, outgoing, destination, progress).await
+        let connect = |paths: &[String]| {
+            let excludes = filter.excludes.iter().map(String::as_str);
+            let headers = headers(&[
+                ("dir-name", vec![name]),
+                ("followpaths", paths.iter().map(String::as_str).collect()),
+                ("exclude-patterns", excludes.collect()),
+            ])?;
+            let (outgoing, queue) = mpsc::channel(2 * receive::WINDOW_FILES);
+            let incoming = channel.call(FILE_SYNC, headers, receiver_stream(queue));
+            Ok::<_, Error>((with_idle_timeout(incoming), outgoing))
+        };
+        let connection = connect(&filter.paths)?;
+        let mut received = receive::receive(connection, destination, progress).await?;
+        // Without a key, the mirror does not outlive the build.
+        if received.needs_confirmation() && self.directory_key(name).await.is_some() {
+            let connection = connect(received.paths().as_ref().unwrap_or(&filter.paths))?;
+            received = received.confirm(connection).await?;
+        }
+        received.finish().await
     }
 
     async fn secret(&self, id: &str) -> Result<Option<Vec<u8>>> {

@@ -6,7 +6,8 @@
 //! and FileSend services.
 //!
 //! There is no LLB solver: the options of the Dockerfile frontend become a `BuildSpec`, and the builder calls
-//! back into the session for the files and secrets that the Dockerfile needs.
+//! back into the session for the files and secrets that the Dockerfile needs. [`Mirrors`] gives orc's own client
+//! such a session too, for its files and over HTTP.
 //!
 //! ```ignore
 //! let buildkit = Some(Arc::new(orc_buildkit::Service::new(host.clone())) as _);
@@ -21,6 +22,7 @@ mod file_mode;
 mod frontend;
 mod gateway;
 mod llb;
+mod mirrors;
 mod progress;
 mod proto;
 mod receive;
@@ -33,4 +35,5 @@ mod tests;
 mod tunnel;
 mod worker;
 
+pub use crate::mirrors::Mirrors;
 pub use crate::service::Service;

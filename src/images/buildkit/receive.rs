@@ -3,17 +3,19 @@
 //! The sender lists all entries, the receiver requests regular files by their position in that list,
 //! and the contents of several files arrive interleaved. The sender is not trusted: entries are written
 //! by the code that unpacks archives, which confines them to the destination, and every buffer is bounded.
+//!
+//! The sender opens a file by its name only when it is requested, and sends nothing if that fails, without an error.
+//! So a file counts as arrived only if it has the listed size, and a second listing still shows it unchanged.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use orc_archive::entry::{Device, Entry, EntryKind};
 use orc_archive::limits::Limits;
-use orc_archive::linux::mirror::Mirror;
+use orc_archive::linux::mirror::{Mirror, Update};
 use orc_archive::linux::unpack::{ExtractOptions, Unpacker};
 use orc_archive::pipe::blocking;
 use orc_base::clock::{Clock, SystemClock};
@@ -21,7 +23,6 @@ use orc_base::error::excerpt;
 use orc_base::{Error, Result, Time};
 use orc_host::image::build_session::{Directory, TransferProgress};
 use orc_host::stream::Stream;
-use orc_linux::root::Root;
 use rustix::fs::FileType;
 use tokio::sync::mpsc;
 
@@ -40,18 +41,87 @@ const WINDOW_BYTES: u64 = 4 << 20;
 /// Maximum data buffered for files that are not being written yet. Files can grow after they are listed.
 const MAX_BUFFERED_BYTES: usize = 32 << 20;
 const RACY_WINDOW: Duration = Duration::from_secs(2);
+/// Up to this many files are named in the request for the second listing. With more, it repeats the first.
+const MAX_RELISTED_PATHS: usize = 100;
 const QUEUED_PACKETS: usize = 32;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Updates the mirror at `destination` from `incoming`. Requests to the sender go to `outgoing`.
+/// The packets from the sender, and the queue for those to it.
+pub(crate) type Connection = (Stream<Bytes>, mpsc::Sender<Bytes>);
+
+/// Writes the sender's files into the mirror at `destination`. They are not in its index yet.
 pub(crate) async fn receive(
-    mut incoming: Stream<Bytes>,
-    outgoing: mpsc::Sender<Bytes>,
+    connection: Connection,
     destination: Directory,
     progress: &TransferProgress<'_>,
-) -> Result<()> {
+) -> Result<Received> {
+    exchange(connection, progress, |receiver| {
+        receiver.update(destination)
+    })
+    .await
+}
+
+/// An update of a mirror whose files have been written.
+pub(crate) struct Received {
+    update: Update,
+    /// The files that had their listed size, and that a later build could reuse.
+    files: Vec<Entry>,
+    /// Keeps other builds away until the index is written.
+    _directory: Directory,
+}
+
+impl Received {
+    /// Whether there are files that a later build could reuse.
+    pub(crate) fn needs_confirmation(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    /// Patterns for a second listing, if the files are few and their names need no escaping.
+    pub(crate) fn paths(&self) -> Option<Vec<String>> {
+        let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-".contains(byte);
+        let path = |entry: &Entry| {
+            let name = Some(&entry.name).filter(|name| name.iter().all(is_plain))?;
+            String::from_utf8(name.clone()).ok()
+        };
+        let files = Some(&self.files).filter(|files| files.len() <= MAX_RELISTED_PATHS)?;
+        files.iter().map(path).collect()
+    }
+
+    /// Records the files that the listing on `connection` shows unchanged.
+    pub(crate) async fn confirm(mut self, connection: Connection) -> Result<Self> {
+        exchange(connection, &|_| (), move |receiver| {
+            let listing = receiver.read_listing()?;
+            let current: HashSet<u64> = listing.iter().map(|(_, entry)| version(entry)).collect();
+            for entry in self
+                .files
+                .iter()
+                .filter(|entry| current.contains(&version(entry)))
+            {
+                self.update.record(entry);
+            }
+            Ok(self)
+        })
+        .await
+    }
+
+    /// Writes the index. The next build requests all files again that were not confirmed.
+    pub(crate) async fn finish(self) -> Result<()> {
+        blocking(move || {
+            let received = self;
+            received.update.finish()
+        })
+        .await
+    }
+}
+
+/// Runs `work` on a blocking thread, and then ends the transfer.
+async fn exchange<T: Send + 'static>(
+    (mut incoming, outgoing): Connection,
+    progress: &TransferProgress<'_>,
+    work: impl FnOnce(&mut Receiver) -> Result<T> + Send + 'static,
+) -> Result<T> {
     let (packets, queue) = mpsc::channel(QUEUED_PACKETS);
-    let receiver = Receiver {
+    let mut receiver = Receiver {
         queue,
         outgoing,
         pending: BTreeMap::new(),
@@ -74,14 +144,17 @@ pub(crate) async fn receive(
         progress(total);
         Ok::<_, Error>(())
     };
-    let mut write = std::pin::pin!(blocking(move || receiver.update((*destination).as_ref())));
+    let mut write = std::pin::pin!(blocking(move || {
+        let output = work(&mut receiver)?;
+        receiver.send(PACKET_FIN, 0).map(|()| output)
+    }));
     let mut read = std::pin::pin!(read);
     tokio::select! {
         biased;
         result = &mut read => result.and(write.await),
         written = &mut write => {
-            written?;
-            read.await
+            let output = written?;
+            read.await.map(|()| output)
         }
     }
 }
@@ -103,32 +176,36 @@ struct Pending {
 }
 
 impl Receiver {
-    fn update(mut self, directory: &Path) -> Result<()> {
-        let (mirror, now) = (Mirror::open(directory)?, SystemClock.now());
+    fn update(&mut self, directory: Directory) -> Result<Received> {
+        let (mirror, now) = (Mirror::open((*directory).as_ref())?, SystemClock.now());
         let (mut current, mut added, mut entries) =
             (HashSet::new(), BTreeMap::new(), self.read_listing()?);
         entries.retain(|(_, entry)| {
-            let version = version(entry, now);
-            current.insert(version);
-            // Only regular files have anything to transfer.
-            let is_present = matches!(entry.kind, EntryKind::File(_))
-                && mirror.versions().get(&entry.name) == Some(&version);
-            if !is_present {
-                added.insert(entry.name.clone(), version);
+            // Only regular files have anything to transfer, so the others are always written again.
+            let is_present = is_reusable(entry, now)
+                && mirror.versions().get(&entry.name) == Some(&version(entry));
+            if is_present {
+                current.insert(version(entry));
+            } else {
+                added.insert(entry.name.clone(), version(entry));
             }
             !is_present
         });
-        mirror.update(
-            |version| !current.contains(&version),
-            added,
-            |root| self.write(root, &entries),
-        )?;
-        self.send(PACKET_FIN, 0)
+        let update = mirror.update(|version| !current.contains(&version), added)?;
+        let mismatched = self.write(&update, &entries)?;
+        entries.retain(|(id, entry)| is_reusable(entry, now) && !mismatched.contains(id));
+        let files = entries.into_iter().map(|(_, entry)| entry).collect();
+        Ok(Received {
+            update,
+            files,
+            _directory: directory,
+        })
     }
 
-    fn write(&mut self, root: Root, entries: &[(u32, Entry)]) -> Result<()> {
+    /// Returns the IDs of the files whose size was not the listed one.
+    fn write(&mut self, update: &Update, entries: &[(u32, Entry)]) -> Result<HashSet<u32>> {
         let limits = Limits::default();
-        let mut tree = Unpacker::for_files(root, ExtractOptions::default(), limits);
+        let mut tree = Unpacker::for_files(update.root()?, ExtractOptions::default(), limits);
         // The listing has its own bound, and nothing is compressed.
         tree.set_compressed_bytes(u64::MAX);
         let files = entries.iter().filter_map(|(id, entry)| match entry.kind {
@@ -136,7 +213,7 @@ impl Receiver {
             _ => None,
         });
         let mut files = files.peekable();
-        let mut budget = limits.file_bytes;
+        let (mut budget, mut mismatched) = (limits.file_bytes, HashSet::new());
         for (id, entry) in entries {
             while let Some((id, size)) = files.next_if(|(_, size)| self.has_room(*size)) {
                 let file = Pending {
@@ -146,6 +223,7 @@ impl Receiver {
                 self.pending.insert(id, file);
                 self.send(PACKET_REQ, id)?;
             }
+            let budget_before = budget;
             tree.write_entry(entry, &mut |sink| {
                 self.read_contents(*id, &mut |data| {
                     let left = budget.checked_sub(data.len() as u64);
@@ -155,8 +233,11 @@ impl Receiver {
                     sink(data)
                 })
             })?;
+            if matches!(entry.kind, EntryKind::File(size) if size != budget_before - budget) {
+                mismatched.insert(*id);
+            }
         }
-        tree.finish().map(drop)
+        tree.finish().map(|_| mismatched)
     }
 
     fn has_room(&self, size: u64) -> bool {
@@ -248,7 +329,13 @@ impl Receiver {
 
 /// The protocol has neither ctime nor inode, so a change must show in the size or the modification time. Whole
 /// seconds, as from an archive, and very recent times are too weak for that, so such a file is never current.
-fn version(entry: &Entry, now: Time) -> u64 {
+fn is_reusable(entry: &Entry, now: Time) -> bool {
+    matches!(entry.kind, EntryKind::File(_))
+        && entry.mtime != Time::from_secs(entry.mtime.secs())
+        && now.since(entry.mtime) >= RACY_WINDOW
+}
+
+fn version(entry: &Entry) -> u64 {
     let Entry {
         name,
         kind,
@@ -265,9 +352,6 @@ fn version(entry: &Entry, now: Time) -> u64 {
         None
     };
     (name, size, mode, mtime.nanos(), xattrs).hash(&mut hasher);
-    if *mtime == Time::from_secs(mtime.secs()) || now.since(*mtime) < RACY_WINDOW {
-        now.nanos().hash(&mut hasher);
-    }
     hasher.finish()
 }
 

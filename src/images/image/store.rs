@@ -35,6 +35,7 @@ pub mod init_files;
 mod inspect;
 pub mod layer_mounts;
 pub mod layers;
+mod mirrors;
 pub mod partial;
 pub(crate) mod rebuild;
 pub(crate) mod reserve;
@@ -179,6 +180,9 @@ impl Store {
             ingests: Mutex::default(),
         }));
         store.recover()?;
+        if let Err(error) = store.remove_legacy_mirrors() {
+            tracing::warn!(%error, "cannot remove old mirrors of build contexts: run `orc builder prune`");
+        }
         if let Err(error) = store.convert_unmountable_layers() {
             tracing::warn!(%error, "cannot unpack some EROFS layers into directories");
         }

@@ -1,75 +1,244 @@
-//! Computes what the daemon's mirror of a build context lacks.
+//! Computes what the daemon's mirror of a build context lacks, and archives it.
+//!
+//! Versions are announced before the files are read. So a file is sent only if it is still the one that was listed:
+//! renaming a directory, and back again, leaves no trace on the files in it.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::Metadata;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use orc_archive::local::NamedPath;
-use orc_base::{Time, os};
-use orc_docker_api::storage::{MAX_MIRROR_ENTRIES, MirrorUpdate};
+use futures_util::TryStreamExt;
+use orc_archive::local::{self, NamedPath};
+use orc_base::{Error, Name, Result, Time, os};
+use orc_docker_api::storage::{MAX_MIRROR_ENTRIES, MirrorUpdate, Storage};
+use orc_host::stream::{Bytes, Stream};
+
+use crate::build::listing::{Listing, with_hint};
 
 /// Timestamps are coarse, so a file that changed this recently could change again and keep them.
 const RACY_WINDOW: Duration = Duration::from_secs(2);
+/// The same for a change time with fractions of a second, which has the resolution of the kernel's tick.
+const RACY_TICKS: Duration = Duration::from_millis(20);
 
-/// An entry of a context.
-pub(super) struct ContextEntry {
-    pub(super) file: NamedPath,
+/// The metadata that shows whether an entry has changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Stamp {
+    is_directory: bool,
+    /// `None` on Windows, where `changed` is the time of creation.
+    id: Option<(u64, u64)>,
+    size: u64,
+    modified: Option<Time>,
+    changed: i128,
+}
+
+impl Stamp {
+    fn of(metadata: &Metadata) -> Self {
+        Self {
+            is_directory: metadata.is_dir(),
+            id: os::file_id(metadata),
+            size: metadata.len(),
+            modified: metadata.modified().ok().map(Time::from),
+            changed: os::change_time(metadata),
+        }
+    }
+
+    /// Whether any change after `now` will give another stamp.
+    fn is_reliable(&self, now: Time) -> bool {
+        let is_whole = |time: Time| time == Time::from_secs(time.secs());
+        let Some(modified) = self.modified.filter(|time| now.since(*time) >= RACY_WINDOW) else {
+            return false;
+        };
+        if self.id.is_none() {
+            // Unpacking an archive with fixed times over a file changes nothing but its contents.
+            return !is_whole(modified);
+        }
+        let changed = Time::from_nanos(self.changed.try_into().unwrap_or(i64::MAX));
+        now.since(changed)
+            >= if is_whole(changed) {
+                RACY_WINDOW
+            } else {
+                RACY_TICKS
+            }
+    }
+}
+
+struct ContextEntry {
+    path: PathBuf,
+    stamp: Stamp,
+    is_reliable: bool,
     /// Differs whenever the entry may have changed.
     version: u64,
 }
 
 impl ContextEntry {
-    /// `now` is a time before `metadata` was read.
-    pub(super) fn new(file: NamedPath, metadata: &Metadata, now: Time) -> Self {
-        let (mut hasher, modified) = (
-            DefaultHasher::new(),
-            metadata.modified().map_or(now, Time::from),
-        );
-        (
-            file.archive_name.as_os_str(),
-            os::file_id(metadata),
-            metadata.len(),
-            modified,
-            os::change_time(metadata),
-        )
-            .hash(&mut hasher);
-        if now.since(modified) < RACY_WINDOW {
-            now.hash(&mut hasher);
-        }
-        Self {
-            file,
-            version: hasher.finish(),
+    /// Whether `found` may be sent under this entry's version. An unreliable version is never seen again.
+    fn accepts(&self, found: &Stamp) -> bool {
+        match (self.stamp.is_directory, found.is_directory) {
+            (true, true) => self.stamp.id == found.id,
+            (false, false) => !self.is_reliable || self.stamp == *found,
+            _ => false,
         }
     }
 }
 
-/// The update of a mirror that has the versions `present`, and the files to send with it. `None` if there are
-/// too many entries, or a name is not valid UTF-8.
+/// `now` is a time before the listing was made.
+fn entries(listing: &Listing, now: Time) -> Vec<ContextEntry> {
+    // Removing a file from the mirror changes its parent's modification time there, even if it is only no longer read.
+    let mut contents: HashMap<Option<&Path>, DefaultHasher> = HashMap::new();
+    for path in listing.keys() {
+        path.hash(contents.entry(path.parent()).or_default());
+    }
+    let entry = |(path, metadata): (&PathBuf, &Metadata)| {
+        let mut hasher = contents
+            .get(&Some(path.as_path()))
+            .cloned()
+            .unwrap_or_default();
+        let stamp = Stamp::of(metadata);
+        let is_reliable = stamp.is_reliable(now);
+        (path, stamp, (!is_reliable).then_some(now)).hash(&mut hasher);
+        ContextEntry {
+            path: path.clone(),
+            stamp,
+            is_reliable,
+            version: hasher.finish(),
+        }
+    };
+    listing.iter().map(entry).collect()
+}
+
+/// What happens to a file that has vanished or changed since it was listed.
+#[derive(Clone, Copy)]
+pub(super) enum OnChange {
+    /// The daemon notices that it is missing, and asks again.
+    Omit,
+    /// For a daemon of release 0.3.0, which records whatever was announced. The error is a `Conflict`.
+    Fail,
+}
+
+/// The update of a mirror that has the versions `present`, and its archive. `None` if there are too many entries,
+/// or a name is not valid UTF-8. `now` is a time before the listing was made.
 pub(super) fn difference(
-    entries: &[ContextEntry],
+    root: &Path,
+    listing: &Listing,
+    now: Time,
     present: &[u64],
-) -> Option<(MirrorUpdate, Vec<NamedPath>)> {
-    if entries.len() > MAX_MIRROR_ENTRIES {
+    on_change: OnChange,
+) -> Option<(MirrorUpdate, Stream<Bytes>)> {
+    if listing.len() > MAX_MIRROR_ENTRIES {
         return None;
     }
+    let mut entries = entries(listing, now);
     let mut stale: HashSet<u64> = present.iter().copied().collect();
-    let changed = entries.iter().filter(|entry| !stale.remove(&entry.version));
-    // Writing a file changes its parent's modification time, so the parent is sent too.
-    let needed: HashSet<&Path> = changed
-        .flat_map(|entry| entry.file.archive_name.ancestors().take(2))
-        .collect();
-    let (mut added, mut files) = (Vec::new(), Vec::new());
-    for entry in entries
+    let changed = Vec::from_iter(entries.iter().filter(|entry| !stale.remove(&entry.version)));
+    // Hard links are preserved only within one archive.
+    let inodes: HashSet<_> = changed.iter().filter_map(|entry| entry.stamp.id).collect();
+    let links = entries
         .iter()
-        .filter(|entry| needed.contains(&*entry.file.archive_name))
-    {
-        added.push((
-            os::to_slash(entry.file.archive_name.to_str()?),
-            entry.version,
-        ));
-        files.push(entry.file.clone());
+        .filter(|entry| entry.stamp.id.is_some_and(|id| inodes.contains(&id)));
+    // Writing a file changes its parent's modification time, so the parent is sent too.
+    let needed: HashSet<PathBuf> = links
+        .chain(changed)
+        .flat_map(|entry| entry.path.ancestors().take(2).map(Path::to_owned))
+        .collect();
+    entries.retain(|entry| needed.contains(&entry.path));
+    let announce = |entry: &ContextEntry| Some((os::to_slash(entry.path.to_str()?), entry.version));
+    let added = entries.iter().map(announce).collect::<Option<_>>()?;
+    let files = named_paths(root, entries.iter().map(|entry| &entry.path));
+    let accept = move |index: usize, found: Option<&Metadata>| {
+        let entry = &entries[index];
+        let is_accepted = found.is_some_and(|found| entry.accepts(&Stamp::of(found)));
+        match on_change {
+            OnChange::Fail if !is_accepted => {
+                Err(Error::conflict("changed while it was being sent"))
+            }
+            _ => Ok(is_accepted),
+        }
+    };
+    let tar = local::pack_accepted_files(files, Box::new(accept));
+    Some((MirrorUpdate { stale, added }, tar))
+}
+
+/// Updates a mirror. An error of the archive takes precedence over what it causes on the connection.
+pub(super) async fn send(
+    storage: &dyn Storage,
+    mirror: &Name,
+    update: MirrorUpdate,
+    tar: Stream<Bytes>,
+) -> Result<()> {
+    let cause = Arc::new(OnceLock::new());
+    let seen = cause.clone();
+    let tar = tar.inspect_err(move |error| {
+        seen.get_or_init(|| error.clone());
+    });
+    let sent = storage.update_mirror(mirror, update, Box::pin(tar)).await;
+    cause
+        .get()
+        .map_or(sent, |cause| Err(with_hint(cause.clone())))
+}
+
+/// Archives all of a listing, as it is by then.
+pub(super) fn pack_all(root: &Path, listing: &Listing) -> Stream<Bytes> {
+    local::pack_files(named_paths(root, listing.keys()))
+}
+
+fn named_paths<'a>(root: &Path, paths: impl Iterator<Item = &'a PathBuf>) -> Vec<NamedPath> {
+    let named = |path: &PathBuf| NamedPath {
+        path: root.join(path),
+        archive_name: path.clone(),
+    };
+    paths.map(named).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use orc_base::Kind;
+    use orc_base::clock::{Clock, SystemClock};
+
+    use super::*;
+    use crate::build::listing::list;
+
+    #[tokio::test]
+    async fn an_old_daemon_gets_no_complete_archive_after_a_swap() {
+        let context = tempfile::tempdir().unwrap();
+        let at = |name: &str| context.path().join(name);
+        for name in ["a", "b"] {
+            std::fs::create_dir(at(name)).unwrap();
+            std::fs::write(at(name).join("file"), name).unwrap();
+        }
+        let listing = list(context.path(), &Default::default(), &["a".into()]).unwrap();
+        let now = SystemClock.now().plus(RACY_WINDOW);
+        let (_, tar) = difference(context.path(), &listing, now, &[], OnChange::Fail).unwrap();
+        std::fs::rename(at("a"), at("old")).unwrap();
+        std::fs::rename(at("b"), at("a")).unwrap();
+        let error = tar.try_collect::<Vec<_>>().await.unwrap_err();
+        assert_eq!(error.kind(), Kind::Conflict);
     }
-    Some((MirrorUpdate { stale, added }, files))
+
+    #[test]
+    fn trusts_only_stamps_that_show_every_change() {
+        let at = |millis: i64| Time::from_nanos(millis * 1_000_000);
+        let (unix, windows) = (Some((1, 2)), None);
+        for (id, modified, changed, expected) in [
+            (unix, 1_000, 9_500, true),
+            (unix, 8_500, 8_500, false),
+            (unix, 1_000, 9_990, false),
+            (unix, 1_000, 9_000, false),
+            (unix, 1_000, 7_000, true),
+            (windows, 1_001, 0, true),
+            (windows, 1_000, 0, false),
+            (windows, 8_500, 0, false),
+        ] {
+            let stamp = Stamp {
+                is_directory: false,
+                id,
+                size: 1,
+                modified: Some(at(modified)),
+                changed: at(changed).nanos().into(),
+            };
+            assert_eq!(stamp.is_reliable(at(10_000)), expected, "{stamp:?}");
+        }
+    }
 }

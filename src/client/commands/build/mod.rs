@@ -2,8 +2,10 @@
 
 pub mod base_images;
 pub mod context;
+mod listing;
 mod mirror;
 pub mod output;
 pub mod progress;
 pub mod secrets;
+pub mod session;
 pub mod upload;

@@ -1,7 +1,8 @@
 //! Moves a build's local directories between the client and the daemon.
 //!
 //! The daemon reads a directory in place when it sees the same one as the client. Otherwise (another
-//! mount namespace, FUSE, NFS with root_squash) the client uploads it, or what has changed in it.
+//! mount namespace, FUSE, NFS with root_squash) the client uploads it. Of a context, it sends what the build
+//! asks for in a session.
 //! A local cache export is always downloaded and written by the client, so that its files belong to the user.
 
 use std::path::{Path, PathBuf};
@@ -9,7 +10,6 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt};
-use orc_archive::local::{self, NamedPath};
 use orc_archive::pipe::blocking;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Context, Error, Kind, Name, Result, fs, os, text};
@@ -23,8 +23,10 @@ use orc_host::image::build::{
 use orc_host::stream::Stream;
 
 use crate::build::context::suggestions;
-use crate::build::mirror::{self, ContextEntry};
+use crate::build::listing::{self, Listing};
+use crate::build::mirror::{self, OnChange};
 use crate::build::output::unpack;
+use crate::build::session::{Session, sending};
 
 /// Runs a build. Installed with [`Client::with_build_hook`], so it covers Compose and stacks too.
 pub fn build(
@@ -34,6 +36,7 @@ pub fn build(
     Box::pin(async move {
         let mut transfer = Transfer {
             client,
+            session: None,
             leases: Vec::new(),
             exports: Vec::new(),
         };
@@ -45,7 +48,12 @@ pub fn build(
             Err(_) if transfer.client.is_remote() => attach_context(&mut request)?,
             Err(_) => {}
         }
-        let events = transfer.client.send_build(request).await?;
+        let session = transfer.session.take();
+        let name = session.as_ref().map(|session| session.name().as_str());
+        let mut events = transfer.client.send_build(request, name).await?;
+        if let Some(session) = session {
+            events = session.serve(events);
+        }
         Ok(transfer.export_when_built(events))
     })
 }
@@ -60,15 +68,17 @@ async fn lacks_staging(client: &Client) -> bool {
 fn attach_context(request: &mut BuildRequest) -> Result<()> {
     if let ContextSource::Directory { path, .. } = &request.spec.context {
         let ignore = read_ignore(path, Some(&mut request.spec.dockerfile))?;
-        let entries = included_entries(path, &ignore)?.into_iter();
-        request.archive = Some(local::pack_files(entries.map(|entry| entry.file).collect()));
+        request.archive = Some(mirror::pack_all(path, &listing::list(path, &ignore, &[])?));
         request.spec.context = ContextSource::Archive;
+        attach_rules(&mut request.spec.dockerfile, &ignore);
     }
     Ok(())
 }
 
 struct Transfer {
     client: Client,
+    /// Opened for the first context that the daemon cannot read.
+    session: Option<Session>,
     /// These streams keep the staging directories alive until the build ends.
     leases: Vec<Stream<StagingDirectory>>,
     /// The staging directory and the destination of each local cache export.
@@ -78,10 +88,10 @@ struct Transfer {
 impl Transfer {
     /// Replaces the client's paths in `spec` with paths that are valid for the daemon.
     async fn prepare(&mut self, spec: &mut BuildSpec) -> Result<()> {
-        self.prepare_context(&mut spec.context, Some(&mut spec.dockerfile))
+        self.prepare_context(&mut spec.context, None, Some(&mut spec.dockerfile))
             .await?;
-        for context in spec.contexts.values_mut() {
-            self.prepare_context(context, None).await?;
+        for (name, context) in &mut spec.contexts {
+            self.prepare_context(context, Some(name), None).await?;
         }
         for cache in &mut spec.cache_from {
             if let Some((options, mut path)) = local_cache(cache) {
@@ -91,7 +101,7 @@ impl Transfer {
         }
         for cache in &mut spec.cache_to {
             if let Some((options, path)) = local_cache(cache) {
-                let staged = self.stage(Vec::new()).await?;
+                let staged = self.stage(&path, &Listing::new()).await?;
                 *cache = format!("{options},dest={}", staged.path.display());
                 self.exports.push((staged.name, path));
             }
@@ -102,16 +112,20 @@ impl Transfer {
     async fn prepare_context(
         &mut self,
         context: &mut ContextSource,
-        dockerfile: Option<&mut DockerfileSource>,
+        name: Option<&str>,
+        mut dockerfile: Option<&mut DockerfileSource>,
     ) -> Result<()> {
         match context {
-            ContextSource::Directory { path, identity } => {
+            ContextSource::Directory { path, .. } => {
                 if needs_upload(&self.client, path).await? {
-                    *path = self
-                        .mirror(path, read_ignore(path, dockerfile)?)
-                        .await
-                        .context(|| format!("send {} to the daemon", path.display()))?;
-                    *identity = None;
+                    let ignore = read_ignore(path, dockerfile.as_deref_mut())?;
+                    let shared = self.share(path, name, ignore.clone()).await;
+                    *context = shared.context(|| sending(path))?;
+                    if let (ContextSource::Directory { .. }, Some(dockerfile)) =
+                        (context, dockerfile)
+                    {
+                        attach_rules(dockerfile, &ignore);
+                    }
                 }
                 Ok(())
             }
@@ -122,52 +136,62 @@ impl Transfer {
 
     async fn prepare_layout(&mut self, path: &mut PathBuf) -> Result<()> {
         if needs_upload(&self.client, path).await? {
-            *path = self.upload(path).await?;
+            let staged = self.stage_all(path, Ignore::default()).await;
+            *path = staged.context(|| sending(path))?;
         }
         Ok(())
     }
 
-    /// Updates the daemon's mirror of a context, and returns its path.
-    async fn mirror(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
-        let key = orc_notation::digest::Digest::of(
-            format!("{path:?} {:?}", Vec::from_iter(ignore.patterns())).as_bytes(),
-        );
-        let root = path.to_owned();
-        let (entries, opened) = tokio::join!(
-            blocking(move || included_entries(&root, &ignore)),
-            self.client.open_mirror(key.hex())
-        );
-        let entries = entries?;
-        match opened {
+    /// Makes a directory available to the daemon as the context `name`, or as the main one.
+    async fn share(
+        &mut self,
+        path: &Path,
+        name: Option<&str>,
+        ignore: Ignore,
+    ) -> Result<ContextSource> {
+        let session = match self.session.take() {
+            Some(session) => Ok(session),
+            None => Session::open(Arc::new(self.client.clone()), Arc::new(SystemClock)).await,
+        };
+        match session {
+            Err(error) if error.kind() == Kind::Unsupported => Ok(ContextSource::Directory {
+                path: self.send_in_advance(path, ignore).await?,
+                identity: None,
+            }),
+            session => Ok(self.session.insert(session?).share(path, name, ignore)),
+        }
+    }
+
+    /// Sends all that is not excluded to a daemon without build sessions, and returns its path there.
+    async fn send_in_advance(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
+        let key = orc_notation::digest::Digest::of(format!("{path:?}").as_bytes());
+        let staged = match self.client.open_mirror(key.hex()).await {
             // A daemon of release 0.2.0.
             Err(error)
-                if error.kind() == Kind::Unsupported && !lacks_staging(&self.client).await => {}
-            lease => {
-                let staged = self.hold(lease?).await?;
-                if let Some((update, files)) = mirror::difference(&entries, &staged.versions) {
-                    self.client
-                        .update_mirror(&staged.name, update, local::pack_files(files))
-                        .await?;
-                    return Ok(staged.path);
-                }
+                if error.kind() == Kind::Unsupported && !lacks_staging(&self.client).await =>
+            {
+                return self.stage_all(path, ignore).await;
+            }
+            lease => self.hold(lease?).await?,
+        };
+        let (now, listing) = (SystemClock.now(), list_all(path, ignore.clone()).await?);
+        let difference = mirror::difference(path, &listing, now, &staged.versions, OnChange::Fail);
+        if let Some((update, tar)) = difference {
+            match mirror::send(&self.client, &staged.name, update, tar).await {
+                Err(error) if error.kind() == Kind::Conflict => {}
+                sent => return sent.map(|()| staged.path),
             }
         }
-        Ok(self.stage(entries).await?.path)
+        self.stage_all(path, ignore).await
     }
 
-    async fn upload(&mut self, path: &Path) -> Result<PathBuf> {
-        let staged = async {
-            self.stage(included_entries(path, &Ignore::default())?)
-                .await
-        }
-        .await;
-        Ok(staged
-            .context(|| format!("send {} to the daemon", path.display()))?
-            .path)
+    async fn stage_all(&mut self, path: &Path, ignore: Ignore) -> Result<PathBuf> {
+        let listing = list_all(path, ignore).await?;
+        Ok(self.stage(path, &listing).await?.path)
     }
 
-    async fn stage(&mut self, entries: Vec<ContextEntry>) -> Result<StagingDirectory> {
-        let tar = local::pack_files(entries.into_iter().map(|entry| entry.file).collect());
+    async fn stage(&mut self, root: &Path, listing: &Listing) -> Result<StagingDirectory> {
+        let tar = mirror::pack_all(root, listing);
         self.hold(self.client.upload(tar).await?).await
     }
 
@@ -180,6 +204,7 @@ impl Transfer {
     fn export_when_built(self, events: Stream<BuildEvent>) -> Stream<BuildEvent> {
         let Self {
             client,
+            session: _,
             leases,
             exports,
         } = self;
@@ -227,19 +252,19 @@ fn local_cache(text: &str) -> Option<(String, PathBuf)> {
     local.then_some((options.join(","), path?))
 }
 
-/// Reads the ignore rules of a context. They may exclude the Dockerfile and the ignore file, so both
+/// Reads the ignore rules of a context. They may exclude the Dockerfile and its own ignore file, so both
 /// are moved into the request.
 fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Result<Ignore> {
-    let read = |names: &[String]| {
-        let first = names.iter().find(|name| context.join(name).exists());
-        first.map_or(Ok(String::new()), |name| {
-            read_text(context, name, ignore::MAX_BYTES as u64)
-        })
+    let read = |name: &str| {
+        let text = || read_text(context, name, ignore::MAX_BYTES as u64);
+        context.join(name).exists().then(text).transpose()
     };
+    let shared = || Ignore::parse(&read(".dockerignore")?.unwrap_or_default());
     let Some(dockerfile) = dockerfile else {
-        return Ignore::parse(&read(&[".dockerignore".into()])?);
+        return shared();
     };
-    let (name, text, rules) = match std::mem::take(dockerfile) {
+    let read_own = |dockerfile: &str| read(&ignore::file_names(dockerfile)[0]);
+    let (name, text, ignore) = match std::mem::take(dockerfile) {
         DockerfileSource::Path(name) => {
             if !context.join(&name).exists() {
                 return Err(Error::not_found(format!(
@@ -248,24 +273,36 @@ fn read_ignore(context: &Path, dockerfile: Option<&mut DockerfileSource>) -> Res
                 )));
             }
             let text = read_text(context, &name, MAX_DOCKERFILE_BYTES)?;
-            let rules = read(&ignore::file_names(&name))?;
+            let rules = read_own(&name)?;
             (name, text, rules)
         }
         DockerfileSource::Session { .. } => {
             return Err(Error::invalid("a BuildKit session cannot be uploaded"));
         }
-        DockerfileSource::Text { name, text, ignore } => {
-            let rules = ignore.map_or_else(|| read(&ignore::file_names("Dockerfile")), Ok)?;
-            (name, text, rules)
-        }
+        DockerfileSource::Text {
+            name,
+            text,
+            ignore: None,
+        } => (name, text, read_own("Dockerfile")?),
+        DockerfileSource::Text { name, text, ignore } => (name, text, ignore),
     };
-    let parsed = Ignore::parse(&rules);
-    *dockerfile = DockerfileSource::Text {
-        name,
-        text,
-        ignore: Some(rules),
-    };
+    let parsed = ignore.as_deref().map_or_else(shared, Ignore::parse);
+    *dockerfile = DockerfileSource::Text { name, text, ignore };
     parsed
+}
+
+/// For a context that is sent in advance, and may lack its ignore file.
+fn attach_rules(dockerfile: &mut DockerfileSource, rules: &Ignore) {
+    if let DockerfileSource::Text { ignore, .. } = dockerfile {
+        // The space keeps a pattern from becoming a comment.
+        *ignore = Some(
+            rules
+                .patterns()
+                .iter()
+                .map(|line| format!(" {line}\n"))
+                .collect(),
+        );
+    }
 }
 
 fn read_text(context: &Path, name: &str, limit: u64) -> Result<String> {
@@ -283,33 +320,9 @@ fn read_text(context: &Path, name: &str, limit: u64) -> Result<String> {
     text::decode(name, &fs::read_limited(&path, limit)?)
 }
 
-/// The entries below `root` that are not ignored, parents first. Ignored directories are not opened:
-/// they often hold a database's files, which the user may not read.
-fn included_entries(root: &Path, ignore: &Ignore) -> Result<Vec<ContextEntry>> {
-    let (mut entries, mut pending, now) = (Vec::new(), vec![PathBuf::new()], SystemClock.now());
-    while let Some(directory) = pending.pop() {
-        for path in fs::list(&root.join(&directory))? {
-            let archive_name = directory.join(path.file_name().unwrap_or_default());
-            let (name, metadata) = (os::to_slash(&archive_name), path.symlink_metadata());
-            let is_directory = metadata.as_ref().is_ok_and(|entry| entry.is_dir());
-            if ignore.excludes(&name) && !(is_directory && ignore.may_contain_included(&name)) {
-                continue;
-            }
-            let metadata = match metadata {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
-                other => other.context(|| format!("stat {}", path.display()))?,
-            };
-            if is_directory {
-                pending.push(archive_name.clone());
-            }
-            entries.push(ContextEntry::new(
-                NamedPath { path, archive_name },
-                &metadata,
-                now,
-            ));
-        }
-    }
-    Ok(entries)
+async fn list_all(root: &Path, ignore: Ignore) -> Result<Listing> {
+    let root = root.to_owned();
+    blocking(move || listing::list(&root, &ignore, &[])).await
 }
 
 #[cfg(test)]

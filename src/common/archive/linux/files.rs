@@ -13,6 +13,7 @@ use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
 use orc_linux::userns::{self, IdMaps};
 
+use crate::entry::Entry;
 use crate::limits::Limits;
 use crate::linux::pack;
 pub use crate::linux::unpack::ExtractOptions;
@@ -112,6 +113,17 @@ pub fn extract(
     tar: impl std::io::Read + Send,
     open_ended: bool,
 ) -> Result<()> {
+    extract_and_report(tree, limits, tar, open_ended, &mut |_| ())
+}
+
+/// Like [`extract`], and passes each entry to `written` once it is complete.
+pub fn extract_and_report(
+    tree: Unpacker,
+    limits: &Limits,
+    tar: impl std::io::Read + Send,
+    open_ended: bool,
+    written: &mut dyn FnMut(&Entry),
+) -> Result<()> {
     let monitor = StreamMonitor::default();
     let write = |stream: &mut stream::UncompressedReader| {
         let mut tree = tree.reporting_holes(&monitor);
@@ -119,7 +131,7 @@ pub fn extract(
             .open_ended(open_ended)
             .for_each_entry(|entry, data| {
                 tree.set_compressed_bytes(monitor.compressed_bytes.load(Ordering::Relaxed));
-                tree.write_entry(entry, data)
+                tree.write_entry(entry, data).map(|()| written(entry))
             })?;
         tree.finish()
     };

@@ -16,7 +16,7 @@ use crate::linux::entries::ArchiveBuilder;
 use crate::linux::unpack::{ExtractOptions, Unpacker};
 use crate::linux::walk::{self, Visitor, WalkAction, WalkEntry};
 use crate::linux::{files, pack};
-use crate::options::{NamedPath, Source, UnpackOptions};
+use crate::options::{Accept, NamedPath, Source, UnpackOptions};
 
 pub(crate) fn unpack(
     directory: &Path,
@@ -38,8 +38,12 @@ pub(crate) fn unpack(
     )
 }
 
-pub(crate) fn pack_files(files: &[NamedPath], out: &mut dyn Write) -> Result<()> {
-    pack::listed_files(files, (0, 0), out).map(drop)
+pub(crate) fn pack_files(
+    files: &[NamedPath],
+    accept: &Accept<'_>,
+    out: &mut dyn Write,
+) -> Result<()> {
+    pack::listed_files(files, (0, 0), accept, out).map(drop)
 }
 
 pub(crate) fn pack_tree(

@@ -1,8 +1,8 @@
 //! A copy of a client's directory that is updated with differences.
 //!
-//! An index lists each entry with its version: a hash of its path and metadata on the client. Nothing is
-//! synced, so the index is valid only until the next boot, and it is absent during an update. Without a valid
-//! index, the mirror starts empty.
+//! An index lists each entry with its version: a hash of its path and metadata on the client. An entry gets its
+//! version only once it has arrived. Nothing is synced, so the index is valid only until the next boot, and it is
+//! absent during an update. Without a valid index, the mirror starts empty.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -15,10 +15,13 @@ use orc_base::{Context, Error, Result};
 use orc_linux::root::Root;
 use rustix::fs::{Mode, OFlags};
 
+use crate::entry::{Entry, EntryKind};
 use crate::linux::path::{self, EntryPath};
 use crate::linux::{attributes, metadata, removal};
 
 const MAX_INDEX_BYTES: u64 = 512 << 20;
+/// The version of an entry that may be missing or differ from the client's. The next update finds it stale.
+const UNKNOWN: u64 = 0;
 
 /// The version of each entry, by relative path.
 pub type Versions = BTreeMap<Vec<u8>, u64>;
@@ -38,10 +41,7 @@ impl Mirror {
 
     pub fn open(directory: &Path) -> Result<Self> {
         let (files, index) = (Self::files(directory), directory.join("index"));
-        let versions = fs::read_limited(&index, MAX_INDEX_BYTES)
-            .ok()
-            .and_then(|bytes| parse(&bytes))
-            .filter(|_| files.is_dir());
+        let versions = read_index(directory).filter(|_| files.is_dir());
         if versions.is_none() {
             fs::remove_file(&index)?;
             removal::remove_tree(&files)?;
@@ -57,15 +57,40 @@ impl Mirror {
         &self.versions
     }
 
-    /// Removes the entries whose version is stale, and has `write` extract the entries `added`. Those must
+    /// Whether [`Mirror::remove`] could have anything to do. This needs no exclusive access.
+    pub fn may_contain(directory: &Path, is_selected: impl Fn(&[u8]) -> bool) -> bool {
+        read_index(directory).is_none_or(|versions| {
+            let is_leaf = |name: &[u8]| !has_descendants(&versions, name);
+            versions
+                .keys()
+                .any(|name| is_selected(name) && is_leaf(name))
+        })
+    }
+
+    /// Removes the selected entries, except for directories that still contain others.
+    pub fn remove(self, is_selected: impl Fn(&[u8]) -> bool) -> Result<()> {
+        let mut update = self.update(|_| false, Versions::new())?;
+        let (root, versions) = (update.root()?, &mut update.mirror.versions);
+        let selected = Vec::from_iter(versions.keys().filter(|name| is_selected(name)).cloned());
+        for name in selected.iter().rev() {
+            if has_descendants(versions, name) {
+                continue;
+            }
+            root.remove_all(OsStr::from_bytes(name))?;
+            versions.remove(name);
+            // The parent's modification time has changed.
+            let slash = name.iter().rposition(|byte| *byte == b'/');
+            if let Some(parent) = slash.and_then(|slash| versions.get_mut(&name[..slash])) {
+                *parent = UNKNOWN;
+            }
+        }
+        update.finish()
+    }
+
+    /// Removes the entries whose version is stale. The caller then extracts the entries `announced`. Those must
     /// include the parent of each changed file, to restore its modification time.
-    pub fn update(
-        mut self,
-        is_stale: impl Fn(u64) -> bool,
-        mut added: Versions,
-        write: impl FnOnce(Root) -> Result<()>,
-    ) -> Result<()> {
-        for name in added.keys() {
+    pub fn update(mut self, is_stale: impl Fn(u64) -> bool, announced: Versions) -> Result<Update> {
+        for name in announced.keys() {
             let parsed = path::parse_plain_name(name).context(|| path::quoted(name))?;
             if parsed == EntryPath::Root {
                 return Err(Error::invalid(format!(
@@ -74,11 +99,8 @@ impl Mirror {
                 )));
             }
         }
-        let (root, index) = (
-            Root::open(&Self::files(&self.directory))?,
-            self.directory.join("index"),
-        );
-        fs::remove_file(&index)?;
+        let root = Root::open(&Self::files(&self.directory))?;
+        fs::remove_file(&self.directory.join("index"))?;
         for (name, _) in self
             .versions
             .iter()
@@ -92,7 +114,7 @@ impl Mirror {
                 Mode::empty(),
             ) {
                 // A changed directory keeps its contents, and extraction never removes an xattr.
-                Ok(directory) if added.contains_key(name) => attributes::restore_xattrs(
+                Ok(directory) if announced.contains_key(name) => attributes::restore_xattrs(
                     directory.as_fd(),
                     &metadata::xattr_names(directory.as_fd())?,
                     &[],
@@ -100,17 +122,75 @@ impl Mirror {
                 _ => root.remove_all(path)?,
             }
         }
-        write(root)?;
         self.versions.retain(|_, version| !is_stale(*version));
-        self.versions.append(&mut added);
+        let unknown = announced.keys().map(|name| (name.clone(), UNKNOWN));
+        self.versions.extend(unknown);
+        Ok(Update {
+            mirror: self,
+            awaited: announced,
+            is_described: true,
+        })
+    }
+}
+
+/// An unfinished update. Dropping it leaves the mirror without an index.
+#[derive(Debug)]
+pub struct Update {
+    mirror: Mirror,
+    /// The announced entries that have not arrived.
+    awaited: Versions,
+    /// Whether the index still describes the files.
+    is_described: bool,
+}
+
+impl Update {
+    /// Where to extract the entries.
+    pub fn root(&self) -> Result<Root> {
+        Root::open(&Mirror::files(&self.mirror.directory))
+    }
+
+    /// Gives an entry that was extracted intact the version that was announced for it.
+    pub fn record(&mut self, entry: &Entry) {
+        let name = entry.name.strip_suffix(b"/").unwrap_or(&entry.name);
+        let versions = &mut self.mirror.versions;
+        let replaces_tree = entry.kind != EntryKind::Directory && has_descendants(versions, name);
+        match self.awaited.remove_entry(name) {
+            Some((name, version)) if !replaces_tree => {
+                versions.insert(name, version);
+            }
+            _ => self.is_described = false,
+        }
+    }
+
+    /// Whether every announced entry has arrived.
+    pub fn is_complete(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    /// Writes the index.
+    pub fn finish(self) -> Result<()> {
+        if !self.is_described {
+            return Ok(());
+        }
         let mut bytes = header();
-        for (name, version) in &self.versions {
+        for (name, version) in &self.mirror.versions {
             bytes.extend_from_slice(&version.to_le_bytes());
             bytes.extend_from_slice(name);
             bytes.push(0);
         }
+        let index = self.mirror.directory.join("index");
         fs::write_atomic(&index, &bytes, Durability::Process)
     }
+}
+
+fn has_descendants(versions: &Versions, name: &[u8]) -> bool {
+    let prefix = [name, b"/"].concat();
+    let next = versions.range::<Vec<u8>, _>(&prefix..).next();
+    next.is_some_and(|(next, _)| next.starts_with(&prefix))
+}
+
+fn read_index(directory: &Path) -> Option<Versions> {
+    parse(&fs::read_limited(&directory.join("index"), MAX_INDEX_BYTES).ok()?)
 }
 
 fn header() -> Vec<u8> {

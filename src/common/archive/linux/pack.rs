@@ -4,6 +4,7 @@
 //! it. Whiteout names have no special meaning.
 
 use std::ffi::CString;
+use std::fs::{File, Metadata};
 use std::io::Write;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -16,7 +17,7 @@ use rustix::io::Errno;
 
 use crate::linux::entries::{ArchiveBuilder, PackStats};
 use crate::linux::walk::{self, Visitor, WalkAction, WalkEntry};
-use crate::options::NamedPath;
+use crate::options::{Accept, NamedPath};
 
 /// Writes the contents of `root` to `out`, with names relative to it. Blocks.
 pub fn tree(root: BorrowedFd<'_>, out: &mut dyn Write, clamp: Option<Time>) -> Result<PackStats> {
@@ -92,16 +93,22 @@ fn add_tree(
 pub fn listed_files(
     files: &[NamedPath],
     owner: (u32, u32),
+    accept: &Accept<'_>,
     out: &mut dyn Write,
 ) -> Result<PackStats> {
     let mut builder = ArchiveBuilder::new(out, None).owned_by(owner);
-    for file in files {
-        add_file(&mut builder, file).context(|| walk::quoted_path(&file.path))?;
+    for (index, file) in files.iter().enumerate() {
+        add_file(&mut builder, file, &|found| accept(index, found))
+            .context(|| walk::quoted_path(&file.path))?;
     }
     builder.finish()
 }
 
-fn add_file(builder: &mut ArchiveBuilder<'_>, file: &NamedPath) -> Result<()> {
+fn add_file(
+    builder: &mut ArchiveBuilder<'_>,
+    file: &NamedPath,
+    accept: &dyn Fn(Option<&Metadata>) -> Result<bool>,
+) -> Result<()> {
     let (Some(parent), Some(name)) = (file.path.parent(), file.path.file_name()) else {
         return Err(Error::invalid("path has no file name"));
     };
@@ -109,11 +116,20 @@ fn add_file(builder: &mut ArchiveBuilder<'_>, file: &NamedPath) -> Result<()> {
         CString::new(name.as_bytes()).map_err(|_| Error::invalid("name contains a NUL byte"))?;
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let parent = match rustix::fs::open(parent, flags, Mode::empty()) {
-        Err(Errno::NOENT | Errno::NOTDIR) => return Ok(()),
+        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return accept(None).map(drop),
         other => other?,
     };
-    let Some((stat, directory)) = walk::stat_entry(parent.as_fd(), &name)? else {
+    // Through the open parent, so that renaming a directory cannot put another file behind the name.
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let found = match rustix::fs::openat(&parent, &name, flags, Mode::empty()) {
+        Err(Errno::NOENT) => None,
+        other => Some(File::from(other?).metadata()?),
+    };
+    if !accept(found.as_ref())? {
         return Ok(());
+    }
+    let Some((stat, directory)) = walk::stat_entry(parent.as_fd(), &name)? else {
+        return accept(None).map(drop);
     };
     let entry = WalkEntry {
         path: &file.archive_name,

@@ -9,16 +9,35 @@ use orc_base::{Context, Error, Result, Time, fs, os};
 
 use crate::entry::EntryKind;
 use crate::name::MAX_DEPTH;
-use crate::options::{NamedPath, Source};
+use crate::options::{Accept, NamedPath, Source};
 use crate::writer::{Header, TarWriter};
 
 const CHUNK_BYTES: usize = 256 << 10;
 
-pub(crate) fn pack_files(files: &[NamedPath], out: &mut dyn Write) -> Result<()> {
+pub(crate) fn pack_files(
+    files: &[NamedPath],
+    accept: &Accept<'_>,
+    out: &mut dyn Write,
+) -> Result<()> {
     let mut packer = Packer::new(out, Some((0, 0)), None);
-    for NamedPath { path, archive_name } in files {
-        if let Some(metadata) = lstat(path)? {
-            packer.add(path, &metadata, archive_name)?;
+    for (index, NamedPath { path, archive_name }) in files.iter().enumerate() {
+        let context = || path.display().to_string();
+        let mut found = lstat(path)?;
+        let file = found
+            .as_ref()
+            .and_then(|found| open(path, found))
+            .transpose()
+            .context(context)?;
+        // Another file may have taken the name in between.
+        if let Some(file) = &file {
+            found = Some(file.metadata().context(context)?);
+        }
+        if accept(index, found.as_ref())?
+            && let Some(metadata) = found
+        {
+            packer
+                .write(path, &metadata, file, archive_name)
+                .context(context)?;
         }
     }
     packer.finish()
@@ -112,6 +131,11 @@ fn lstat(path: &Path) -> Result<Option<Metadata>> {
     }
 }
 
+/// Opens a regular file.
+fn open(path: &Path, metadata: &Metadata) -> Option<std::io::Result<File>> {
+    metadata.is_file().then(|| File::open(path))
+}
+
 /// Visits the entries of `root/relative` recursively, descending into a directory if `visit` returns `true`.
 fn walk(
     root: &Path,
@@ -155,11 +179,19 @@ impl<'o> Packer<'o> {
     }
 
     fn add(&mut self, path: &Path, metadata: &Metadata, archive_name: &Path) -> Result<()> {
-        self.write(path, metadata, archive_name)
-            .context(|| path.display().to_string())
+        let context = || path.display().to_string();
+        let file = open(path, metadata).transpose().context(context)?;
+        self.write(path, metadata, file, archive_name)
+            .context(context)
     }
 
-    fn write(&mut self, path: &Path, metadata: &Metadata, archive_name: &Path) -> Result<()> {
+    fn write(
+        &mut self,
+        path: &Path,
+        metadata: &Metadata,
+        file: Option<File>,
+        archive_name: &Path,
+    ) -> Result<()> {
         let mut name = os::to_slash(archive_name);
         let kind = if metadata.is_dir() {
             name = format!("{}/", name.trim_end_matches('/'));
@@ -171,7 +203,6 @@ impl<'o> Packer<'o> {
         } else {
             return Ok(());
         };
-        let file = metadata.is_file().then(|| File::open(path)).transpose()?;
         let (uid, gid) = self.owner.unwrap_or(os::owner(metadata));
         let modified = metadata
             .modified()?

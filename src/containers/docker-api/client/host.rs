@@ -496,7 +496,7 @@ impl orc_host::Images for Client {
     async fn save_images(&self, names: &[String]) -> Result<Stream<Bytes>> {
         let uri = names
             .iter()
-            .fold(RequestUri::new("/images/get"), |uri, name| {
+            .fold(RequestUri::new("/images/get").extended(), |uri, name| {
                 uri.param("names", name)
             });
         ApiRequest::get(uri).bytes(&self.connections).await
@@ -515,7 +515,7 @@ impl orc_host::Images for Client {
             .await;
         match self.build_hook {
             Some(hook) => hook(self.clone(), request).await,
-            None => self.send_build(request).await,
+            None => self.send_build(request, None).await,
         }
     }
 }

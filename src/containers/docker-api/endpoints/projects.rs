@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::client::project_files::NodeFiles;
-use crate::storage::{MirrorUpdate, StagingDirectory, Storage};
+use crate::storage::{MirrorUpdate, SessionEvent, StagingDirectory, Storage};
 
 endpoints! {
     STORAGE = |call| call.storage()?, {
@@ -57,6 +57,9 @@ endpoints! {
 
     POST "/orc/v1/mirrors" (Admin, Empty)
     fn open_mirror([required text "key"] key: &str) -> Stream<StagingDirectory> as lines;
+
+    POST "/orc/v1/build-sessions" (Admin, Empty)
+    fn open_build_session() -> Stream<SessionEvent> as lines;
 }
 
 endpoints! {

@@ -65,6 +65,10 @@ pub(crate) async fn native(call: Call) -> Result<Reply> {
         )));
     }
     let host = call.host.clone();
+    let session = match call.query.get("session") {
+        Some(name) => Some(call.storage()?.build_session(&name.parse()?)?),
+        None => None,
+    };
     let (first, rest) = split_line(call, "build spec").await?;
     let spec: BuildSpec = path::decode(&first)?;
     let archive = match uses_archive(&spec) {
@@ -75,7 +79,7 @@ pub(crate) async fn native(call: Call) -> Result<Reply> {
         .build_image(BuildRequest {
             spec,
             archive,
-            session: None,
+            session,
         })
         .await?;
     Ok(reply::stream("application/json", lines(events)))

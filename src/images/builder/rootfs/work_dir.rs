@@ -8,6 +8,7 @@
 //! Sources of `RUN --mount` are mounted here as well, and are unmounted before anything is removed. After a
 //! crash, the next start does both.
 
+use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -35,7 +36,8 @@ pub(crate) struct WorkDir {
     path: PathBuf,
     next: AtomicUsize,
     mounts: Mutex<Vec<PathBuf>>,
-    mirrors: Mutex<Vec<Arc<CacheMount>>>,
+    /// By the transfer that updated them.
+    mirrors: Mutex<HashMap<String, Arc<CacheMount>>>,
 }
 
 impl WorkDirs {
@@ -86,11 +88,17 @@ impl WorkDir {
     }
 
     /// Keeps the mirror of a context from other builds until this one ends.
-    pub(crate) fn hold(&self, mirror: Arc<CacheMount>) {
+    pub(crate) fn hold(&self, transfer: String, mirror: Arc<CacheMount>) {
         self.mirrors
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .push(mirror);
+            .insert(transfer, mirror);
+    }
+
+    /// The mirror that this build has already updated with `transfer`, for another platform.
+    pub(crate) fn held(&self, transfer: &str) -> Option<Arc<CacheMount>> {
+        let mirrors = self.mirrors.lock().unwrap_or_else(PoisonError::into_inner);
+        mirrors.get(transfer).cloned()
     }
 
     fn unmount(&self) -> Result<()> {

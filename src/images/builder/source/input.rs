@@ -64,10 +64,11 @@ pub(crate) async fn read(
         }
     };
     let text = orc_base::text::decode(name, &bytes)?;
-    if shared.request.session.is_some() {
+    if session::is_buildkit(&shared.request) {
         check_frontend(spec.args.get("BUILDKIT_SYNTAX"), &text)?;
     }
     let dockerfile = Dockerfile::parse(name, &bytes)?;
+    let is_dockerfile_specific = dockerfile_ignore.is_some();
     let ignore = match dockerfile_ignore {
         Some(text) => Some(text),
         None => contexts::read_ignore_file(&main, &ignore::file_names(context_path))?,
@@ -75,6 +76,7 @@ pub(crate) async fn read(
     let ignore = ignore.map(|text| Ignore::parse(&text)).transpose();
     let ignore = ignore.context(|| "read the ignore file")?;
     let ignore = ignore.unwrap_or_default();
+    session::remove_excluded(shared, &spec.context, &ignore, is_dockerfile_specific).await?;
     let name = name.to_owned();
     shared.events.report(BuildEvent::Dockerfile { name, text });
     Ok(Input {

@@ -27,6 +27,7 @@ use crate::executor::step_copy::Tree;
 use crate::rootfs::layer_chain::LayerChain;
 use crate::source::contexts::{self, OpenedContext};
 use crate::source::layout::Layout;
+use crate::source::session;
 use crate::source::view::View;
 use orc_dockerfile::graph::{Bases, Source};
 use orc_dockerfile::plan::options::PlanOptions;
@@ -154,6 +155,9 @@ async fn resolve(
                 OpenedContext::Directory(root) => {
                     let ignore = contexts::read_ignore_file(&root, &[".dockerignore".into()])?;
                     let ignore = ignore.map(|text| Ignore::parse(&text)).transpose()?;
+                    if let Some(ignore) = &ignore {
+                        session::remove_excluded(shared, context, ignore, false).await?;
+                    }
                     let view = Arc::new(View::for_context(root, ignore));
                     Ok((Tree::Context(view), None))
                 }

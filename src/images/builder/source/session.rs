@@ -7,12 +7,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use orc_archive::linux::mirror::Mirror;
+use orc_archive::pipe::blocking;
 use orc_base::{Context, Error, Result};
+use orc_host::image::build::{ContextSource, DockerfileSource};
 use orc_host::image::build_session::{BuildSession, Directory, FileFilter, TransferProgress};
 use orc_linux::root::Root;
 
 use crate::executor::shared::BuildState;
+use crate::request::Request;
 use orc_dockerfile::graph::{CopyFrom, Mount, Op, Plan, StepId};
+use orc_dockerfile::syntax::ignore::Ignore;
 use orc_dockerfile::syntax::paths;
 
 /// Above this number of paths the whole directory is requested: they travel in HTTP headers.
@@ -26,18 +30,73 @@ pub(crate) async fn fetch(
     filter: &FileFilter,
     progress: &TransferProgress<'_>,
 ) -> Result<Root> {
-    let directory: Directory = match session(shared)?.directory_key(name).await {
-        Some(key) => {
-            // The client's key has only the last component of the directory's path.
-            let image = shared.request.tags.first().map(|tag| tag.familiar_name());
-            let key = format!("session {key} {image:?} {filter:?}");
-            let mirror = Arc::new(shared.store().context_mirror(&shared.ingest, &key).await?);
-            shared.work_dir.hold(mirror.clone());
-            mirror
-        }
-        None => Arc::new(shared.work_dir.create_subdir("transfer")?),
+    let Some(key) = session(shared)?.directory_key(name).await else {
+        let directory = Arc::new(shared.work_dir.create_subdir("transfer")?);
+        return transfer(shared, name, filter, directory, progress).await;
     };
-    transfer(shared, name, filter, directory, progress).await
+    let request = format!("{name:?} {filter:?}");
+    if let Some(mirror) = shared.work_dir.held(&request) {
+        return Root::open(&Mirror::files(&mirror.path()));
+    }
+    // The key of a BuildKit client has only the last component of the directory's path.
+    let tag = shared.request.tags.first().filter(|_| !is_upload(name));
+    let image = tag.map(|tag| tag.familiar_name());
+    // Neither the paths nor the ignore rules are in the key: what a build stops reading must leave its mirror.
+    let variant = format!("{:?} {image:?}", shared.request.spec.target);
+    let key = [key.as_str(), dockerfile_name(shared), &variant];
+    let mirror = Arc::new(shared.store().context_mirror(&shared.ingest, &key).await?);
+    let root = transfer(shared, name, filter, mirror.clone(), progress).await?;
+    shared.work_dir.hold(request, mirror);
+    Ok(root)
+}
+
+/// Removes what `ignore` excludes from the mirrors of a context, including those that this build will not update.
+/// The rules of a Dockerfile's own ignore file apply only to that Dockerfile's mirrors.
+pub(crate) async fn remove_excluded(
+    shared: &Arc<BuildState>,
+    context: &ContextSource,
+    ignore: &Ignore,
+    is_dockerfile_specific: bool,
+) -> Result<()> {
+    let (ContextSource::Session(name), false) = (context, ignore.is_empty()) else {
+        return Ok(());
+    };
+    let Some(key) = session(shared)?.directory_key(name).await else {
+        return Ok(());
+    };
+    let (shared, ignore) = (shared.clone(), ignore.clone());
+    blocking(move || {
+        let mut key = vec![key.as_str()];
+        key.extend(is_dockerfile_specific.then(|| dockerfile_name(&shared)));
+        let is_excluded = |name: &[u8]| ignore.excludes(&String::from_utf8_lossy(name));
+        shared.store().remove_from_mirrors(&key, is_excluded)
+    })
+    .await
+    .context(|| "remove excluded files from the mirrors of the build context")
+}
+
+fn dockerfile_name(shared: &BuildState) -> &str {
+    let (DockerfileSource::Path(name)
+    | DockerfileSource::Session { path: name, .. }
+    | DockerfileSource::Text { name, .. }) = &shared.request.spec.dockerfile;
+    name
+}
+
+/// orc's own client names a directory by its absolute path, and a BuildKit client by its role.
+fn is_upload(name: &str) -> bool {
+    name.starts_with('/')
+}
+
+/// Whether the build's client speaks BuildKit's protocol.
+pub(crate) fn is_buildkit(request: &Request) -> bool {
+    let mut contexts = request
+        .spec
+        .contexts
+        .values()
+        .chain([&request.spec.context]);
+    request.session.is_some()
+        && !contexts
+            .any(|context| matches!(context, ContextSource::Session(name) if is_upload(name)))
 }
 
 fn session(shared: &BuildState) -> Result<&dyn BuildSession> {
@@ -45,7 +104,7 @@ fn session(shared: &BuildState) -> Result<&dyn BuildSession> {
         .request
         .session
         .as_deref()
-        .ok_or_else(|| Error::invalid("the build has no BuildKit session"))
+        .ok_or_else(|| Error::invalid("the build has no session"))
 }
 
 async fn transfer(

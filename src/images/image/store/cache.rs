@@ -121,7 +121,7 @@ impl Store {
         self.record_directory(ingest, mount, CacheKind::Mount, description)
     }
 
-    fn record_directory(
+    pub(super) fn record_directory(
         &self,
         ingest: &Ingest,
         mount: CacheMount,
@@ -135,17 +135,6 @@ impl Store {
             self.cache_put(ingest, record)?;
         }
         Ok(mount)
-    }
-
-    /// Acquires the directory for the mirror of the build context `key`. Concurrent builds each get their own.
-    pub async fn context_mirror(&self, ingest: &Ingest, key: &str) -> Result<CacheMount> {
-        // The ID is not valid UTF-8, so no Dockerfile can mount it.
-        let mount = self
-            .0
-            .cache_mounts
-            .acquire([b"\xff", key.as_bytes()].concat(), Sharing::Private)
-            .await?;
-        self.record_directory(ingest, mount, CacheKind::Source, "local source for context")
     }
 
     /// Lists all records, sorted by key.

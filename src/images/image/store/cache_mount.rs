@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <directory>/<hash of the id>-<n>   the n-th directory of an ID
+//! <directory>/<hash>.<hash>.…-<n>    the n-th directory of a mirror's key
 //! <directory>/.gone-*                pending deletion
 //! ```
 //!
@@ -96,27 +97,43 @@ impl CacheMounts {
     }
 
     /// Acquires a directory for `id`, creating one if needed. Waits while it is locked.
-    pub(crate) async fn acquire(
-        &self,
-        id: impl AsRef<[u8]>,
-        sharing: Sharing,
-    ) -> Result<CacheMount> {
+    pub(crate) async fn acquire(&self, id: &str, sharing: Sharing) -> Result<CacheMount> {
+        self.acquire_stem(Digest::of(id.as_bytes()).hex(), sharing)
+            .await
+    }
+
+    /// Like [`CacheMounts::acquire`], for the directories whose names are `stem` and a number.
+    pub(super) async fn acquire_stem(&self, stem: &str, sharing: Sharing) -> Result<CacheMount> {
         loop {
             let released = self.0.released.notified();
             tokio::pin!(released);
             released.as_mut().enable();
-            if let Some(mount) = self.try_acquire(id.as_ref(), sharing)? {
+            if let Some(mount) = self.try_acquire(stem, sharing)? {
                 return Ok(mount);
             }
             released.await;
         }
     }
 
-    fn try_acquire(&self, id: &[u8], sharing: Sharing) -> Result<Option<CacheMount>> {
-        let stem = Digest::of(id);
+    /// Acquires the directory `name` alone, unless it is in use or gone.
+    pub(super) fn acquire_idle(&self, name: &str) -> Option<CacheMount> {
+        let mut in_use = self.in_use();
+        if in_use.contains_key(name) || !self.path(name).is_dir() {
+            return None;
+        }
+        let sharing = Sharing::Private;
+        in_use.insert(name.to_owned(), Holders { users: 1, sharing });
+        Some(self.mount(name.to_owned(), false))
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.directory.join(name)
+    }
+
+    fn try_acquire(&self, stem: &str, sharing: Sharing) -> Result<Option<CacheMount>> {
         let mut in_use = self.in_use();
         for number in 0.. {
-            let name = format!("{}-{number}", stem.hex());
+            let name = format!("{stem}-{number}");
             match in_use.get_mut(&name) {
                 None => {
                     let fresh = self.create_dir(&name)?;
@@ -144,14 +161,14 @@ impl CacheMounts {
     fn mount(&self, name: String, fresh: bool) -> CacheMount {
         CacheMount {
             mounts: self.clone(),
-            path: self.0.directory.join(&name),
+            path: self.path(&name),
             name,
             fresh,
         }
     }
 
     fn create_dir(&self, name: &str) -> Result<bool> {
-        let path = self.0.directory.join(name);
+        let path = self.path(name);
         fs::create_dir_all(&path, 0o755).context(|| format!("create {}", path.display()))?;
         Ok(std::fs::read_dir(&path)?.next().is_none())
     }
@@ -167,7 +184,7 @@ impl CacheMounts {
     pub(crate) fn find(&self, wanted: &Digest) -> Result<Option<PathBuf>> {
         let names = self.list()?;
         let found = names.iter().find(|name| key(name) == *wanted);
-        Ok(found.map(|name| self.0.directory.join(name)))
+        Ok(found.map(|name| self.path(name)))
     }
 
     /// Renames an unused directory for later deletion by [`CacheMounts::empty_trash`]. Returns `false` if it

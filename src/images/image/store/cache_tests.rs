@@ -141,6 +141,23 @@ async fn cache_mounts_have_records() {
     assert!(pruned.bytes >= 100_000 && !path.exists());
 }
 
+#[tokio::test]
+async fn mirrors_of_release_0_3_are_removed_at_start() {
+    let fixture = Fixture::new();
+    let (store, ingest) = (&fixture.store, fixture.store.begin_ingest());
+    let old = store.0.cache_mounts.acquire("old", Sharing::Private).await;
+    let old = store.record_directory(&ingest, old.unwrap(), CacheKind::Source, "old");
+    let new = store.context_mirror(&ingest, &["new"]).await;
+    let mount = store
+        .cache_mount(&ingest, "id", Sharing::Shared, "RUN x")
+        .await;
+    let paths = [old, new, mount].map(|directory| directory.unwrap().path());
+    drop(ingest);
+    let fixture = fixture.restart();
+    assert_eq!(paths.map(|path| path.exists()), [false, true, true]);
+    assert_eq!(fixture.store.cache_list().unwrap().len(), 2);
+}
+
 #[test]
 fn corrupt_cache_file_loads_as_empty() {
     let fixture = Fixture::new();
