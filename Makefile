@@ -275,6 +275,7 @@ soak: needs-soak deps-test app-images ## Runs the long durability tests: failpoi
 	LONG=1 CYCLES=$(CYCLES) EXAMPLES=all $(E2E) --include-ignored examples_do_the_same cycles_of_counter_leak_nothing failpoints postgres_keeps a_busy_host a_cron_job
 	LONG=1 SEEDS=$(SEEDS) LABS=4 $(E2E) --include-ignored --nocapture random_sequences
 	SEEDS=10000 $(LINTED) $(CARGO) test --workspace --all-features --locked --test edits
+	SEEDS=500 $(LINTED) $(CARGO) test --workspace --all-features --locked --lib equal_those_of_an_empty_daemon
 	SEEDS=30 $(E2E) edits_match_the_model
 	LONG=1 SEEDS=$(SEEDS) $(E2E) --include-ignored every_path_agrees
 	LONG=1 DEPLOYS=365 DAMAGE=all $(E2E) --include-ignored --nocapture a_year_needs_no_repair a_damaged_file_is_recovered_or_named

@@ -27,6 +27,13 @@ use orc_grpc::{Call, Channel, Handler, Messages, encode, reply};
 const SYMLINK: u32 = 0x0800_0000;
 
 async fn connect(handler: Handler) -> (Client, Registration<Session>) {
+    connect_with_key(handler, None).await
+}
+
+pub(super) async fn connect_with_key(
+    handler: Handler,
+    shared_key: Option<String>,
+) -> (Client, Registration<Session>) {
     let (client_io, server_io) = tokio::io::duplex(64 << 10);
     tokio::spawn(orc_grpc::serve(Box::new(server_io), handler));
     let (channel, driver) = Channel::connect(Box::new(client_io)).await.unwrap();
@@ -37,7 +44,7 @@ async fn connect(handler: Handler) -> (Client, Registration<Session>) {
             "id",
             Session {
                 channel,
-                shared_key: None,
+                shared_key,
             },
         )
         .unwrap();
