@@ -12,7 +12,8 @@ fn lab_and_registry(test: &str) -> (Lab, Registry, String) {
     let registry = Registry::start(&lab);
     let image = registry.reference("example/busybox:1");
     lab.orc(["tag", "example/busybox:1", &image]).ok();
-    lab.orc(["push", &image]).ok();
+    let pushed = lab.orc(["push", &image]).ok();
+    assert!(pushed.contains(": digest: sha256:"), "{pushed}");
     lab.orc(["rmi", &image, "example/busybox:1"]).ok();
     assert_eq!(lab.orc(["images", "-q"]).ok(), "");
     (lab, registry, image)
@@ -62,8 +63,14 @@ fn push_and_pull_preserve_image_id() {
     assert_eq!(lab.orc(["inspect", "-f", "{{.Id}}", &image]).ok(), id);
     let again = lab.orc(["pull", &image]);
     let last: Vec<&str> = again.stdout.lines().collect();
-    assert!(last[0].contains("up to date"), "{again}");
-    assert_eq!(last[1..], [image.as_str()]);
+    assert!(last[0].starts_with("Digest: sha256:"), "{again}");
+    assert!(last[1].contains("up to date"), "{again}");
+    assert_eq!(last[2..], [image.as_str()]);
+    let untag_events = format!(
+        "start=$(date +%s.%N) && orc rmi {image} >/dev/null &&
+         orc events --since $start --until $(date +%s.%N) -f event=untag | wc -l"
+    );
+    assert_eq!(lab.sh(lab.path(), &untag_events).ok(), "1\n");
 }
 
 #[test]
@@ -91,6 +98,9 @@ fn pull_by_digest() {
     lab.orc(["rmi", &image]).ok();
     lab.orc(["pull", by_digest]).ok();
     lab.orc(["run", "--rm", by_digest, "true"]).ok();
+    for filter in ["dangling=true", "dangling=false"] {
+        assert_ne!(lab.orc(["images", "-q", "-f", filter]).ok(), "", "{filter}");
+    }
     let (name, digest) = by_digest.split_at(by_digest.len() - 4);
     let wrong = format!("{name}{}", if digest == "0000" { "1111" } else { "0000" });
     let text = lab.orc(["pull", &wrong]).expect_failure();

@@ -5,7 +5,7 @@ use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::{Image, Progress as Step};
 use orc_host::stream::Stream;
-use orc_notation::reference::Reference;
+use orc_notation::reference::{self, Reference};
 use orc_registry::oci::platform::Platform;
 use orc_terminal::color::Ansi;
 use orc_terminal::progress::{Mode, Progress, TICK_INTERVAL};
@@ -17,6 +17,8 @@ pub struct Summary {
     pub image: Option<String>,
     /// The last status message that is not about a single layer.
     pub status: Option<String>,
+    /// The line of a pull that reports the digest.
+    pub digest: Option<String>,
 }
 
 /// Pulls `reference`, with the registry credentials from Docker's `config.json`.
@@ -49,7 +51,9 @@ pub async fn show_progress(
                 Some(Ok(step)) => {
                     display.transfer(subject, &step);
                     summary.image = step.image.or(summary.image);
-                    if step.layer.is_none() && !step.status.is_empty() {
+                    if step.status.starts_with("Digest: ") {
+                        summary.digest = Some(step.status);
+                    } else if step.layer.is_none() && !step.status.is_empty() {
                         summary.status = Some(step.status);
                     }
                 }
@@ -79,6 +83,23 @@ pub async fn local_tags(host: &dyn Host, repository: &Reference) -> Result<Vec<R
         return Err(Error::not_found(format!("no local image named {name}")));
     }
     Ok(tags)
+}
+
+/// Replaces each name that has neither tag nor digest with the local tags of that repository, if there are any.
+pub async fn with_all_tags(host: &dyn Host, names: &[String]) -> Result<Vec<String>> {
+    let mut all = Vec::new();
+    for name in names {
+        let is_bare = matches!(reference::split(name), (_, None, None));
+        let tags = match Reference::parse(name) {
+            Ok(repository) if is_bare => local_tags(host, &repository).await,
+            _ => Err(Error::not_found("not a repository")),
+        };
+        match tags {
+            Err(error) if error.kind() == Kind::NotFound => all.push(name.clone()),
+            tags => all.extend(tags?.iter().map(Reference::familiar)),
+        }
+    }
+    Ok(all)
 }
 
 /// Whether the image is present locally.
@@ -143,6 +164,19 @@ pub async fn check_platform(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_bare_name_stands_for_all_its_tags() {
+        let host = orc_host::fake::FakeHost::new(std::sync::Arc::new(orc_base::clock::SystemClock));
+        for name in ["app:1", "app:2", "db:1", "db:2"] {
+            host.add_image(name, Default::default());
+        }
+        let names = ["app", "db:2", "0123abc"].map(String::from);
+        assert_eq!(
+            with_all_tags(&host, &names).await.unwrap(),
+            ["app:1", "app:2", "db:2", "0123abc"]
+        );
+    }
 
     #[test]
     fn rejects_image_of_another_platform() {

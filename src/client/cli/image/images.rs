@@ -8,6 +8,7 @@ use orc_host::image::{Image, Removal};
 use orc_notation::flags::filter::{self, ListFilter};
 use orc_notation::flags::time;
 use orc_notation::glob;
+use orc_notation::reference::Reference;
 use orc_terminal::format::{Format, Row};
 use orc_terminal::out;
 use orc_terminal::views::{self, describe};
@@ -113,39 +114,52 @@ impl CreatedRange {
     fn from_filter(filters: &ListFilter, images: &[Image], now: Time) -> Result<Self> {
         let mut range = Self::default();
         for (key, value) in &filters.fields {
-            match key.as_str() {
-                "until" => range.before = Some(time::parse(value, now)?),
-                "before" => range.before = find(images, value)?.created,
-                "since" => range.since = find(images, value)?.created,
-                _ => {}
-            }
+            let before = match key.as_str() {
+                "until" => Some(time::parse(value, now)?),
+                "before" => find(images, value)?.created,
+                "since" => {
+                    range.since = range.since.max(find(images, value)?.created);
+                    None
+                }
+                _ => None,
+            };
+            range.before = range.before.into_iter().chain(before).min();
         }
         Ok(range)
     }
 
     fn contains(&self, image: &Image) -> bool {
-        self.before.is_none_or(|time| image.created < Some(time))
+        self.before
+            .is_none_or(|time| image.created.is_some_and(|created| created < time))
             && self.since.is_none_or(|time| image.created > Some(time))
     }
 }
 
 /// Finds an image by name or ID prefix.
 fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a Image> {
+    let familiar = Reference::parse(name).map(|reference| reference.familiar());
     let is_named = |image: &&Image| {
-        let tagged = |tag: &String| tag == name || *tag == format!("{name}:latest");
-        image.tags.iter().any(tagged)
-            || image.id.starts_with(name)
-            || describe::short_id(&image.id).starts_with(name)
+        let mut names = image.tags.iter().chain(&image.digests);
+        names.any(|known| familiar.as_ref().is_ok_and(|name| name == known))
     };
-    let found = images.iter().find(is_named);
+    let has_id = |image: &&Image| {
+        let hex = image.id.trim_start_matches("sha256:");
+        hex.starts_with(name.trim_start_matches("sha256:"))
+    };
+    let found = images
+        .iter()
+        .find(is_named)
+        .or_else(|| images.iter().find(has_id));
     found.ok_or_else(|| Error::not_found(format!("No such image: {name}")))
 }
 
 fn matches(filters: &ListFilter, image: &Image) -> bool {
     filters.labels_match(&image.config.labels)
-        && filters
-            .dangling
-            .is_none_or(|dangling| dangling == image.tags.is_empty())
+        && match filters.dangling {
+            Some(true) => image.tags.is_empty(),
+            Some(false) => !image.tags.is_empty() || !image.digests.is_empty(),
+            None => true,
+        }
 }
 
 fn row_matches_reference(row: &Row, name: &str) -> bool {

@@ -23,6 +23,13 @@ fn progress_mode(quiet: bool) -> Mode {
     if quiet { Mode::Quiet } else { Mode::Auto }
 }
 
+/// Scripts take the digest from these lines.
+fn print_summary(summary: &image::Summary) {
+    for line in summary.digest.iter().chain(&summary.status) {
+        out::line(&escape::line(line));
+    }
+}
+
 /// Pull an image from a registry
 #[derive(Debug, Args)]
 pub(crate) struct Pull {
@@ -87,8 +94,8 @@ impl Pull {
         if !is_local {
             let platform = self.platform.as_deref().filter(|text| !text.is_empty());
             let summary = image::pull(host, &name, platform, progress_mode(self.quiet)).await?;
-            if let Some(status) = summary.status.filter(|_| !self.quiet) {
-                out::line(&escape::line(&status));
+            if !self.quiet {
+                print_summary(&summary);
             }
         }
         out::line(&image.to_string());
@@ -131,7 +138,7 @@ pub(crate) struct Push {
 }
 
 impl Push {
-    /// Prints the fully qualified reference.
+    /// Prints the digest and the fully qualified reference.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         self.trust.check()?;
         let host = session.host().await?;
@@ -151,7 +158,10 @@ impl Push {
         self.platform
             .check(host, std::slice::from_ref(&name))
             .await?;
-        image::push(host, &name, progress_mode(self.quiet)).await?;
+        let summary = image::push(host, &name, progress_mode(self.quiet)).await?;
+        if !self.quiet {
+            print_summary(&summary);
+        }
         out::line(&image.to_string());
         Ok(OK)
     }
@@ -225,8 +235,9 @@ impl Save {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         archive::check_output(self.output.as_deref())?;
         let host = session.host().await?;
-        self.platform.check(&*host, &self.images).await?;
-        let chunks = host.save_images(&self.images).await?;
+        let images = image::with_all_tags(&*host, &self.images).await?;
+        self.platform.check(&*host, &images).await?;
+        let chunks = host.save_images(&images).await?;
         archive::save(chunks, self.output.as_deref()).await?;
         Ok(OK)
     }

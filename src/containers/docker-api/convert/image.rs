@@ -93,6 +93,43 @@ pub(crate) fn config_to_wire(config: &ImageConfig) -> wire::Config {
         shell: config.shell.clone(),
         labels: config.labels.clone(),
         stop_signal: config.stop_signal.clone().unwrap_or_default(),
+        legacy: Default::default(),
+    }
+}
+
+/// Adds the empty members that Docker has in `image inspect` for this API version.
+#[cfg(feature = "server")]
+pub(crate) fn add_legacy_members(inspect: &mut wire::Inspect, api_version: (u32, u32)) {
+    use serde_json::Value;
+
+    let config = &mut inspect.config;
+    let mut add = |names: &[&str], value: Value| {
+        config
+            .legacy
+            .extend(names.iter().map(|name| ((*name).to_owned(), value.clone())));
+    };
+    if config.on_build.is_empty() {
+        add(&["OnBuild"], Value::Null);
+    }
+    if config.volumes.0.is_empty() {
+        add(&["Volumes"], Value::Null);
+    }
+    if api_version < (1, 50) {
+        add(&["Domainname", "Hostname", "Image"], "".into());
+        add(
+            &[
+                "AttachStderr",
+                "AttachStdin",
+                "AttachStdout",
+                "OpenStdin",
+                "StdinOnce",
+                "Tty",
+            ],
+            false.into(),
+        );
+    }
+    if api_version < (1, 44) && inspect.created.is_empty() {
+        inspect.created = time::format_optional(None);
     }
 }
 

@@ -1,14 +1,15 @@
 //! Handlers that list, inspect, tag and remove images.
 
 use hyper::StatusCode;
-use orc_base::{Result, Time};
+use orc_base::{Error, Kind, Result, Time};
 use orc_host::container::ContainerFilter;
 use orc_host::image::Image;
 use orc_host::storage::{DiskUsage, UsageQuery};
-use orc_notation::{glob, reference};
+use orc_notation::glob::Glob;
+use orc_notation::reference::{self, Reference};
 
 use crate::convert::filter::{self, Filters, Label};
-use crate::convert::{image, platform};
+use crate::convert::{image, platform, time};
 use crate::server::call::Call;
 use crate::server::reply::{self, Reply};
 use crate::wire::image::Summary;
@@ -40,6 +41,16 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
             usage = call.host.disk_usage(&request).await?;
         }
         add_usage(&call, &mut rows, &usage).await?;
+        for row in &mut rows {
+            if call.api_version < (1, 51) {
+                row.containers = -1;
+            }
+            if call.api_version < (1, 43) && row.repo_tags.is_empty() && row.repo_digests.is_empty()
+            {
+                row.repo_tags.push("<none>:<none>".into());
+                row.repo_digests.push("<none>@<none>".into());
+            }
+        }
     }
     reply::ok(&rows)
 }
@@ -97,30 +108,35 @@ pub(crate) fn with_tag(name: &str, tag: Option<&str>) -> String {
 
 /// The filters of `GET /images/json`.
 struct ListFilter {
-    references: Vec<String>,
+    references: Vec<Glob>,
     dangling: Option<bool>,
     labels: Vec<Label>,
+    /// The earliest of the `before` and `until` filters.
     before: Option<Time>,
     since: Option<Time>,
-    until: Option<Time>,
 }
 
 impl ListFilter {
     async fn parse(call: &Call, mut filters: Filters) -> Result<Self> {
-        let mut times = Vec::new();
-        for key in ["before", "since"] {
-            times.push(match filters.take(key).first() {
-                Some(name) => call.host.inspect_image(name).await?.created,
-                None => None,
-            });
+        let (mut before, mut since) = (Vec::new(), Vec::new());
+        for (key, times) in [("before", &mut before), ("since", &mut since)] {
+            for name in filters.take(key) {
+                times.extend(call.host.inspect_image(&name).await?.created);
+            }
         }
+        for text in filters.take("until") {
+            before.extend(time::parse_parameter("until", &text, call.now())?);
+        }
+        let references = filters.take("reference");
         let list_filter = Self {
-            references: filters.take("reference"),
+            references: references
+                .iter()
+                .map(|text| Glob::parse(text))
+                .collect::<Result<_>>()?,
             dangling: filters.take_flag("dangling")?,
             labels: filters.take_labels("label"),
-            before: times[0],
-            since: times[1],
-            until: filters.take_until(call.now())?,
+            before: before.into_iter().min(),
+            since: since.into_iter().max(),
         };
         filters.finish()?;
         Ok(list_filter)
@@ -128,13 +144,15 @@ impl ListFilter {
 
     /// Returns the image if it matches, with only the tags and digests that match the `reference` filter.
     fn apply(&self, mut image: Image) -> Option<Image> {
-        let older = |time: Option<Time>| time.is_none_or(|time| image.created < Some(time));
-        let is_match = self
-            .dangling
-            .is_none_or(|dangling| dangling == image.tags.is_empty())
-            && filter::has_labels(&image.config.labels, &self.labels)
-            && older(self.before)
-            && older(self.until)
+        // An image with only a digest is listed both as dangling and as not dangling.
+        let is_match = match self.dangling {
+            Some(true) => image.tags.is_empty(),
+            Some(false) => !image.tags.is_empty() || !image.digests.is_empty(),
+            None => true,
+        } && filter::has_labels(&image.config.labels, &self.labels)
+            && self
+                .before
+                .is_none_or(|time| image.created.is_some_and(|created| created < time))
             && self.since.is_none_or(|time| image.created > Some(time));
         if !is_match {
             return None;
@@ -153,17 +171,17 @@ impl ListFilter {
         let (repository, ..) = reference::split(name);
         self.references
             .iter()
-            .any(|pattern| glob::matches(pattern, name) || glob::matches(pattern, repository))
+            .any(|pattern| pattern.matches(name) || pattern.matches(repository))
     }
 }
 
 /// `GET /images/{..}/json`
 pub(crate) async fn inspect(call: Call) -> Result<Reply> {
     check_platform(&call, &call.name).await?;
-    let mut found = image::to_wire(
-        &call.host.inspect_image(&call.name).await?,
-        call.is_extended(),
-    );
+    let mut found = image::to_wire(&find(&call).await?, call.is_extended());
+    if !call.is_extended() {
+        image::add_legacy_members(&mut found, call.api_version);
+    }
     found.virtual_size = virtual_size(&call, found.size);
     reply::ok(&found)
 }
@@ -171,8 +189,22 @@ pub(crate) async fn inspect(call: Call) -> Result<Reply> {
 /// `GET /images/{..}/history`
 pub(crate) async fn history(call: Call) -> Result<Reply> {
     check_platform(&call, &call.name).await?;
-    let found = call.host.inspect_image(&call.name).await?;
-    reply::ok(&image::history(&found))
+    reply::ok(&image::history(&find(&call).await?))
+}
+
+async fn find(call: &Call) -> Result<Image> {
+    let found = call.host.inspect_image(&call.name).await;
+    found.map_err(|error| malformed_or(call, error))
+}
+
+/// Docker answers 400 instead of 404 for a name that no image can have.
+fn malformed_or(call: &Call, error: Error) -> Error {
+    let hex = call.name.trim_start_matches("sha256:");
+    let is_id = hex.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if error.kind() != Kind::NotFound || call.is_extended() || is_id {
+        return error;
+    }
+    Reference::parse(&call.name).err().unwrap_or(error)
 }
 
 /// `POST /images/{..}/tag`
@@ -189,7 +221,8 @@ pub(crate) async fn remove(call: Call) -> Result<Reply> {
     let removed = call
         .host
         .remove_image(&call.name, call.query.flag("force"))
-        .await?;
+        .await
+        .map_err(|error| malformed_or(&call, error))?;
     let rows: Vec<_> = removed.iter().map(image::removal_to_wire).collect();
     reply::ok(&rows)
 }

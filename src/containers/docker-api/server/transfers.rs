@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use orc_base::{Error, Result};
+use orc_base::{Error, Kind, Result};
 use orc_host::Host;
 use orc_host::image::{Credentials, ImportSource, ImportTar, Progress};
 use orc_host::stream::Stream;
-use orc_notation::reference::familiar;
+use orc_notation::reference::{self, Reference, familiar};
 
 use crate::convert::image::auth_from_header;
 use crate::convert::progress::{self, Style};
@@ -22,6 +22,9 @@ pub(crate) async fn create(call: Call) -> Result<Reply> {
     match (call.query.get("fromImage"), call.query.get("fromSrc")) {
         (Some(name), None) if !call.is_extended() => {
             let name = familiar(name).to_owned();
+            if reference::split(&name).0 == "scratch" {
+                return Err(Error::new(Kind::Denied, "'scratch' is a reserved name"));
+            }
             pull(call)
                 .await
                 .map_err(|error| denied_as_not_found(&name, error))
@@ -50,21 +53,16 @@ async fn pull(call: Call) -> Result<Reply> {
         true => {
             let name = familiar(name);
             let tags = call.host.list_tags(name, credentials.clone()).await?;
-            let with_tag_builds_references =
-                tags.iter().map(|tag| format!("{name}:{tag}")).collect();
+            let references = tags.iter().map(|tag| format!("{name}:{tag}")).collect();
             let platform = platform.map(String::from);
-            transfer_sequentially(
-                call.host.clone(),
-                with_tag_builds_references,
-                move |host, reference| {
-                    let (platform, credentials) = (platform.clone(), credentials.clone());
-                    async move {
-                        host.pull_image(&reference, platform.as_deref(), credentials)
-                            .await
-                    }
-                    .boxed()
-                },
-            )
+            transfer_sequentially(call.host.clone(), references, move |host, reference| {
+                let (platform, credentials) = (platform.clone(), credentials.clone());
+                async move {
+                    host.pull_image(&reference, platform.as_deref(), credentials)
+                        .await
+                }
+                .boxed()
+            })
         }
     };
     progress_reply(&call, progress, Style::Status).await
@@ -123,30 +121,45 @@ async fn import(call: Call) -> Result<Reply> {
 pub(crate) async fn push(call: Call) -> Result<Reply> {
     let tag = call.query.get("tag");
     check_platform(&call, &with_tag(&call.name, tag)).await?;
-    let credentials = credentials(&call);
+    match start_push(&call, tag).await {
+        // Docker has begun its response before it looks for the image.
+        Err(error) if error.kind() == Kind::NotFound && !call.is_extended() => {
+            let name = Reference::parse(&call.name)?.name();
+            let first = Progress::message(format!("The push refers to repository [{name}]"));
+            let progress = Box::pin(stream::iter([Ok(first), Err(error)]));
+            progress_reply(&call, progress, Style::Status).await
+        }
+        reply => reply,
+    }
+}
+
+async fn start_push(call: &Call, tag: Option<&str>) -> Result<Reply> {
+    let credentials = credentials(call);
     let progress = match tag.is_none() && !call.is_extended() && !has_tag_or_digest(&call.name) {
         false => {
             let reference = with_tag(&call.name, tag);
             call.host.push_image(&reference, credentials).await?
         }
         true => {
-            let with_tag_builds_references = local_tags(&call).await?;
-            transfer_sequentially(
-                call.host.clone(),
-                with_tag_builds_references,
-                move |host, reference| {
-                    let credentials = credentials.clone();
-                    async move { host.push_image(&reference, credentials).await }.boxed()
-                },
-            )
+            let references = local_tags(call, &call.name).await?;
+            if references.is_empty() {
+                let name = familiar(&call.name);
+                return Err(Error::not_found(format!(
+                    "An image does not exist locally with the tag: {name}"
+                )));
+            }
+            transfer_sequentially(call.host.clone(), references, move |host, reference| {
+                let credentials = credentials.clone();
+                async move { host.push_image(&reference, credentials).await }.boxed()
+            })
         }
     };
-    progress_reply(&call, progress, Style::Status).await
+    progress_reply(call, progress, Style::Status).await
 }
 
-/// All local tags of the repository. A push without a tag pushes all of them.
-async fn local_tags(call: &Call) -> Result<Vec<String>> {
-    let name = familiar(&call.name);
+/// All local tags of a repository. A push or a save without a tag takes all of them.
+async fn local_tags(call: &Call, repository: &str) -> Result<Vec<String>> {
+    let name = familiar(repository);
     let images = call.host.list_images().await?;
     let tags = images.iter().flat_map(|image| &image.tags);
     let mut found: Vec<String> = tags
@@ -157,12 +170,7 @@ async fn local_tags(call: &Call) -> Result<Vec<String>> {
         .cloned()
         .collect();
     found.sort();
-    match found.is_empty() {
-        true => Err(Error::not_found(format!(
-            "An image does not exist locally with the tag: {name}"
-        ))),
-        false => Ok(found),
-    }
+    Ok(found)
 }
 
 /// Docker treats a malformed header as absent, and some clients send placeholders.
@@ -196,12 +204,20 @@ pub(crate) async fn load(call: Call) -> Result<Reply> {
 
 /// `GET /images/get` and `GET /images/{..}/get`
 pub(crate) async fn save(call: Call) -> Result<Reply> {
-    let names: Vec<String> = match call.name.is_empty() {
+    let requested: Vec<String> = match call.name.is_empty() {
         true => call.query.all("names").map(String::from).collect(),
         false => vec![call.name.clone()],
     };
-    if names.is_empty() {
+    if requested.is_empty() {
         return Err(Error::invalid("missing `names` parameter"));
+    }
+    let mut names = Vec::new();
+    for name in requested {
+        let mut tags = Vec::new();
+        if !call.is_extended() && !has_tag_or_digest(&name) {
+            tags = local_tags(&call, &name).await?;
+        }
+        names.extend(if tags.is_empty() { vec![name] } else { tags });
     }
     for name in &names {
         check_platform(&call, name).await?;
@@ -212,7 +228,7 @@ pub(crate) async fn save(call: Call) -> Result<Reply> {
 
 /// Registries answer for an unknown repository as for a private one. Docker's SDKs match these words.
 fn denied_as_not_found(name: &str, error: Error) -> Error {
-    if error.kind() != orc_base::Kind::Denied {
+    if error.kind() != Kind::Denied {
         return error;
     }
     Error::not_found(format!(

@@ -8,5 +8,6 @@ mod docker_swarm;
 mod formats;
 mod fuzz;
 mod http;
+mod images;
 mod streams;
 mod support;

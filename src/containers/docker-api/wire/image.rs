@@ -73,6 +73,7 @@ wire! {
         labels: BTreeMap<String, String>,
         #[serde(skip_serializing_if = "is_zero")]
         stop_signal: String,
+        ..legacy
     }
 }
 

@@ -169,7 +169,7 @@ pub(crate) async fn tag(core: &Arc<Core>, name: &str, reference: &str) -> Result
 /// Removes a reference, and the image if that was its last one.
 pub(crate) async fn remove(core: &Arc<Core>, name: &str, force: bool) -> Result<Vec<Removal>> {
     let (inner, name) = (core.clone(), name.to_owned());
-    let (id, removed) = blocking(move || {
+    let (id, is_by_id, removed) = blocking(move || {
         // An image with a damaged config cannot be found, but must be removable.
         let id = inner.images.find(&name).map(|image| image.id).ok();
         if let Some(id) = &id {
@@ -177,22 +177,30 @@ pub(crate) async fn remove(core: &Arc<Core>, name: &str, force: bool) -> Result<
         }
         let in_use = |id: &Digest| container_using_image(&inner, id.as_str());
         let removed = inner.images.remove(&name, force, &in_use)?;
-        Ok((id.map_or(name, |id| id.to_string()), removed))
+        let is_by_id = id.as_ref().is_none_or(|id| is_id_prefix(&name, id));
+        Ok((id.map_or(name, |id| id.to_string()), is_by_id, removed))
     })
     .await?;
-    for removal in &removed {
-        match removal {
-            Removal::Untagged(_) => emit(core, "untag", &id, &id),
-            Removal::Deleted(deleted) if *deleted == id => emit(core, "delete", &id, &id),
-            Removal::Deleted(_) => {}
-        }
+    // The digests that go with a tag have no events of their own.
+    let untagged = removed
+        .iter()
+        .filter(|removal| matches!(removal, Removal::Untagged(_)));
+    for _ in untagged.take(if is_by_id { usize::MAX } else { 1 }) {
+        emit(core, "untag", &id, &id);
+    }
+    if removed.contains(&Removal::Deleted(id.clone())) {
+        emit(core, "delete", &id, &id);
     }
     Ok(removed)
 }
 
+fn is_id_prefix(name: &str, id: &Digest) -> bool {
+    id.hex().starts_with(name.trim_start_matches("sha256:"))
+}
+
 /// Removal by ID cannot be forced while a container runs the image, so `rmi -f $(images -q)` keeps its tags.
 fn check_not_running(core: &Core, name: &str, id: &Digest) -> Result<()> {
-    if !id.hex().starts_with(name.trim_start_matches("sha256:")) {
+    if !is_id_prefix(name, id) {
         return Ok(());
     }
     let mut containers = core.containers.all().into_iter();

@@ -563,7 +563,7 @@ impl Record {
                 "conflict: unable to delete {short} (must be forced) - image is referenced in multiple repositories"
             ),
             (ImageMatch::Id(_), Some(user)) => format!(
-                "conflict: unable to delete {short} (must be forced) - image is being used by container {user}"
+                "conflict: unable to delete {short} (must be forced) - image is being used by stopped container {user}"
             ),
             (ImageMatch::Tag(_, name) | ImageMatch::RepoDigest(_, name), Some(user))
                 if removed.len() == self.name_count() =>
@@ -746,7 +746,7 @@ mod tests {
         assert_eq!(
             refuse(&mut catalog, &short, &used_by_web),
             format!(
-                "conflict: unable to delete {short} (must be forced) - image is being used by container web-1"
+                "conflict: unable to delete {short} (must be forced) - image is being used by stopped container web-1"
             )
         );
         add(&mut catalog, "a", &["b:1"]);
