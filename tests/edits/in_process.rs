@@ -116,6 +116,7 @@ impl Daemon {
             ansi: Default::default(),
             dry_run: matches!(command, Command::Plan),
             parallel: 8,
+            events: Default::default(),
         };
         let requested = match command {
             Command::HandOver { to_cluster: true } => Some(Location::Cluster),

@@ -20,12 +20,15 @@ use orc_deploy::remote::fetcher::Fetcher;
 use orc_deploy::target::location::Location;
 use orc_deploy::target::select;
 use orc_terminal::color::Ansi;
-use orc_terminal::progress::Mode;
-use orc_terminal::{error, out, status};
+use orc_terminal::progress::{EventOptions, Mode};
+use orc_terminal::{out, status};
 
+use crate::client_flags::variable;
 use crate::compose::settings::Settings;
 use crate::endpoint::DaemonEndpoint;
 use crate::session::Session;
+
+const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
 
 /// Project flags of `orc compose`, `orc up` and `orc down`, accepted before or after the subcommand.
 #[derive(Debug, Clone, Default, Args)]
@@ -109,6 +112,8 @@ pub(crate) struct ProjectFlags {
     /// The resolved ANSI mode.
     #[arg(skip)]
     pub(crate) ansi: Ansi,
+    #[arg(skip)]
+    pub(crate) events: EventOptions,
     /// Flag defaults from `.env`.
     #[arg(skip)]
     pub(crate) settings: Settings,
@@ -195,13 +200,14 @@ impl ProjectFlags {
                 "`--insecure-registry {registry}` is ignored: list it under `insecure-registries` in daemon.json"
             ));
         }
+        self.events.as_docker = session.endpoint.client.as_docker && !self.stack_syntax;
         self.daemon = session.endpoint.clone();
         self.is_group = session.member.is_some();
         self.member = session.member_name();
         let fetcher = Fetcher::new(session.endpoint.clone(), |name| self.settings.get(name));
         self.remotes = Some(Arc::new(fetcher));
         if self.progress == Mode::Json {
-            error::use_json();
+            out::use_json();
         }
         match (self.progress, self.ansi) {
             (Mode::Tty, Ansi::Never) => Err(Error::invalid(
@@ -229,8 +235,29 @@ impl ProjectFlags {
     }
 
     /// Whether to remove orphan containers, by flag or by `COMPOSE_REMOVE_ORPHANS`.
-    pub(crate) fn removes_orphans(&self, flag: bool) -> bool {
-        flag || self.settings.get_bool("COMPOSE_REMOVE_ORPHANS") == Some(true)
+    pub(crate) fn removes_orphans(&self, flag: Option<bool>) -> bool {
+        flag.or(self.settings.get_bool("COMPOSE_REMOVE_ORPHANS")) == Some(true)
+    }
+
+    /// Whether the command was called as `docker compose`.
+    pub(crate) fn as_docker(&self) -> bool {
+        self.events.as_docker
+    }
+
+    /// Applies `--quiet-pull` and `--quiet-build`. In Compose, the first also silences builds.
+    pub(crate) fn set_quiet(&mut self, pull: bool, build: bool) {
+        self.events.quiet_pull = pull;
+        self.events.quiet_build = build || (pull && self.as_docker());
+    }
+
+    /// As `docker`, rejects the first of the pairs of flags that were both given.
+    pub(crate) fn check_conflicts(&self, pairs: &[(bool, &str, &str)]) -> Result<()> {
+        match pairs.iter().find(|(both, ..)| *both && self.as_docker()) {
+            Some((_, one, other)) => Err(Error::invalid(format!(
+                "{one} and {other} are incompatible: remove one of them"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Maximum number of concurrent operations.
@@ -250,6 +277,7 @@ impl ProjectFlags {
             ansi: self.ansi,
             dry_run: self.dry_run,
             parallel: self.parallelism(),
+            events: self.events,
         }
     }
 
@@ -303,8 +331,9 @@ impl ProjectFlags {
     }
 
     fn load_unchecked(&self, services: &[String]) -> Result<Project> {
-        let loaded = load::load(&self.load_options(services)?)?;
+        let mut loaded = load::load(&self.load_options(services)?)?;
         out::warnings(&loaded.warnings);
+        loaded.project.as_docker = self.as_docker();
         Ok(loaded.project)
     }
 
@@ -329,12 +358,17 @@ impl ProjectFlags {
     pub(crate) fn load_or_name(&self, services: &[String]) -> Result<Project> {
         match self.load(services) {
             Err(error) if error.kind() == Kind::NotFound && self.is_selected_by_name() => {
-                let mut project = Project::default();
-                project.name = load::project_name(&self.load_options(services)?)?;
-                Ok(project)
+                Ok(self.named(load::project_name(&self.load_options(services)?)?))
             }
             other => other,
         }
+    }
+
+    /// A project that is known only by its name.
+    fn named(&self, name: String) -> Project {
+        let mut project = Project::default();
+        (project.name, project.as_docker) = (name, self.as_docker());
+        project
     }
 
     /// Like [`Self::load_or_name`], for a command that needs only the record, so the files may be broken.
@@ -369,23 +403,42 @@ impl ProjectFlags {
     pub(crate) fn load_existing(&self, services: &[String]) -> Result<Project> {
         let by_name = self.project_name.is_some() && self.file.is_empty();
         if !by_name {
-            return self.load_or_name(services);
+            let variable = variable(PROJECT_NAME);
+            let variable = variable.as_deref().or(self.settings.get(PROJECT_NAME));
+            let name = variable.map(|name| self.project_name.as_deref().unwrap_or(name));
+            return self.or_named(self.load_or_name(services), name);
         }
         let mut project = match self.load(services).or_else(|_| self.load(&[])) {
             Ok(project) => project,
-            Err(_) => {
-                let mut project = Project::default();
-                project.name = load::project_name(&self.load_options(&[])?)?;
-                project
-            }
+            Err(_) => match load::project_name(&self.load_options(&[])?) {
+                Ok(name) => self.named(name),
+                Err(error) => self.or_named(Err(error), self.project_name.as_deref())?,
+            },
         };
         project.files.clear();
         Ok(project)
     }
 
+    /// [`Self::load_existing`] for the commands in which Compose reads no file if the name is given.
+    pub(crate) fn load_for_name(&self) -> Result<Project> {
+        self.or_named(self.load_existing(&[]), self.project_name.as_deref())
+    }
+
+    /// As `docker`, continues with only the `name` if the project does not load.
+    fn or_named(&self, loaded: Result<Project>, name: Option<&str>) -> Result<Project> {
+        match (loaded, name) {
+            (Err(error), Some(name)) if self.as_docker() && !name.is_empty() => {
+                let name = name.to_lowercase();
+                out::warning(&format!("using only the name of project {name}: {error}"));
+                Ok(self.named(name))
+            }
+            (loaded, _) => loaded,
+        }
+    }
+
     fn is_selected_by_name(&self) -> bool {
         let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-        let named = self.project_name.is_some() || set("COMPOSE_PROJECT_NAME");
+        let named = self.project_name.is_some() || set(PROJECT_NAME);
         named && self.file.is_empty() && !set("COMPOSE_FILE")
     }
 
@@ -436,14 +489,15 @@ mod tests {
         let flags = parse_with_settings("", &variables);
         assert_eq!((flags.progress, flags.ansi), (Mode::Plain, Ansi::Never));
         assert_eq!(flags.parallelism(), 3);
-        assert!(flags.compatibility && flags.removes_orphans(false));
+        assert!(flags.compatibility && flags.removes_orphans(None));
+        assert!(!flags.removes_orphans(Some(false)));
         let flags = parse_with_settings("--progress auto --ansi auto --parallel 2", &variables);
         assert_eq!((flags.progress, flags.ansi), (Mode::Auto, Ansi::Auto));
         assert_eq!(flags.parallelism(), 2);
         let flags = parse_with_settings("", &[]);
         assert_eq!((flags.progress, flags.ansi), (Mode::Auto, Ansi::Auto));
         assert_eq!(flags.parallelism(), converge::MAX_CONCURRENCY);
-        assert!(!flags.compatibility && !flags.removes_orphans(false));
-        assert!(flags.removes_orphans(true));
+        assert!(!flags.compatibility && !flags.removes_orphans(None));
+        assert!(flags.removes_orphans(Some(true)));
     }
 }

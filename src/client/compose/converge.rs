@@ -42,6 +42,11 @@ use crate::state::labels;
 /// The maximum number of steps that run concurrently.
 pub const MAX_CONCURRENCY: usize = 64;
 
+/// The text of a step that failed without failing the plan.
+pub(crate) const SKIPPED: &str = "Skipped";
+/// The text of a replacement that was removed again after a failure.
+pub(crate) const NOT_REPLACED: &str = "Not replaced";
+
 /// A progress event for one step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationEvent {
@@ -52,6 +57,17 @@ pub struct OperationEvent {
     /// A one-word status: `Creating`, `Created`, `Waiting`, `Healthy`, `Error`.
     pub text: String,
     pub phase: Phase,
+}
+
+impl Operation {
+    pub fn event(&self, text: &str, phase: Phase) -> OperationEvent {
+        OperationEvent {
+            id: self.id,
+            subject: self.action.progress_subject(),
+            text: text.to_owned(),
+            phase,
+        }
+    }
 }
 
 /// The kind of a progress event.
@@ -223,7 +239,7 @@ async fn run_graph(
         let operation = &operations[id];
         let verdict = match outcome_of_step {
             Some(Err(error)) if is_optional(plan, operation, &error) => {
-                step(operation).emit("Skipped", Phase::Done);
+                step(operation).emit(SKIPPED, Phase::Done);
                 StepOutcome::Tolerated(error)
             }
             Some(result) => monitor.record_result(operation, result),
@@ -259,7 +275,7 @@ async fn run_graph(
         if let Some(name) = operation.action.container()
             && undo::remove(context.host, name).await
         {
-            step(operation).emit("Not replaced", Phase::Done);
+            step(operation).emit(NOT_REPLACED, Phase::Done);
         }
     }
     undo::restore_networks(plan, context.host).await;
@@ -369,12 +385,9 @@ impl<'a> Step<'a> {
     }
 
     fn emit(&self, text: &str, phase: Phase) {
-        self.context.observer.event(OperationEvent {
-            id: self.operation.id,
-            subject: self.operation.action.progress_subject(),
-            text: text.to_owned(),
-            phase,
-        });
+        self.context
+            .observer
+            .event(self.operation.event(text, phase));
     }
 
     async fn execute_action(&self, changes: &ContainerEvents) -> Result<()> {

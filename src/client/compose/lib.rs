@@ -6,6 +6,7 @@
 //! order. [`record`] is what the daemon stores about a project.
 
 pub mod converge;
+pub mod events;
 pub mod graph;
 pub mod image_build;
 pub mod lint;

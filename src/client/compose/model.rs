@@ -52,6 +52,8 @@ pub struct Project {
     pub remote: RemoteInfo,
     /// The variables available to interpolation.
     pub environment: BTreeMap<String, String>,
+    /// The command was called as `docker compose`, so plans leave out orc's own shortcuts and refusals.
+    pub as_docker: bool,
     pub(crate) tree: Node,
     /// Whether the tree has been interpolated, so that any `$` in it is literal.
     pub(crate) interpolated: bool,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orc_base::{Error, Result};
 use orc_host::container::{ContainerSpec, Mount, RestartPolicy};
-use orc_host::network::PortBinding;
+use orc_host::network::{EndpointSpec, PortBinding};
 
 use crate::load::budget::Budget;
 use crate::load::dotenv::{self, Grammar};
@@ -136,6 +136,7 @@ pub fn one_off(
         remove_orphans: options.remove_orphans,
         pull: options.pull,
         build: options.build,
+        rerun_completed: project.as_docker,
         ..Up::default()
     };
     let (plan, first_container) = one_off_prerequisites(project, observed, service, &up)?;
@@ -160,11 +161,23 @@ pub fn one_off(
             first_container: &first_container,
         },
     )?;
+    lower::mounts::create_missing_files(project, service, &mut spec.mounts);
+    let endpoints = spec.networks.clone();
     apply_options(
         &mut spec,
         service,
         &with_project_volumes(project, service, options),
     );
+    let replicas = observed.service_containers(&service.name);
+    if project.as_docker && !replicas.iter().any(|replica| replica.state.is_active()) {
+        // No replica holds the static addresses, so the container gets them, as in Compose.
+        for (endpoint, declared) in spec.networks.iter_mut().zip(endpoints) {
+            *endpoint = EndpointSpec {
+                aliases: std::mem::take(&mut endpoint.aliases),
+                ..declared
+            };
+        }
+    }
     spec.labels.remove(orc_host::container::SCHEDULE_LABEL);
     spec.labels.remove(labels::CONTAINER_NUMBER);
     spec.labels.insert(labels::ONE_OFF.into(), "True".into());

@@ -117,7 +117,7 @@ pub struct Up {
     pub start: bool,
     /// Wait until every container is running, is healthy, or has completed successfully as a one-shot.
     pub wait: bool,
-    /// Timeout for `wait`.
+    /// Timeout for `wait`, and for the conditions of dependencies.
     pub wait_timeout: Option<Duration>,
     /// Stop timeout for containers that are replaced.
     pub timeout: Option<Duration>,
@@ -354,6 +354,8 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// The images that `pull` skips, each with the reason.
     pub skipped: Vec<(String, &'static str)>,
+    /// See [`Self::events_without_steps`].
+    pub(crate) stepless: Vec<crate::events::ResourceEvent>,
     /// The maximum number of steps that run concurrently.
     pub max_parallel: Option<usize>,
     /// The copies of project files that its services mount.

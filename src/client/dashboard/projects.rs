@@ -75,6 +75,7 @@ impl Queue {
             ansi: Default::default(),
             dry_run: false,
             parallel: MAX_CONCURRENCY,
+            events: Default::default(),
         };
         let perform = |(project, operation, done): Job| async move {
             let mut named = Project::default();

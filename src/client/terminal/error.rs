@@ -1,27 +1,17 @@
 //! Prints a command's error, such as `orc: start web-1: …`, with control characters escaped. Continuation
 //! lines, such as a Dockerfile excerpt, are indented so that they cannot be mistaken for orc's own messages.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use orc_base::Error;
 use serde_json::json;
 
 use crate::color::{Ansi, RED};
 use crate::{escape, out};
 
-/// Set for `--progress json`.
-static AS_JSON: AtomicBool = AtomicBool::new(false);
-
-/// Prints later errors as JSON objects, as Docker Compose does with `--progress json`.
-pub fn use_json() {
-    AS_JSON.store(true, Ordering::Relaxed);
-}
-
 /// Prints `error` to stderr.
 pub fn print(error: &Error) {
     let message = error.to_string();
-    match AS_JSON.load(Ordering::Relaxed) {
-        true => out::note(&json!({"error": true, "message": message}).to_string()),
+    match out::uses_json() {
+        true => out::error_line(&json!({"error": true, "message": message}).to_string()),
         false => out::note(&render(&message, Ansi::Auto.stderr())),
     }
 }

@@ -4,15 +4,21 @@
 //! a shell reports for SIGPIPE. Rust ignores that signal, which is right for sockets, so `EPIPE` is handled
 //! here. Failures to write a message to stderr are ignored.
 
-use orc_host::stream::Output;
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::io::{ErrorKind, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use orc_base::clock::{Clock, SystemClock};
+use orc_host::stream::Output;
+use serde_json::json;
 
 use crate::{footer, terminal};
 
 /// The status that a shell reports for a process killed by SIGPIPE.
 const SIGPIPE_STATUS: i32 = 128 + 13;
+
+static AS_JSON: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static NOTES: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -95,8 +101,30 @@ pub fn error_bytes(bytes: &[u8]) {
     exit_on_error(written);
 }
 
+/// Prints later notes, warnings and errors as JSON objects, as Docker Compose does with `--progress json`.
+pub fn use_json() {
+    AS_JSON.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn uses_json() -> bool {
+    AS_JSON.load(Ordering::Relaxed)
+}
+
+fn log_record(level: &str, text: &str) -> String {
+    json!({"level": level, "msg": text, "time": SystemClock.now().to_string()}).to_string()
+}
+
 /// Writes a message line to stderr.
 pub fn note(text: &str) {
+    if uses_json() {
+        error_line(&log_record("info", text));
+    } else {
+        error_line(text);
+    }
+}
+
+/// Writes a line to stderr as it is.
+pub(crate) fn error_line(text: &str) {
     if NOTES
         .with_borrow_mut(|notes| notes.as_mut().map(|notes| notes.extend([text, "\n"])))
         .is_some()
@@ -111,7 +139,11 @@ pub fn note(text: &str) {
 /// Writes an escaped `warning:` line to stderr.
 pub fn warning(text: &str) {
     let text = orc_base::redact::logins(text);
-    note(&format!("warning: {}", crate::escape::line(&text)));
+    if uses_json() {
+        error_line(&log_record("warning", &text));
+    } else {
+        error_line(&format!("warning: {}", crate::escape::line(&text)));
+    }
 }
 
 /// Prints each warning.

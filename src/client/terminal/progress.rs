@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use orc_compose::converge::{Observer, OperationEvent, Phase};
+use orc_compose::events::{ResourceEvent, Translator};
+use orc_compose::plan::Plan;
 use orc_host::image;
 use orc_host::image::build::BuildEvent;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use crate::build_plain::PlainRenderer;
 use crate::color::Ansi;
@@ -36,6 +38,20 @@ pub enum Mode {
     Quiet,
 }
 
+/// Which events a Compose command shows.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct EventOptions {
+    /// Plain and JSON output have Docker Compose's events instead of orc's steps.
+    pub as_docker: bool,
+    /// Hide the layers of pulls.
+    pub quiet_pull: bool,
+    /// Hide the output of builds, unless they fail.
+    pub quiet_build: bool,
+}
+
+/// Starts each plain progress line of a dry run.
+pub const DRY_RUN_PREFIX: &str = " DRY-RUN MODE - ";
+
 const MIN_REDRAW_INTERVAL: Duration = Duration::from_millis(60);
 /// How often callers should call [`Progress::tick`].
 pub const TICK_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,6 +60,8 @@ pub const TICK_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Progress {
     mode: Mode,
     style: Style,
+    options: EventOptions,
+    dry_run: bool,
     state: Mutex<State>,
 }
 
@@ -56,6 +74,7 @@ struct State {
     layers: BTreeMap<(String, String), String>,
     /// The state of each build, by operation ID.
     builds: BTreeMap<usize, PlainRenderer>,
+    translator: Translator,
 }
 
 impl State {
@@ -87,7 +106,51 @@ impl Progress {
                 header: header.to_owned(),
                 colored: ansi.stderr(),
             },
+            options: EventOptions::default(),
+            dry_run: false,
             state: Mutex::default(),
+        }
+    }
+
+    #[must_use]
+    pub fn with_options(mut self, options: EventOptions, dry_run: bool) -> Self {
+        (self.options, self.dry_run) = (options, dry_run);
+        self
+    }
+
+    /// The IDs of the events will be those of the plan's steps.
+    #[must_use]
+    pub fn for_plan(self, plan: &Plan) -> Self {
+        if self.shows_compose_events() {
+            self.lock().translator = Translator::new(plan);
+        }
+        self
+    }
+
+    pub fn shows_compose_events(&self) -> bool {
+        self.options.as_docker && matches!(self.mode, Mode::Plain | Mode::Json)
+    }
+
+    /// Prints an event if [`Self::shows_compose_events`].
+    pub fn report(&self, event: &ResourceEvent) {
+        if !self.shows_compose_events() {
+            return;
+        }
+        let event = &mut event.clone();
+        event.id = orc_base::redact::logins(std::mem::take(&mut event.id));
+        if self.mode == Mode::Json {
+            return self.print_json(event.to_json());
+        }
+        let prefix = if self.dry_run { DRY_RUN_PREFIX } else { "" };
+        status::line(&format!("{prefix} {}", escape::line(&event.to_string())));
+    }
+
+    /// Reports the objects that need no step of the plan.
+    pub fn announce(&self, plan: &Plan) {
+        if self.shows_compose_events() {
+            for event in plan.events_without_steps() {
+                self.report(event);
+            }
         }
     }
 
@@ -223,8 +286,14 @@ impl Progress {
                 {
                     self.erase(&mut state);
                     out::warning(text);
-                } else if matches!(self.mode, Mode::Plain | Mode::Auto) {
-                    lines.iter().for_each(|line| status::line(line));
+                } else if self.mode == Mode::Plain && !self.options.quiet_build {
+                    // Compose writes the output of builds to stdout.
+                    let print = if self.options.as_docker {
+                        out::line
+                    } else {
+                        status::line
+                    };
+                    lines.iter().for_each(|line| print(line));
                 }
             }
             Phase::Failed(_) if self.mode != Mode::Json => {
@@ -270,11 +339,22 @@ impl Progress {
             Phase::Progress(progress) => ("Working", transfer_json(&event.subject, progress)),
             Phase::Build(build_event) => ("Working", json!({"build": build_event})),
         };
-        let mut object = json!({"id": event.subject, "status": status, "text": event.text});
-        if let (Some(object), Some(details)) = (object.as_object_mut(), details.as_object()) {
-            object.extend(details.clone());
+        let object = json!({"id": event.subject, "status": status, "text": event.text});
+        let members = [&object, &details].into_iter().filter_map(Value::as_object);
+        self.print_json(members.flat_map(Map::clone).collect());
+    }
+
+    fn print_json(&self, members: Map<String, Value>) {
+        let marker = self.dry_run.then(|| ("dry-run".to_owned(), json!(true)));
+        status::line(&Value::Object(marker.into_iter().chain(members).collect()).to_string());
+    }
+
+    fn show_compose_events(&self, event: &OperationEvent) {
+        if let Phase::Warning(text) = &event.phase {
+            out::warning(text);
         }
-        status::line(&object.to_string());
+        let events = self.lock().translator.translate(event);
+        events.iter().for_each(|event| self.report(event));
     }
 }
 
@@ -309,6 +389,9 @@ impl Observer for Progress {
         event.subject = orc_base::redact::logins(event.subject);
         self.show_build(&event);
         match (self.mode, &event.phase) {
+            (_, Phase::Progress(_)) if self.options.quiet_pull => {}
+            (_, Phase::Build(_)) if self.options.quiet_build => {}
+            _ if self.shows_compose_events() => self.show_compose_events(&event),
             (Mode::Tty, _) => self.show_live(event),
             (Mode::Json, _) => self.show_json(&event),
             (Mode::Quiet, Phase::Warning(text)) => out::warning(text),

@@ -13,7 +13,7 @@ const DEFAULT_SIZE: (usize, usize) = (24, 80);
 pub fn line(text: &str) {
     match uses_stdout() {
         true => out::line(text),
-        false => out::note(text),
+        false => out::error_line(text),
     }
 }
 

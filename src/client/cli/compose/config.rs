@@ -128,7 +128,7 @@ impl Config {
         }
         let text = match self.explain {
             true => self.explain_values(&options, &loaded.project)?,
-            false => self.render_output(&loaded.project, flags.all_resources)?,
+            false => self.render_output(&loaded.project, flags)?,
         };
         match (&self.output, self.quiet) {
             (_, true) => {}
@@ -150,14 +150,18 @@ impl Config {
         Ok(explain(project, &raw.project))
     }
 
-    fn render_output(&self, project: &Project, all_resources: bool) -> Result<String> {
+    fn render_output(&self, project: &Project, flags: &ProjectFlags) -> Result<String> {
         if let Some(service) = &self.hash {
             return hashes(project, service);
         }
         // Compose ignores service arguments for its lists of names.
-        let all = Selection::new(project, &[], all_resources)?;
-        let selected = Selection::new(project, &self.services, all_resources)?;
+        let all = Selection::new(project, &[], flags.all_resources)?;
+        let selected = Selection::new(project, &self.services, flags.all_resources)?;
         Ok(match () {
+            () if self.only_services && flags.as_docker() && !self.no_interpolate => {
+                let names = all.dependency_order()?.into_iter();
+                names.map(|name| name + "\n").collect()
+            }
             () if self.only_services => lines(all.keys("services").cloned()),
             () if self.networks => lines(all.keys("networks").cloned()),
             () if self.volumes => lines(all.keys("volumes").cloned()),

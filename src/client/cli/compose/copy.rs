@@ -6,6 +6,7 @@ use clap::Args;
 use orc_base::Error;
 use orc_commands::archive;
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::events::{ResourceEvent, Status};
 use orc_deploy::containers;
 use orc_host::container::Container;
 use orc_notation::flags::copy::{self, Location};
@@ -47,54 +48,64 @@ impl Cp {
             copy::parse_location(&self.target),
         );
         copy::validate(&from, &to)?;
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
-        match (from, to) {
-            (Location::Container { name, path }, to) => {
-                let replicas = containers::replicas(&context, &name, self.index, self.all).await?;
-                if flags.dry_run {
-                    return Ok(self.print_dry_run(&replicas[..1]));
-                }
-                self.copy
-                    .options()
-                    .copy(&*context.host, in_container(&replicas[0], path), to)
-                    .await?;
+        let ((Location::Container { name, .. }, _) | (_, Location::Container { name, .. })) =
+            (&from, &to)
+        else {
+            return Err(Error::internal("no container to copy from or to").into());
+        };
+        let mut replicas = containers::replicas(&context, name, self.index, self.all).await?;
+        if matches!(from, Location::Container { .. }) {
+            replicas.truncate(1);
+        }
+        if replicas.len() > 1 && from == Location::Stdio {
+            return Err(Error::invalid(format!(
+                "service `{name}` has {} containers, but standard input can be copied to only one: select it with `--index`",
+                replicas.len()
+            ))
+            .into());
+        }
+        let display = context.options.display("copy");
+        let mut options = self.copy.options();
+        options.quiet |= display.shows_compose_events();
+        for container in &replicas {
+            let name = &container.name;
+            let shown = |location: &Location, text: &str| match location {
+                Location::Container { path, .. } => format!("{name}:{path}"),
+                _ => text.to_owned(),
+            };
+            let details = format!(
+                "{} to {}",
+                shown(&from, &self.source),
+                shown(&to, &self.target)
+            );
+            let report = |status, text: &str| {
+                display.report(&ResourceEvent::new(name, status, text).with_details(&details));
+            };
+            report(Status::Working, "Copying");
+            if context.options.prints_steps() {
+                out::line(&format!(
+                    "copy {} to {}  ({name})",
+                    self.source, self.target
+                ));
+            } else if !flags.dry_run {
+                let (from, to) = (in_container(container, &from), in_container(container, &to));
+                options.copy(&*context.host, from, to).await?;
+            } else if let Location::Container { path, .. } = &from {
+                context.host.stat_path(&container.id, path).await?;
             }
-            (from, Location::Container { name, path }) => {
-                let replicas = containers::replicas(&context, &name, self.index, self.all).await?;
-                if flags.dry_run {
-                    return Ok(self.print_dry_run(&replicas));
-                }
-                if replicas.len() > 1 && from == Location::Stdio {
-                    return Err(Error::invalid(format!(
-                        "service `{name}` has {} containers, but standard input can be copied to only one: select it with `--index`",
-                        replicas.len()
-                    ))
-                    .into());
-                }
-                for container in &replicas {
-                    let destination = in_container(container, path.clone());
-                    self.copy
-                        .options()
-                        .copy(&*context.host, from.clone(), destination)
-                        .await?;
-                }
-            }
-            _ => return Err(Error::internal("no container to copy from or to").into()),
+            report(Status::Done, "Copied");
         }
         Ok(OK)
     }
-
-    fn print_dry_run(&self, containers: &[Container]) -> u8 {
-        for container in containers {
-            let (from, to) = (&self.source, &self.target);
-            out::line(&format!("copy {from} to {to}  ({})", container.name));
-        }
-        OK
-    }
 }
 
-fn in_container(container: &Container, path: String) -> Location {
+/// Replaces the name of a service by one of its containers.
+fn in_container(container: &Container, location: &Location) -> Location {
+    let Location::Container { path, .. } = location else {
+        return location.clone();
+    };
     Location::Container {
         name: if container.spec.sandbox.is_some() {
             &container.id
@@ -102,7 +113,7 @@ fn in_container(container: &Container, path: String) -> Location {
             &container.name
         }
         .clone(),
-        path,
+        path: path.clone(),
     }
 }
 
@@ -122,19 +133,34 @@ pub(crate) struct Commit {
 }
 
 impl Commit {
-    /// Prints the image ID.
+    /// Prints the image ID, which as `docker` is part of an event.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
-        if flags.dry_run {
+        if context.options.prints_steps() {
             let name = self.name.as_deref().unwrap_or("an untagged image");
             out::line(&format!("commit {} as {name}", container.name));
             return Ok(OK);
         }
-        self.commit
+        let display = context.options.display("commit");
+        let report =
+            |status, text: &str| display.report(&ResourceEvent::new(&container.name, status, text));
+        report(Status::Working, "Committing");
+        if flags.dry_run {
+            report(Status::Done, "Committed");
+            return Ok(OK);
+        }
+        let id = self
+            .commit
             .commit(&*context.host, &container.id, self.name)
-            .await
+            .await?;
+        if display.shows_compose_events() {
+            report(Status::Done, &format!("Committed as {id}"));
+        } else {
+            out::line(&id);
+        }
+        Ok(OK)
     }
 }
 
@@ -155,18 +181,26 @@ impl Export {
     /// The output file is written atomically.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         archive::check_output(self.output.as_deref())?;
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
-        if flags.dry_run {
+        let display = context.options.display("export");
+        display.report(&ResourceEvent::new(
+            &container.name,
+            Status::Working,
+            "Exporting",
+        ));
+        if context.options.prints_steps() {
             out::line(&format!("export {}", container.name));
-            return Ok(OK);
+        } else if !flags.dry_run {
+            let archive = context.host.export_container(&container.id).await?;
+            archive::save(archive, self.output.as_deref()).await?;
         }
-        archive::save(
-            context.host.export_container(&container.id).await?,
-            self.output.as_deref(),
-        )
-        .await?;
+        display.report(&ResourceEvent::new(
+            &container.name,
+            Status::Done,
+            "Exported",
+        ));
         Ok(OK)
     }
 }

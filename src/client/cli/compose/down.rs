@@ -34,8 +34,8 @@ pub(crate) struct Down {
     #[arg(long, value_enum, value_name = "WHICH")]
     rmi: Option<Images>,
     /// Also remove one-off containers, and those of services that are not defined in the Compose file
-    #[arg(long)]
-    remove_orphans: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    remove_orphans: Option<bool>,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,

@@ -7,9 +7,10 @@ use orc_commands::exit::{OK, Outcome};
 use orc_commands::input;
 use orc_commands::settings;
 use orc_deploy::containers;
+use orc_deploy::deploy::options::not_in_dry_run;
 use orc_host::exec::ExecSpec;
 use orc_host::stream::Begin;
-use orc_terminal::terminal;
+use orc_terminal::{escape, out, terminal};
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -55,9 +56,20 @@ impl Exec {
         let Some((service, command)) = self.service_and_command.split_first() else {
             return Err(Error::invalid("a service and a command are required").into());
         };
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
-        let id = containers::replica(&context, service, self.index).await?.id;
+        let container = containers::replica(&context, service, self.index).await?;
+        if flags.dry_run {
+            if !flags.as_docker() {
+                let step = format!("run {} in {}", command.join(" "), container.name);
+                out::line(&escape::line(&step));
+            } else if !self.detach {
+                return Err(not_in_dry_run("exec").into());
+            }
+            return Ok(OK);
+        }
+        // A TTY would corrupt output that goes to a file or a pipe.
+        let on_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
         let variables = self
             .env
             .iter()
@@ -70,7 +82,7 @@ impl Exec {
             env: input::variables(&Vec::from_iter(variables), &[])?,
             working_dir: self.workdir,
             user: self.user,
-            tty: !self.no_tty && !self.detach && terminal::stdin_is_terminal(),
+            tty: !self.no_tty && !self.detach && on_terminal,
             stdin: self.interactive && !self.detach,
             stdout: true,
             stderr: true,
@@ -79,7 +91,7 @@ impl Exec {
         };
         attach::exec(
             &*context.host,
-            &id,
+            &container.id,
             spec,
             self.detach,
             settings::detach_keys(None)?,
@@ -110,9 +122,12 @@ pub(crate) struct Attach {
 impl Attach {
     /// Exits with the container's exit code, or 0 on detach.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
+        if flags.dry_run {
+            return Err(not_in_dry_run("run").into());
+        }
         let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let options = AttachOptions {
             stdin: !self.no_stdin,

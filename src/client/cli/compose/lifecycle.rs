@@ -5,7 +5,7 @@ use orc_commands::exit::{OK, Outcome};
 use orc_compose::plan::{self, Goal};
 use orc_deploy::target::commands;
 use orc_notation::flags::time;
-use orc_terminal::{escape, out, prompt};
+use orc_terminal::{escape, out, prompt, status};
 
 use crate::compose::up::{parse_scales, wait_timeout};
 use crate::project::ProjectFlags;
@@ -103,8 +103,8 @@ pub(crate) struct Kill {
     #[arg(short, long, value_name = "SIGNAL")]
     signal: Option<String>,
     /// Include containers of services that are not defined in the Compose file
-    #[arg(long)]
-    remove_orphans: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    remove_orphans: Option<bool>,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -154,7 +154,7 @@ impl Rm {
         let _lock = context.lock().await?;
         let plan = context.plan(&goal).await?;
         if plan.is_empty() {
-            out::note("No stopped containers");
+            status::line("No stopped containers");
             return Ok(OK);
         }
         let removed = plan.removed().map(escape::line);
@@ -192,6 +192,7 @@ impl Scale {
             services: names,
             scale,
             no_deps: self.no_deps,
+            rerun_completed: flags.as_docker(),
             all_resources: flags.all_resources,
             ..plan::Up::default()
         };

@@ -63,7 +63,11 @@ impl Ps {
             return self.list_tasks(session, &project.name).await;
         }
         let statuses = self.status.iter().map(|status| format!("status={status}"));
+        // In Compose, an unknown status matches nothing.
+        let is_known = |text: &String| filter::containers(std::slice::from_ref(text)).is_ok();
+        let statuses = statuses.filter(|text| !flags.as_docker() || is_known(text));
         let filters: Vec<String> = self.filter.iter().cloned().chain(statuses).collect();
+        let matches_nothing = filters.is_empty() && !self.status.is_empty();
         let mut filter = filter::containers(&filters)?;
         filter.all = self.all;
         let one_offs = self.all || !filter.statuses.is_empty();
@@ -72,7 +76,8 @@ impl Ps {
         let mut containers = containers::list(&context, &self.services, filter).await?;
         containers.retain(|container| {
             let has_service_args = !self.services.is_empty();
-            (one_offs || !names::is_one_off(container))
+            !matches_nothing
+                && (one_offs || !names::is_one_off(container))
                 && (self.orphans || has_service_args || containers::is_active(&project, container))
         });
         if self.only_services {
@@ -244,7 +249,7 @@ pub(crate) struct Images {
 
 impl Images {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let format = Format::parse(self.format.as_deref(), false)?;
         let context = flags.open_target(session, &project).await?;
         let all = ContainerFilter::everything();

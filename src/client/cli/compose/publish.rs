@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use orc_base::{Error, Result};
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::events::{ResourceEvent, Status};
 use orc_compose::output::publish::publication;
 use orc_deploy::images::pin::resolve_digests;
 use orc_deploy::images::publish;
@@ -76,11 +77,13 @@ impl Publish {
         // Validate the project and collect its sensitive content before pushing anything.
         let unpinned = publication(&options, self.with_env, &BTreeMap::new())?;
         let project = all_profiles.load(&[])?;
-        let images: Vec<String> = images_to_push(&project, &[], false)?.into_keys().collect();
+        let images: Vec<String> = images_to_push(&project, &project.select(&[])?)
+            .into_keys()
+            .collect();
         if !self.confirm(&unpinned.disclosures).await? {
             return Ok(OK);
         }
-        if flags.dry_run {
+        if flags.run_options().prints_steps() {
             let push = |image: &String| out::line(&format!("push {image}"));
             images.iter().for_each(push);
             out::line(&format!("publish {}", self.repository));
@@ -91,6 +94,15 @@ impl Publish {
             .await
             .into_iter()
             .collect::<Result<()>>()?;
+        let display = flags.run_options().display("publish");
+        let report = |status, text: &str| {
+            display.report(&ResourceEvent::new(&self.repository, status, text))
+        };
+        report(Status::Working, "publishing");
+        if flags.dry_run {
+            report(Status::Done, "published");
+            return Ok(OK);
+        }
         let published = if self.resolve_image_digests {
             let images = resolve_digests(&*host, &project, flags.parallelism()).await?;
             publication(&options, self.with_env, &images)?
@@ -99,6 +111,7 @@ impl Publish {
         };
         let legacy = self.oci_version.map(|version| version == OciVersion::V1_0);
         let digest = publish::push(&*host, &self.repository, &published, legacy).await?;
+        report(Status::Done, "published");
         out::line(&format!("{}@{digest}", self.repository));
         Ok(OK)
     }

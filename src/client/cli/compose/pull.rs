@@ -3,6 +3,7 @@
 use clap::Args;
 use orc_base::Result;
 use orc_commands::exit::{OK, Outcome};
+use orc_compose::events::{ResourceEvent, Status};
 use orc_compose::model::Project;
 use orc_compose::plan::{self, Goal};
 use orc_deploy::images::transfer::{pull_all, report_skipped};
@@ -47,7 +48,7 @@ impl Pull {
             flags.progress = Mode::Quiet;
         }
         let project = flags.load(&self.services)?;
-        let services = self.services(&project)?;
+        let services = self.services(&project, &flags)?;
         if services.is_empty() {
             return Ok(OK);
         }
@@ -59,7 +60,7 @@ impl Pull {
         });
         let plan = context.plan(&goal).await?;
         report_skipped(context.options, &plan);
-        match self.ignore_pull_failures && !flags.dry_run {
+        match self.ignore_pull_failures && !context.options.prints_steps() {
             false => context.execute(&plan, "pull").await?,
             true => {
                 let failed = pull_all(&context, &plan).await;
@@ -72,17 +73,23 @@ impl Pull {
     }
 
     /// The services to pull, including dependencies with `--include-deps`.
-    fn services(&self, project: &Project) -> Result<Vec<String>> {
+    fn services(&self, project: &Project, flags: &ProjectFlags) -> Result<Vec<String>> {
         let mut selected = project.select(&self.services)?;
         if self.include_deps {
             selected = project.with_dependencies(&selected);
         }
-        selected.retain(|name| {
-            let buildable = project
-                .service(name)
-                .is_some_and(|service| service.build.is_some());
-            !(self.ignore_buildable && buildable)
-        });
+        let display = flags.run_options().display("pull");
+        let all = project.services.values().chain(project.disabled.values());
+        for service in all.filter(|service| self.ignore_buildable && service.build.is_some()) {
+            if selected.remove(&service.name) {
+                let (id, reason) = match &service.image {
+                    Some(image) => (format!("Image {image}"), "Image can be built"),
+                    None => (service.name.clone(), "No image to be pulled"),
+                };
+                display
+                    .report(&ResourceEvent::new(id, Status::Done, "Skipped").with_details(reason));
+            }
+        }
         Ok(selected.into_iter().collect())
     }
 }

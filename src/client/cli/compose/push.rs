@@ -2,7 +2,7 @@
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
-use orc_deploy::images::transfer::{images_to_push, push};
+use orc_deploy::images::transfer::{images_to_push, push, report_not_pushed};
 use orc_terminal::out;
 use orc_terminal::progress::Mode;
 
@@ -33,15 +33,22 @@ impl Push {
             flags.progress = Mode::Quiet;
         }
         let project = flags.load(&self.services)?;
-        let images = images_to_push(&project, &self.services, self.include_deps)?;
-        if flags.dry_run {
+        let mut selected = project.select(&self.services)?;
+        if self.include_deps {
+            selected = project.with_dependencies(&selected);
+        }
+        let (images, options) = (images_to_push(&project, &selected), flags.run_options());
+        report_not_pushed(options, &project, &selected);
+        if options.prints_steps() {
             for (image, service) in &images {
                 out::line(&format!("push {image}  ({service})"));
             }
-            return Ok(OK);
+            if options.progress != Mode::Json {
+                return Ok(OK);
+            }
         }
         let names: Vec<String> = images.into_keys().collect();
-        let results = push(&session.host().await?, flags.run_options(), &names).await;
+        let results = push(&session.host().await?, options, &names).await;
         for result in results {
             match result {
                 Err(error) if self.ignore_push_failures => out::warning(&error.to_string()),

@@ -51,7 +51,7 @@ impl Rollback {
             allow_empty_volumes: self.allow_empty_volumes,
             wait_timeout: self.wait_timeout.map(Duration::from_secs),
             timeout: time::timeout(self.timeout),
-            remove_orphans: flags.removes_orphans(self.remove_orphans),
+            remove_orphans: flags.removes_orphans(self.remove_orphans.then_some(true)),
             ..Up::default()
         };
         or_interrupted(async {

@@ -138,12 +138,7 @@ impl Run {
             labels: self.label.clone(),
             cap_add: self.cap_add.clone(),
             cap_drop: self.cap_drop.clone(),
-            tty: Some(
-                !self.no_tty
-                    && !self.detach
-                    && terminal::stdin_is_terminal()
-                    && terminal::stdout_is_terminal(),
-            ),
+            tty: Some(self.has_tty(project.as_docker)),
             interactive: self.interactive,
             remove: self.rm,
             no_deps: self.no_deps,
@@ -153,12 +148,46 @@ impl Run {
         })
     }
 
+    fn has_tty(&self, as_docker: bool) -> bool {
+        let on_terminal = terminal::stdin_is_terminal() && terminal::stdout_is_terminal();
+        if as_docker {
+            self.tty || (!self.no_tty && on_terminal)
+        } else {
+            !self.no_tty && !self.detach && on_terminal
+        }
+    }
+
+    /// Rejects what Compose rejects.
+    fn check_as_docker(&self, flags: &ProjectFlags) -> Result<()> {
+        flags.check_conflicts(&[
+            (
+                self.service_ports && !self.publish.is_empty(),
+                "--service-ports",
+                "--publish",
+            ),
+            (self.tty && self.no_tty, "--tty", "--no-tty"),
+        ])?;
+        if self.label.iter().any(|label| !label.contains('=')) {
+            return Err(Error::invalid("label must be set as KEY=VALUE"));
+        }
+        if self.tty && self.interactive && !terminal::stdin_is_terminal() {
+            return Err(Error::invalid(
+                "cannot attach stdin to a TTY-enabled container because stdin is not a terminal: remove `--tty`",
+            ));
+        }
+        Ok(())
+    }
+
     /// Exits with the command's exit code.
     pub(crate) async fn run(self, session: &Session, mut flags: ProjectFlags) -> Outcome {
         let Some((service, command)) = self.service_and_command.split_first() else {
             return Err(Error::invalid("a service is required").into());
         };
-        if self.quiet || self.quiet_build {
+        if flags.as_docker() {
+            self.check_as_docker(&flags)?;
+        }
+        flags.set_quiet(self.quiet_pull, self.quiet_build);
+        if self.quiet || (self.quiet_build && !flags.as_docker()) {
             flags.progress = orc_terminal::progress::Mode::Quiet;
         }
         let services = std::slice::from_ref(service);

@@ -9,7 +9,7 @@ use orc_compose::state::labels;
 use orc_deploy::containers;
 use orc_deploy::containers::wait;
 use orc_host::container::ContainerFilter;
-use orc_host::event::{EventFilter, Subject};
+use orc_host::event::{EventFilter, Origin, Subject};
 use orc_host::network::Port;
 use orc_notation::flags::time;
 use orc_terminal::{escape, out, prefix, views};
@@ -29,7 +29,7 @@ pub(crate) struct Top {
 
 impl Top {
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
         let running = ContainerFilter::default();
         let mut tops = Vec::new();
@@ -96,7 +96,7 @@ impl PortCommand {
             true => self.port.parse()?,
             false => format!("{}/{}", self.port, self.protocol.to_lowercase()).parse()?,
         };
-        let project = flags.load_existing(&[])?;
+        let project = flags.load_for_name()?;
         let context = flags.open_target(session, &project).await?;
         let container = containers::replica(&context, &self.service, self.index).await?;
         let binding = container
@@ -138,11 +138,15 @@ impl Events {
     /// Runs until interrupted or until `--until` is reached.
     pub(crate) async fn run(self, session: &Session, flags: &ProjectFlags) -> Outcome {
         let project = flags.load_existing(&[])?;
+        for service in self.services.iter().filter(|_| flags.as_docker()) {
+            containers::check_service(&project, service)?;
+        }
         let now = session.now();
         let filter = EventFilter {
             since: time::parse_optional(self.since.as_deref(), now)?,
             until: time::parse_optional(self.until.as_deref(), now)?,
             subjects: vec![Subject::Container],
+            origins: vec![Origin::Host, Origin::Probe],
             labels: vec![
                 (labels::PROJECT.into(), Some(project.name.clone())),
                 (labels::ONE_OFF.into(), Some("False".into())),
@@ -188,6 +192,9 @@ impl Events {
                         attributes.join(", ")
                     );
                     out::line(&escape::line(&line));
+                    if flags.as_docker() {
+                        out::line("");
+                    }
                 }
             }
         }
@@ -231,7 +238,7 @@ impl Wait {
 #[derive(Debug, Args)]
 pub(crate) struct Version {
     /// Output format: pretty or json
-    #[arg(short, long, value_name = "FORMAT", default_value = "pretty", value_parser = ["pretty", "json"])]
+    #[arg(short, long, value_name = "FORMAT", default_value = "pretty")]
     format: String,
     /// Only show the version number
     #[arg(long)]

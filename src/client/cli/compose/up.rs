@@ -16,10 +16,13 @@ use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::Watch;
 use orc_notation::flags::{service, time};
 use orc_terminal::color::Ansi;
-use orc_terminal::progress::Mode;
+use orc_terminal::out;
+use orc_terminal::status::is_truthy;
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
+
+const IGNORE_ORPHANS: &str = "COMPOSE_IGNORE_ORPHANS";
 
 /// Image pull policies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -55,8 +58,8 @@ pub(crate) struct ConvergeFlags {
     #[arg(long)]
     no_recreate: bool,
     /// Remove containers of services that are not defined in the Compose file
-    #[arg(long)]
-    remove_orphans: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    remove_orphans: Option<bool>,
     /// Image pull policy
     #[arg(long, value_enum, value_name = "WHEN")]
     pull: Option<Pull>,
@@ -103,6 +106,7 @@ impl ConvergeFlags {
                 false => Recreate::Diverged,
             },
             remove_orphans: flags.removes_orphans(self.remove_orphans),
+            rerun_completed: flags.as_docker(),
             all_resources: flags.all_resources,
             allow_empty_volumes: self.allow_empty_volumes,
             pull: self.pull.map(Into::into),
@@ -154,11 +158,11 @@ impl Create {
         let project = flags
             .load_with_consent(session, &self.services, yes)
             .await?;
-        apply_quiet_pull(&self.converge, &mut flags);
-        let request = UpOptions {
-            start: false,
-            ..self.converge.up_options(&flags, &self.services)?
-        };
+        flags.set_quiet(self.converge.quiet_pull, self.converge.quiet_build);
+        let mut request = self.converge.up_options(&flags, &self.services)?;
+        request.start = false;
+        // Compose's `create` ignores COMPOSE_REMOVE_ORPHANS.
+        request.remove_orphans &= !flags.as_docker() || self.converge.remove_orphans.is_some();
         commands::converge(
             &flags.open_for_change(session, &project).await?,
             request,
@@ -166,12 +170,6 @@ impl Create {
             "create",
         )
         .await
-    }
-}
-
-fn apply_quiet_pull(converge_flags: &ConvergeFlags, flags: &mut ProjectFlags) {
-    if (converge_flags.quiet_pull || converge_flags.quiet_build) && flags.progress == Mode::Auto {
-        flags.progress = Mode::Plain;
     }
 }
 
@@ -258,7 +256,7 @@ impl Up {
             || self.exit_code_from.is_some()
     }
 
-    fn validate(&self) -> Result<()> {
+    fn validate(&self, flags: &ProjectFlags) -> Result<()> {
         let aborts = self.aborts();
         let needs_foreground = aborts || self.watch || !self.attach.is_empty();
         if (self.detach || self.wait) && needs_foreground {
@@ -266,12 +264,55 @@ impl Up {
                 "`-d` and `--wait` cannot be combined with `--attach`, `--watch`, `--exit-code-from` or `--abort-on-…`, which require running in the foreground",
             ));
         }
-        if self.watch && aborts {
+        if self.watch && aborts && !flags.as_docker() {
             return Err(Error::invalid(
                 "`--watch` cannot be combined with `--exit-code-from` or `--abort-on-…`: watch recreates containers, so their exit must not stop the project",
             ));
         }
-        Ok(())
+        let (converge, dependencies) = (&self.converge, self.attach_dependencies);
+        flags.check_conflicts(&[
+            (
+                self.detach && dependencies,
+                "--detach",
+                "--attach-dependencies",
+            ),
+            (self.wait && dependencies, "--wait", "--attach-dependencies"),
+            (
+                !self.attach.is_empty() && dependencies,
+                "--attach",
+                "--attach-dependencies",
+            ),
+            (
+                self.abort_on_container_exit && self.abort_on_container_failure,
+                "--abort-on-container-exit",
+                "--abort-on-container-failure",
+            ),
+            (
+                converge.no_recreate && self.renew_anon_volumes,
+                "--no-recreate",
+                "--renew-anon-volumes",
+            ),
+            (converge.no_build && self.watch, "--no-build", "--watch"),
+        ])
+    }
+
+    /// Checks the services that flags name. Compose ignores unknown ones in `--no-attach`.
+    fn check_services(&self, project: &Project, request: &UpOptions) -> Result<()> {
+        let hidden = self.no_attach.iter().filter(|_| !project.as_docker);
+        let followed = || self.attach.iter().chain(&self.exit_code_from);
+        if let Some(name) = followed()
+            .chain(hidden)
+            .find(|name| project.service(name).is_none())
+        {
+            return Err(project.no_such_service(name));
+        }
+        let scope = request.scope(project)?;
+        match followed().find(|name| project.as_docker && !scope.contains(*name)) {
+            Some(name) => Err(Error::invalid(format!(
+                "cannot attach to services not included in up: {name}"
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn up_options(&self, flags: &ProjectFlags) -> Result<UpOptions> {
@@ -285,8 +326,7 @@ impl Up {
             wait: self.wait,
             wait_timeout: wait_timeout(self.wait_timeout),
             timeout: time::timeout(self.timeout),
-            rerun_completed: self.aborts(),
-
+            rerun_completed: self.aborts() || base.rerun_completed,
             recreate_dependencies: match self.always_recreate_deps {
                 true => Recreate::Force,
                 false => base.recreate_dependencies,
@@ -302,7 +342,7 @@ impl Up {
             self.wait |= !self.no_start;
             self.converge.build |= session.endpoint.kubeconfig().is_none();
         }
-        self.validate()?;
+        self.validate(&flags)?;
         let yes = self.converge.yes;
         let mut project = flags
             .load_with_consent(session, &self.services, yes)
@@ -312,21 +352,21 @@ impl Up {
             return Err(Error::invalid(text).into());
         }
         if let Some(member) = &session.member {
-            orc_terminal::out::warnings(&member.repeated_schedules(&project));
+            out::warnings(&member.repeated_schedules(&project));
         }
         let watch = self.start_watch(&mut project, &flags)?;
-        for service in self
-            .attach
-            .iter()
-            .chain(&self.no_attach)
-            .chain(&self.exit_code_from)
-        {
-            project
-                .service(service)
-                .ok_or_else(|| project.no_such_service(service))?;
-        }
-        apply_quiet_pull(&self.converge, &mut flags);
-        let request = self.up_options(&flags)?;
+        flags.set_quiet(self.converge.quiet_pull, self.converge.quiet_build);
+        let mut request = self.up_options(&flags)?;
+        self.check_services(&project, &request)?;
+        let ignores_orphans = project
+            .environment
+            .get(IGNORE_ORPHANS)
+            .is_some_and(|value| is_truthy(value));
+        flags.check_conflicts(&[(
+            ignores_orphans && request.remove_orphans,
+            IGNORE_ORPHANS,
+            "--remove-orphans",
+        )])?;
         let options = foreground::Options {
             ansi: if self.no_color {
                 Ansi::Never
@@ -350,20 +390,29 @@ impl Up {
             watch,
             rebuilds: self.rebuild_options(),
         };
-        let detached = self.detach || self.wait || self.no_start || flags.dry_run;
+        let detached = self.detach || self.wait || self.no_start;
+        // Compose's dry run ends where it would attach, before anything starts.
+        let ends_early = flags.dry_run && flags.as_docker() && !detached;
+        request.start &= !ends_early;
         if self.failover {
             self.take_over(session, &project, &mut flags).await?;
         }
         let context = flags.open_for_change(session, &project).await?;
         context.copy_group_images(&request).await?;
-        commands::up(
+        let code = commands::up(
             &context,
             flags.location(),
             request,
             yes,
-            (!detached).then_some(attachment),
+            (!detached && !flags.dry_run).then_some(attachment),
         )
-        .await
+        .await?;
+        if ends_early {
+            out::line(
+                "end of 'compose up' output, interactive run is not supported in dry-run mode",
+            );
+        }
+        Ok(code)
     }
 
     async fn take_over(
@@ -449,6 +498,6 @@ mod tests {
             exit_code_from: Some("web".into()),
             ..Up::default()
         };
-        assert!(up.validate().is_err());
+        assert!(up.validate(&ProjectFlags::default()).is_err());
     }
 }

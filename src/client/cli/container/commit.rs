@@ -54,13 +54,13 @@ pub(crate) struct CommitFlags {
 }
 
 impl CommitFlags {
-    /// Creates the image and prints its ID.
+    /// Creates the image and returns its ID.
     pub(crate) async fn commit(
         self,
         host: &dyn Host,
         container: &str,
         name: Option<String>,
-    ) -> Outcome {
+    ) -> orc_base::Result<String> {
         let spec = CommitSpec {
             reference: name,
             author: self.author.unwrap_or_default(),
@@ -69,8 +69,7 @@ impl CommitFlags {
             pause: self.pause && !self.no_pause,
             ..CommitSpec::default()
         };
-        out::line(&host.commit_container(container, &spec).await?);
-        Ok(OK)
+        host.commit_container(container, &spec).await
     }
 }
 
@@ -78,7 +77,8 @@ impl Commit {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let host = session.host().await?;
         let flags = self.flags;
-        flags.commit(&*host, &self.container, self.name).await
+        out::line(&flags.commit(&*host, &self.container, self.name).await?);
+        Ok(OK)
     }
 }
 

@@ -63,6 +63,27 @@ pub fn creates_source(volume: &ServiceVolume) -> bool {
     may_create.unwrap_or(true) && !looks_like_file(source)
 }
 
+/// As `docker compose`, a host also creates a directory for a missing source that looks like a file.
+pub(crate) fn create_missing_files(project: &Project, service: &Service, mounts: &mut [Mount]) {
+    let may_create = |volume: &&ServiceVolume| {
+        project.as_docker
+            && volume.bind.as_ref().and_then(|bind| bind.create_host_path) != Some(false)
+    };
+    for volume in service.volumes.iter().filter(may_create) {
+        for mount in &mut *mounts {
+            if let Mount::Bind {
+                target,
+                create_source,
+                ..
+            } = mount
+                && *target == volume.target
+            {
+                *create_source = true;
+            }
+        }
+    }
+}
+
 fn mount(project: &Project, volume: &ServiceVolume) -> Result<Mount> {
     let source = volume.source.as_deref().filter(|source| !source.is_empty());
     match volume.kind.as_str() {

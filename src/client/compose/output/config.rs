@@ -49,6 +49,11 @@ impl<'a> Selection<'a> {
         unique_container_names(&self.tree, &self.services)
     }
 
+    /// The names of the services, each after its dependencies.
+    pub fn dependency_order(&self) -> Result<Vec<String>> {
+        crate::plan::graph::dependency_order(self.project, &self.services)
+    }
+
     /// The keys of a top-level section, such as `volumes`.
     pub fn keys(&self, section: &str) -> impl Iterator<Item = &String> {
         let map = self.tree.get(section).and_then(Node::map);

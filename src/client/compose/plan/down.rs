@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use orc_base::Result;
 use orc_host::container::{Container, Mount};
+use orc_notation::reference;
 
+use crate::events::{IN_USE, Status};
 use crate::model::Project;
 use crate::plan::host::{orphans, warn_about_orphans};
 use crate::plan::lifecycle::{selected, service_containers};
@@ -57,14 +59,23 @@ pub(super) fn plan(project: &Project, observed: &Observed, options: &Down) -> Re
     if options.remove_orphans {
         let removal = RemovalOptions {
             cause: "orphan",
+            volumes: removes_orphans_volumes(project, options),
             ..removal
         };
         for orphan in &orphans {
             steps.push(remove_container(&mut plan, project, orphan, &removal, &[]));
         }
-        containers.extend(orphans);
     } else if options.services.is_empty() {
         warn_about_orphans(&orphans, project, &mut plan);
+    }
+    let mut with_volumes = containers.clone();
+    if options.remove_orphans {
+        containers.extend(&orphans);
+        with_volumes.extend(
+            orphans
+                .iter()
+                .filter(|_| removes_orphans_volumes(project, options)),
+        );
     }
     let teardown = Teardown {
         project,
@@ -76,12 +87,23 @@ pub(super) fn plan(project: &Project, observed: &Observed, options: &Down) -> Re
     };
     teardown.remove_networks(&mut plan);
     if options.volumes {
-        teardown.remove_volumes(&mut plan);
+        teardown.remove_volumes(&mut plan, &with_volumes);
     }
     if let Some(mode) = options.images {
         teardown.remove_images(&mut plan, mode);
     }
+    if project.as_docker && project.files.is_empty() && plan.is_empty() {
+        plan.warn(format!(
+            "Warning: No resource found to remove for project \"{}\".",
+            project.name
+        ));
+    }
     Ok(plan)
+}
+
+/// Compose keeps the anonymous volumes of orphans, even with `--volumes`.
+fn removes_orphans_volumes(project: &Project, options: &Down) -> bool {
+    options.volumes && !project.as_docker
 }
 
 /// Removes the resources of the selected services, after their containers.
@@ -114,6 +136,11 @@ impl Teardown<'_> {
             let is_removed = |id: &str| self.containers.iter().any(|other| other.id == id);
             let mut endpoints = network.endpoints.iter();
             match endpoints.find(|endpoint| !is_removed(&endpoint.container)) {
+                Some(_) if project.as_docker => {
+                    let id = format!("Network {name}");
+                    plan.report(&id, Status::Working, "Removing");
+                    plan.report(&id, Status::Warning, IN_USE);
+                }
                 Some(endpoint) if whole_project => plan.warn(format!(
                     "network {name} not removed: still in use by container {}",
                     endpoint.name
@@ -129,10 +156,9 @@ impl Teardown<'_> {
 
     /// Removes the volumes that the files declare for the services or, without files, those with the
     /// project's label.
-    fn remove_volumes(&self, plan: &mut Plan) {
+    fn remove_volumes(&self, plan: &mut Plan, containers: &[&Container]) {
         let (project, options) = (self.project, self.options);
-        let mounted: BTreeSet<&str> = self
-            .containers
+        let mounted: BTreeSet<&str> = containers
             .iter()
             .flat_map(|container| &container.spec.mounts)
             .filter_map(|mount| match mount {
@@ -163,7 +189,7 @@ impl Teardown<'_> {
     }
 
     fn remove_images(&self, plan: &mut Plan, mode: RemoveImages) {
-        let names: BTreeSet<String> = self
+        let mut names: BTreeSet<String> = self
             .scope
             .iter()
             .filter_map(|name| self.project.service(name))
@@ -171,9 +197,34 @@ impl Teardown<'_> {
             .map(|service| service.image_name(&self.project.name))
             .filter(|image| self.observed.image(image).is_some())
             .collect();
+        if self.project.as_docker {
+            names = names
+                .into_iter()
+                .map(with_tag)
+                .chain(self.built_images())
+                .collect();
+        }
         for image in names {
             let action = Action::RemoveImage { image };
             plan.add(None, action, "down --rmi", self.steps.clone());
         }
+    }
+
+    /// The images whose labels say that they were built for the services, whatever their names.
+    fn built_images(&self) -> impl Iterator<Item = String> {
+        let all = self.options.remove_orphans && self.options.services.is_empty();
+        self.observed.images.iter().filter_map(move |image| {
+            let owner = &image.config.labels;
+            let is_selected = owner.get(labels::PROJECT) == Some(&self.project.name)
+                && (all || self.scope.contains(owner.get(labels::SERVICE)?));
+            image.tags.first().filter(|_| is_selected).cloned()
+        })
+    }
+}
+
+fn with_tag(image: String) -> String {
+    match reference::split(&image) {
+        (_, None, None) => format!("{image}:latest"),
+        _ => image,
     }
 }

@@ -183,7 +183,7 @@ fn workload<'a>(project: &Project, container: &'a Container) -> Workload<'a> {
             Role::Hook
         } else if is_one_off(container) {
             Role::OneOff
-        } else if is_from_project_files(project, container) {
+        } else if project.as_docker || is_from_project_files(project, container) {
             Role::Service
         } else {
             Role::OtherFiles
@@ -209,6 +209,10 @@ pub(super) fn orphans<'o>(project: &Project, observed: &'o Observed) -> Vec<&'o 
 }
 
 pub(super) fn warn_about_orphans(containers: &[&Container], project: &Project, plan: &mut Plan) {
+    // Compose warns only when it creates containers.
+    if project.as_docker {
+        return;
+    }
     let workloads = Vec::from_iter(
         containers
             .iter()

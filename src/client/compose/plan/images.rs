@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use orc_base::{Error, Result};
 use orc_notation::reference;
 
+use crate::events::{ResourceEvent, Status};
 use crate::image_build::Overrides;
 use crate::model::Project;
 use crate::model::service::Service;
@@ -12,6 +13,8 @@ use crate::plan::builds::Builds;
 use crate::plan::{Action, BuildPolicy, Plan, Pull, PullPolicy, Up};
 use crate::spec::notation::{self, PullWhen};
 use crate::state::observe::Observed;
+
+const PRESENT: &str = "image is already present";
 
 /// Plans [`crate::plan::Goal::Refresh`]: runs the forced builds, and pulls the present images whose policy is
 /// `always`.
@@ -75,7 +78,11 @@ pub(super) fn pull(project: &Project, observed: &Observed, options: &Pull) -> Re
     let mut seen = BTreeSet::new();
     let services = scope.iter().filter_map(|name| project.service(name));
     for service in services.filter(|service| service.provider.is_none()) {
-        if service.image.is_none() {
+        if service.image.is_none() && project.as_docker {
+            let event = ResourceEvent::new(&service.name, Status::Done, "Skipped");
+            plan.stepless
+                .push(event.with_details("No image to be pulled"));
+        } else if service.image.is_none() {
             plan.warn(format!(
                 "service {} has no image to pull: it must be built",
                 service.name
@@ -98,6 +105,13 @@ pub(super) fn pull(project: &Project, observed: &Observed, options: &Pull) -> Re
     }
     plan.skipped.retain(|(image, _)| !seen.contains(image));
     plan.skipped.dedup();
+    for (image, reason) in &plan.skipped {
+        let event = ResourceEvent::new(format!("Image {image}"), Status::Done, "Skipped");
+        plan.stepless.push(match *reason {
+            PRESENT => event.with_details("Image is already present locally"),
+            _ => event,
+        });
+    }
     Ok(plan)
 }
 
@@ -119,9 +133,7 @@ fn reason_to_skip(
     Ok(match when {
         PullWhen::Never => Some("pull policy is never"),
         PullWhen::Build => Some("pull policy is build"),
-        PullWhen::Missing if !is_latest && observed.image(image).is_some() => {
-            Some("image is already present")
-        }
+        PullWhen::Missing if !is_latest && observed.image(image).is_some() => Some(PRESENT),
         PullWhen::Missing | PullWhen::Always | PullWhen::OlderThan(_) => None,
     })
 }

@@ -79,6 +79,9 @@ impl<'a> StartOrder<'a> {
                 .iter()
                 .all(|container| meets_condition(container, until))
         {
+            for container in containers {
+                plan.report_reached(&container.name, until);
+            }
             return Ok(None);
         }
         let key = (service.to_owned(), until as u8, required);
@@ -147,7 +150,8 @@ pub(super) fn start(project: &Project, observed: &Observed, options: &Start) -> 
             pre_start.set_running(service);
         }
         for container in containers {
-            if !needs_start(container) || (!is_named && is_finished(project, &name, container)) {
+            let reruns = is_named || project.as_docker;
+            if !needs_start(container) || (!reruns && is_finished(project, &name, container)) {
                 continue;
             }
             let action = Action::StartContainer {
@@ -338,6 +342,9 @@ pub(super) fn remove(project: &Project, observed: &Observed, options: &Remove) -
         &|plan, container, after| Some(remove_container(plan, project, container, &removal, after)),
         &|_, _, _| None,
     );
+    if !options.stop {
+        plan.stepless.clear();
+    }
     Ok(plan)
 }
 

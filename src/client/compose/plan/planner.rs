@@ -344,6 +344,7 @@ impl<'a> Planner<'a> {
                 first_container: &self.first_container,
             },
         )?;
+        lower::mounts::create_missing_files(self.project, service, &mut spec.mounts);
         if let Some(old) = old.filter(|_| !self.options.renew_anonymous_volumes) {
             for (target, volume) in carry_over(old, &mut spec, self.observed) {
                 self.plan.warn(format!(
@@ -470,15 +471,17 @@ impl<'a> Planner<'a> {
                     .filter(|container| containers.contains(&container.name))
                     .all(|container| meets_condition(container, until));
         if settled {
+            for name in &containers {
+                self.plan.report_reached(name, until);
+            }
             return None;
         }
-        let timeout = self.options.wait_timeout.filter(|_| self.options.wait);
         let action = Action::Wait {
             service: service.to_owned(),
             containers,
             until,
             required,
-            timeout,
+            timeout: self.options.wait_timeout,
         };
         let step = self.plan.add(Some(service), action, cause, starts);
         self.waits.insert(key, step);

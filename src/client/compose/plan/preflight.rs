@@ -117,7 +117,11 @@ pub(crate) fn check_findings(
             Subject::Network(key) => services().any(|service| service.networks.contains_key(key)),
             Subject::Volume(key) => services().any(|service| mounts_volume(service, key)),
         };
-        if applies && !starts && finding.severity == Severity::MissingAtStart {
+        let is_missing_file = finding.severity == Severity::MissingAtStart;
+        if is_missing_file && project.as_docker {
+            continue;
+        }
+        if applies && !starts && is_missing_file {
             plan.warn(&finding.text);
         } else if applies {
             apply_finding(finding, plan, errors);

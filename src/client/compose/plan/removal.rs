@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use orc_host::container::Container;
 
+use crate::events::{Status, container_id};
 use crate::model::Project;
 use crate::plan::compare::is_up;
 use crate::plan::graph::dependents;
@@ -62,6 +63,9 @@ pub(crate) fn stop(
     after: &[usize],
 ) -> Option<usize> {
     if !is_up(container) && container.state.pid().is_none() {
+        let id = container_id(&container.name);
+        plan.report(&id, Status::Working, "Stopping");
+        plan.report(&id, Status::Done, "Stopped");
         return None;
     }
     let action = Action::StopContainer {

@@ -9,6 +9,7 @@ use orc_base::Result;
 use orc_host::container::Container;
 use orc_host::ingress::replacement;
 
+use crate::events::{Status, container_id};
 use crate::lower;
 use crate::model::Project;
 use crate::model::service::Service;
@@ -219,6 +220,10 @@ impl<'a> Planner<'a> {
             Vec::new()
         };
         let Some(other) = restarted_dependency.filter(|_| container.state.is_active()) else {
+            if container.state.is_running() {
+                let id = container_id(&container.name);
+                self.plan.report(&id, Status::Done, "Running");
+            }
             return;
         };
         let cause = format!("{other} was recreated or restarted");

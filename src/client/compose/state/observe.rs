@@ -82,6 +82,29 @@ impl Observed {
         }
     }
 
+    /// Gives `name` to an image that no container uses, as a pull or a build may do.
+    pub fn assume_new_image(&mut self, name: &str) {
+        let old = self.image(name);
+        let image = Image {
+            id: format!("new image of {name}"),
+            tags: vec![name.to_owned()],
+            digests: Vec::new(),
+            created: None,
+            pulled: Some(self.observed_at),
+            size_bytes: 0,
+            architecture: old.map(|old| old.architecture.clone()).unwrap_or_default(),
+            variant: String::new(),
+            os: String::new(),
+            config: old.map(|old| old.config.clone()).unwrap_or_default(),
+            layers: Vec::new(),
+            layer_sizes: Vec::new(),
+            author: String::new(),
+            history: Vec::new(),
+        };
+        self.image_index.insert(index_key(name), self.images.len());
+        self.images.push(image);
+    }
+
     /// Finds a local image by reference, digest or ID.
     pub fn image(&self, name: &str) -> Option<&Image> {
         if let Some(index) = self.image_index.get(&index_key(name)) {
@@ -198,7 +221,10 @@ pub fn project_from_labels(name: &str, observed: &Observed) -> Project {
 pub(crate) fn with_observed_services(project: &Project, observed: &Observed) -> Project {
     let from_labels = project_from_labels(&project.name, observed);
     if project.services.is_empty() && project.disabled.is_empty() {
-        return from_labels;
+        return Project {
+            as_docker: project.as_docker,
+            ..from_labels
+        };
     }
     let mut project = project.clone();
     for (name, service) in from_labels.services {

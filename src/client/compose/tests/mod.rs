@@ -1,5 +1,6 @@
 //! Scenario tests: each takes Compose files and checks the resulting project, plan or host calls.
 
+mod as_docker;
 mod attributes;
 mod bombs;
 mod builds;

@@ -11,6 +11,7 @@ use orc_base::os::{Signal, SignalKind, signal};
 use orc_base::{Result, Time};
 use orc_commands::ufw;
 use orc_compose::converge::NoopObserver;
+use orc_compose::events::{ResourceEvent, Status};
 use orc_compose::plan::{BuildPolicy, Goal, Kill, Plan, PullPolicy, Recreate, Stop, Up};
 use orc_compose::record::Outcome;
 use orc_compose::state::labels;
@@ -19,7 +20,7 @@ use orc_host::container::{Container, ContainerFilter};
 use orc_host::stream::LogOptions;
 use orc_terminal::color::Ansi;
 use orc_terminal::prefix::Prefixes;
-use orc_terminal::progress::{Mode, Progress};
+use orc_terminal::progress::Mode;
 use orc_terminal::{escape, out};
 
 use crate::attach::follow::{Exited, LogFollower, ServiceSelection};
@@ -87,7 +88,7 @@ pub struct Options {
     pub abort_on_container_exit: bool,
     /// Stop the project when any container fails.
     pub abort_on_container_failure: bool,
-    /// The service whose exit code is reported; implies `abort_on_container_exit`.
+    /// The service whose exit code is reported; implies `abort_on_container_exit` unless only failures abort.
     pub exit_code_from: Option<String>,
     /// The stop timeout, instead of each service's own.
     pub timeout: Option<Duration>,
@@ -95,9 +96,10 @@ pub struct Options {
 
 impl Options {
     fn aborts(&self, exited: &Exited) -> bool {
-        self.abort_on_container_exit
-            || self.exit_code_from.is_some()
-            || (self.abort_on_container_failure && exited.0 != 0)
+        if self.abort_on_container_failure && !self.abort_on_container_exit {
+            return exited.0 != 0;
+        }
+        self.abort_on_container_exit || self.exit_code_from.is_some()
     }
 }
 
@@ -169,6 +171,8 @@ impl<'a> Foreground<'a> {
             pull: Some(PullPolicy::Never),
             build: BuildPolicy::Never,
             remove_orphans: false,
+            // A rolling update has already run them.
+            rerun_completed: up.rerun_completed && !is_rolling,
             ..up
         };
         let plan = self.context.plan(&Goal::Up(start)).await?;
@@ -180,12 +184,12 @@ impl<'a> Foreground<'a> {
             StopReason::Detached => Ok(Exit::Code(0)),
             StopReason::AllExited => Ok(Exit::Code(self.service_exit_code().await?.unwrap_or(0))),
             StopReason::Interrupted => {
-                out::note("Gracefully Stopping... (press Ctrl+C again to force)");
+                self.announce_stop("Gracefully Stopping... press Ctrl+C again to force");
                 self.stop(&mut follower, named_services).await?;
                 Ok(Exit::Interrupted)
             }
             StopReason::Aborted(exited) => {
-                out::note("Aborting on container exit...");
+                self.announce_stop("Aborting on container exit...");
                 if exited.0 != 0 {
                     release::set_outcome(
                         self.context,
@@ -199,6 +203,16 @@ impl<'a> Foreground<'a> {
                     self.service_exit_code().await?.unwrap_or(exited.0),
                 ))
             }
+        }
+    }
+
+    fn announce_stop(&self, reason: &str) {
+        let display = self.context.options.display("stop");
+        if display.shows_compose_events() {
+            let event = ResourceEvent::new("Compose", Status::Working, "Stopping");
+            display.report(&event.with_details(reason));
+        } else {
+            out::note(reason);
         }
     }
 
@@ -275,11 +289,16 @@ impl<'a> Foreground<'a> {
         plan: &Plan,
     ) -> Result<StopReason> {
         let context = self.context;
+        let display = context.options.display("up").for_plan(plan);
         let hooks = HookOutput {
             project: &context.project.name,
             plan,
             prefixes: Mutex::new(follower.prefixes()),
-            inner: &NoopObserver,
+            inner: if display.shows_compose_events() {
+                &display
+            } else {
+                &NoopObserver
+            },
         };
         let mut start = std::pin::pin!(context.execute_with(plan, &hooks));
         let mut started = false;
@@ -387,7 +406,7 @@ async fn stop_with_logs(
     plan: &Plan,
     follower: &mut LogFollower,
 ) -> Result<()> {
-    let display = Progress::new(context.options.progress, context.options.ansi, "stop");
+    let display = context.options.display("stop").for_plan(plan);
     let hooks = HookOutput {
         project: &context.project.name,
         plan,

@@ -7,6 +7,7 @@ use orc_commands::exit::{Failure, OK, Outcome};
 use orc_commands::stdio::StdioOptions;
 use orc_commands::{attach, container};
 use orc_compose::converge::NoopObserver;
+use orc_compose::events::{ResourceEvent, Status};
 use orc_compose::one_off::{RunOptions, one_off};
 use orc_compose::plan::PullPolicy;
 use orc_compose::state::labels;
@@ -14,6 +15,7 @@ use orc_host::event::EventFilter;
 use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
+use crate::deploy::options::not_in_dry_run;
 
 /// The random suffix of a one-off container's name: twelve hexadecimal digits.
 pub fn slug() -> String {
@@ -56,13 +58,26 @@ pub async fn run(
     out::warnings(&one_off.plan.warnings);
     context.execute(&one_off.plan, "run").await?;
     drop(lock);
-    if context.options.dry_run {
+    if context.options.prints_steps() {
         out::line(&format!("create and start {}", one_off.name));
+        return Ok(OK);
+    }
+    let display = context.options.display("run");
+    let subject = format!("Container {}", one_off.name);
+    let report = |status, text: &str| display.report(&ResourceEvent::new(&subject, status, text));
+    report(Status::Working, "Creating");
+    if context.options.dry_run {
+        report(Status::Done, "Created");
+        if !detach {
+            return Err(not_in_dry_run("run").into());
+        }
+        out::line(&one_off.name);
         return Ok(OK);
     }
     let (host, spec) = (Arc::clone(&context.host), one_off.spec);
     let name = Some(one_off.name.as_str());
     let id = container::create(&*host, name, &spec, PullPolicy::Missing, quiet_pull).await?;
+    report(Status::Done, "Created");
     if detach {
         host.start_container(&id).await?;
         out::line(&id);

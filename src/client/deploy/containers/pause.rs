@@ -3,7 +3,6 @@
 use orc_base::Result;
 use orc_host::container::{ContainerFilter, State};
 use orc_terminal::out;
-use orc_terminal::progress::Progress;
 
 use crate::containers;
 use crate::containers::actions::{self, Task};
@@ -33,22 +32,29 @@ pub async fn set_paused(
         State::Paused { .. } => !paused,
         _ => false,
     });
-    if options.dry_run {
+    if options.prints_steps() {
         for container in &containers {
             out::line(&format!("{verb} {}", container.name));
         }
-        return Ok(());
     }
+    let display = options.display(verb);
+    // Compose reports only the result.
+    let started = if display.shows_compose_events() {
+        ""
+    } else {
+        labels.0
+    };
     let tasks = containers.iter().map(|container| Task {
         subject: format!("Container {}", container.name),
-        labels,
-        future: if paused {
+        labels: (started, labels.1),
+        future: if options.dry_run {
+            Box::pin(std::future::ready(Ok(())))
+        } else if paused {
             host.pause_container(&container.id)
         } else {
             host.unpause_container(&container.id)
         },
     });
-    let display = Progress::new(options.progress, options.ansi, verb);
     let results = actions::run_all(&display, options.parallel, tasks.collect()).await;
     results.into_iter().collect()
 }

@@ -1,17 +1,47 @@
-//! `--dry-run`: prints the plan instead of executing it.
+//! `--dry-run`: shows the plan instead of executing it.
 //!
-//! The plan is data, so it goes to stdout. Scripts written for docker compose look for its dry-run prefix in
-//! the progress output, so in plain progress mode each step is printed there too.
+//! As `docker`, and with `--progress json`, it emits the events of a run in which every step succeeds. As `orc`,
+//! the plan is data and goes to stdout; in plain progress mode, each step also goes to stderr with a prefix.
 
-use orc_base::os;
-use orc_compose::plan::Plan;
-use orc_terminal::progress::Mode;
+use orc_base::{Result, os};
+use orc_compose::converge::{Observer, Phase};
+use orc_compose::plan::{Action, Plan};
+use orc_terminal::progress::{DRY_RUN_PREFIX, Mode};
 use orc_terminal::{escape, out, terminal};
 
-/// The prefix of docker compose's progress lines in a dry run.
-const PREFIX: &str = " DRY-RUN MODE - ";
+use crate::deploy::execute::ProjectContext;
 
-pub(crate) fn show(plan: &Plan, mode: Mode) {
+pub(crate) async fn show(context: &ProjectContext<'_>, plan: &Plan, verb: &str) -> Result<()> {
+    let options = context.options;
+    if options.prints_steps() {
+        print_steps(plan, options.progress);
+    }
+    let display = options.display(verb).for_plan(plan);
+    display.announce(plan);
+    for step in plan.operations() {
+        let (started, done) = step.action.progress_labels();
+        display.event(step.event(started, Phase::Started));
+        // Compose asks the registry whether a pull would succeed.
+        if let Action::PullImage {
+            image,
+            fallback_build,
+            ..
+        } = &step.action
+            && options.events.as_docker
+            && let Err(error) = context.host.resolve_image(image, None).await
+        {
+            if fallback_build.is_none() {
+                display.event(step.event("Error", Phase::Failed(error.to_string())));
+                return Err(error);
+            }
+            display.event(step.event("Warning", Phase::Warning(error.to_string())));
+        }
+        display.event(step.event(done, Phase::Done));
+    }
+    Ok(())
+}
+
+fn print_steps(plan: &Plan, mode: Mode) {
     let steps = plan.to_string();
     let text = escape::text(&steps);
     let plain = match mode {
@@ -29,7 +59,7 @@ pub(crate) fn show(plan: &Plan, mode: Mode) {
 }
 
 fn prefixed(step: &str) -> String {
-    format!("{PREFIX} {}", step.trim_start())
+    format!("{DRY_RUN_PREFIX} {}", step.trim_start())
 }
 
 #[cfg(test)]

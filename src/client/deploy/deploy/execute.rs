@@ -13,7 +13,7 @@ use orc_compose::converge::{Observer, Outcome, execute};
 use orc_compose::model::Project;
 use orc_compose::model::provider::ProviderOutputs;
 use orc_compose::model::service::Service;
-use orc_compose::plan::{Goal, Plan, Up, plan};
+use orc_compose::plan::{Action, Goal, Plan, Up, plan};
 use orc_compose::record::Running;
 use orc_compose::state::observe::Observed;
 use orc_host::Host;
@@ -307,10 +307,26 @@ impl ProjectContext<'_> {
             refreshed: true,
             ..up
         };
-        match plan.is_empty() {
-            true => Ok((up, observed)),
-            false => Ok((up, self.observe().await?)),
+        if plan.is_empty() {
+            return Ok((up, observed));
         }
+        let mut observed = self.observe().await?;
+        if self.options.dry_run
+            && self.options.events.as_docker
+            && self.target.location() == Location::Host
+        {
+            // Compose assumes that a pull changes an image, and that a build does not.
+            for step in plan.operations() {
+                match &step.action {
+                    Action::BuildImage { image, .. } if observed.image(image).is_some() => {}
+                    Action::PullImage { image, .. } | Action::BuildImage { image, .. } => {
+                        observed.assume_new_image(image);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok((up, observed))
     }
 
     /// Asks whether to recreate each volume that differs from the Compose file, if stdin is a terminal. `yes`
@@ -376,9 +392,13 @@ impl ProjectContext<'_> {
             provider_outputs: ProviderOutputs::default(),
         };
         if self.options.dry_run {
-            dry_run::show(plan, self.options.progress);
-            return empty;
+            return Outcome {
+                result: dry_run::show(self, plan, verb).await,
+                ..empty
+            };
         }
+        let display = self.options.display(verb).for_plan(plan);
+        display.announce(plan);
         if plan.is_empty() {
             return empty;
         }
@@ -391,7 +411,6 @@ impl ProjectContext<'_> {
                 };
             }
         };
-        let display = Progress::new(self.options.progress, self.options.ansi, verb);
         let steps = execute(
             plan,
             &*self.host,

@@ -7,7 +7,7 @@ use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
 use orc_compose::model::Project;
 use orc_compose::one_off::RunOptions;
 use orc_compose::plan::{BuildPolicy, Down, Goal, Restart, Start, Up};
-use orc_terminal::out;
+use orc_terminal::{out, status};
 
 use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
@@ -145,7 +145,11 @@ pub async fn change_state(
         journal::check_start(context, false).await?;
         crate::data::paths::warn_before_start(context, services).await;
     }
-    context.apply(goal, verb).await.map(drop)
+    let plan = context.apply(goal, verb).await?;
+    if plan.is_empty() && matches!(goal, Goal::Kill(_)) && context.options.events.as_docker {
+        status::line("No container to kill");
+    }
+    Ok(())
 }
 
 /// [`change_state`] without the project's files: jobs, hooks and dependencies are those of the last good revision.
