@@ -96,7 +96,7 @@ impl Publish {
             .collect::<Result<()>>()?;
         let display = flags.run_options().display("publish");
         let report = |status, text: &str| {
-            display.report(&ResourceEvent::new(&self.repository, status, text))
+            display.report(&ResourceEvent::new(&self.repository, status, text));
         };
         report(Status::Working, "publishing");
         if flags.dry_run {
