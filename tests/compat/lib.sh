@@ -26,6 +26,13 @@ mask() {
         s/\b2[0-9]{3}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9:]{5})/<time>/g'
 }
 
+# Runs a Compose command and prints the texts of each object's events, in the order of their first appearance. Every line must be JSON.
+compose_events() {
+    docker compose --progress json "$@" 2>&1 >/dev/null </dev/null | sed -E 's/ [0-9a-f]{12}_/ /' | mask | jq -rs '
+        map(select(.id and (.parent_id | not) and (.id | endswith("==>") | not))) | group_by(.id)[] |
+        .[0].id + ": " + (map(.text + "/" + .status) | reduce .[] as $text ([]; if index([$text]) then . else . + [$text] end) | join(", "))'
+}
+
 # Starts a registry on 127.0.0.1:5000, unless it is running.
 registry() {
     ! curl --silent --output /dev/null 127.0.0.1:5000 || return 0
