@@ -474,6 +474,15 @@ impl orc_host::Sandboxes for Engine {
         run_to_completion(async move { namespaces::create(&core, spec).await }).await
     }
 
+    async fn resize_sandbox(
+        &self,
+        name: &str,
+        resources: &orc_host::container::Resources,
+    ) -> Result<()> {
+        let (core, name, resources) = (self.core.clone(), name.to_owned(), resources.clone());
+        blocking(move || namespaces::resize(&core, &name, &resources)).await
+    }
+
     async fn remove_sandbox(&self, name: &str) -> Result<()> {
         let (core, name) = (self.core.clone(), name.to_owned());
         run_to_completion(async move { namespaces::remove(&core, &name).await }).await
