@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use orc_base::Kind;
+use orc_host::Containers as _;
 use orc_kube::streams::{ContainerTarget, LogOptions, NodeStreams as _, ProcessIo};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -97,7 +98,7 @@ async fn read_log(harness: &Harness, pod: &orc_kube::Object, options: &LogOption
 #[tokio::test(start_paused = true)]
 async fn followed_log_ends_with_its_container() {
     let harness = Harness::new().await;
-    let web = shell_container("web", "echo up; sleep 5; echo down; exit 1");
+    let web = shell_container("web", "echo up; sleep 1000");
     harness
         .create_pod("one", json!({ "containers": [web] }))
         .await;
@@ -108,8 +109,12 @@ async fn followed_log_ends_with_its_container() {
         follow: true,
         ..LogOptions::default()
     };
-    let log = tokio::time::timeout(Duration::from_secs(60), read_log(&harness, &pod, &options));
-    assert_eq!(log.await.unwrap(), "up\ndown\n");
+    let log = harness.agent().logs(&target(&pod), &options).await.unwrap();
+    let name = harness.container("one");
+    harness.host.kill_container(&name, None).await.unwrap();
+    let chunks = log.map(Result::unwrap).collect::<Vec<_>>();
+    let chunks = tokio::time::timeout(Duration::from_secs(60), chunks).await;
+    assert_eq!(chunks.unwrap().concat(), b"up\n");
 }
 
 #[tokio::test(start_paused = true)]
