@@ -37,11 +37,9 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     let limit = limit.filter(|limit| *limit > 0);
     let (mut host_filter, post_filter) =
         filter::split_container_filters(call.query.filters()?, call.query.flag("all"), limit)?;
-    let images = resolve_images(&call, &mut host_filter).await;
+    resolve_images(&call, &mut host_filter).await;
     let networks = std::mem::take(&mut host_filter.networks);
-    let is_filtered_later = !(networks.is_empty()
-        && host_filter.images.is_empty()
-        && host_filter.exit_codes.is_empty());
+    let is_filtered_later = !(networks.is_empty() && host_filter.exit_codes.is_empty());
     let late_limit = host_filter.limit.take_if(|_| is_filtered_later);
     let is_on_network = {
         let filter = ContainerFilter {
@@ -64,9 +62,8 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     let mut containers = call.host.list_containers(&host_filter).await?;
     task_networks::add_to(&call, &mut containers).await;
     containers.retain(|container| {
-        // The host also matches a name that has moved to another image, and the code of a failed start.
+        // The host also matches the exit code of a failed start.
         is_on_network(container)
-            && (host_filter.images.is_empty() || images.contains(&container.image_id))
             && (host_filter.exit_codes.is_empty()
                 || matches!(container.state, State::Exited { .. }))
     });
@@ -106,17 +103,18 @@ pub(crate) async fn list(call: Call) -> Result<Reply> {
     reply::ok(&rows)
 }
 
-/// Adds and returns the IDs of the filter's images. Clients may use any name of an image, but the host compares
-/// only the name that the container was created with.
-async fn resolve_images(call: &Call, host_filter: &mut ContainerFilter) -> Vec<String> {
+/// Replaces the filter's image names with IDs, because the host also compares the name that a container was
+/// created with, which may now refer to another image.
+async fn resolve_images(call: &Call, host_filter: &mut ContainerFilter) {
     let mut ids = Vec::new();
     for name in &host_filter.images {
         if let Ok(image) = call.host.inspect_image(name).await {
             ids.push(image.id);
         }
     }
-    host_filter.images.extend(ids.iter().cloned());
-    ids
+    if !ids.is_empty() {
+        host_filter.images = ids;
+    }
 }
 
 /// Replaces a row's image name with the image ID if the name now refers to another image, or to none.
