@@ -120,7 +120,9 @@ impl RecordedState {
         {
             latest.incomplete = false;
         }
-        if !plan.is_empty() {
+        if plan.is_empty() {
+            context.options.display(verb).announce(plan);
+        } else {
             let mut staying = before.clone();
             let removals = plan
                 .operations()
