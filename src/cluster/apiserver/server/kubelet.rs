@@ -10,8 +10,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use hyper::Method;
-use hyper::body::Body as _;
-use hyper::header::CONTENT_LENGTH;
 use hyper::http::request::Parts;
 use orc_base::Clock;
 use orc_kube::pki::peer::Peer;
@@ -52,15 +50,10 @@ impl ConnectionHandler for KubeletServer {
         serve_http(client, stop, move |request, peer| {
             let server = server.clone();
             async move {
-                let is_head = request.method() == Method::HEAD;
-                let reply = server.handle(request.into_parts().0, peer).await;
-                let mut reply = reply.unwrap_or_else(|status| response::failure(&status));
-                // hyper drops the body itself only with HTTP/1.
-                if is_head {
-                    let length = std::mem::take(reply.body_mut()).size_hint().lower();
-                    reply.headers_mut().insert(CONTENT_LENGTH, length.into());
-                }
-                reply
+                server
+                    .handle(request.into_parts().0, peer)
+                    .await
+                    .unwrap_or_else(|status| response::failure(&status))
             }
         })
         .await
