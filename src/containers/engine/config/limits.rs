@@ -5,15 +5,17 @@
 
 use std::sync::Arc;
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Context, Error, Id, Result};
 use orc_host::container::update::ContainerUpdate;
 use orc_host::container::{ContainerSpec, Resources};
+use orc_runtime::spec::BlockDevices;
 
 use crate::config::devices;
 use crate::config::translate;
 use crate::config::validate::validate;
 use crate::container::handle::ContainerHandle;
 use crate::core::{Core, blocking, relative_parent};
+use crate::state::records::ContainerRecord;
 
 /// Returns a warning for each requested limit that this host cannot enforce.
 pub(crate) fn warnings(core: &Core, spec: &ContainerSpec) -> Result<Vec<String>> {
@@ -114,6 +116,42 @@ pub(crate) async fn update(
     Ok(warnings)
 }
 
+/// The limits of the container's pod, which are empty if it has none.
+pub(crate) fn of_pod(core: &Core, record: &ContainerRecord) -> Resources {
+    let sandbox = record
+        .sandbox
+        .as_ref()
+        .and_then(|id| core.sandboxes.get(id));
+    let limits = sandbox.and_then(|sandbox| sandbox.spec.resources.clone());
+    *limits.unwrap_or_default()
+}
+
+/// Gives a container the pod's limits where it has none. It sees only its own cgroup, by whose limits runtimes size
+/// their heaps and thread pools.
+pub(crate) fn inherit(own: &mut Resources, pod: &Resources) {
+    own.memory_bytes = own.memory_bytes.or(pod.memory_bytes);
+    own.nano_cpus = own.nano_cpus.or(pod.nano_cpus);
+}
+
+/// Passes a pod's new limits on to its running containers. Blocks.
+pub(crate) fn update_members(core: &Core, sandbox: &Id, pod: &Resources) -> Result<()> {
+    for container in core.containers.all() {
+        let record = container.record();
+        if container.run().is_some() && record.sandbox.as_ref() == Some(sandbox) {
+            let (limits, devices) = resolve(&record.spec.resources, pod)?;
+            let cgroup = core.runtime.cgroup(&core.cgroup_of(container.id()))?;
+            cgroup.update(&limits, &devices)?;
+        }
+    }
+    Ok(())
+}
+
+fn resolve(own: &Resources, pod: &Resources) -> Result<(Resources, BlockDevices)> {
+    let mut limits = translate::resources(own);
+    inherit(&mut limits, pod);
+    Ok((limits, devices::block_devices(&own.block_io)?))
+}
+
 /// Applies new limits to the cgroup of a running container, rolling back on failure.
 async fn apply_to_cgroup(
     core: &Arc<Core>,
@@ -122,11 +160,8 @@ async fn apply_to_cgroup(
     new: &Resources,
 ) -> Result<Vec<String>> {
     let cgroup = core.runtime.cgroup(&core.cgroup_of(container.id()))?;
-    let resolve = |resources: &Resources| -> Result<_> {
-        let devices = devices::block_devices(&resources.block_io)?;
-        Ok((translate::resources(resources), devices))
-    };
-    let ((old, old_devices), (new, new_devices)) = (resolve(old)?, resolve(new)?);
+    let pod = of_pod(core, &container.record());
+    let ((old, old_devices), (new, new_devices)) = (resolve(old, &pod)?, resolve(new, &pod)?);
     let is_pinned = container.record().effective.isolation.proc_limits;
     blocking(move || {
         let warnings = cgroup.update(&new, &new_devices).inspect_err(|_| {

@@ -23,7 +23,7 @@ use crate::config::etc_files::{self, Params};
 use crate::config::termination_log;
 use crate::config::translate::capabilities;
 use crate::config::translate::{self, StartInputs};
-use crate::config::{cdi, devices, mounts};
+use crate::config::{cdi, devices, limits, mounts};
 use crate::container::actions::{perform, tear_down};
 use crate::container::handle::{ContainerHandle, Run};
 use crate::container::lifecycle::Event;
@@ -257,16 +257,7 @@ async fn runtime_spec(
         host_limits: core.host_limits.clone(),
     };
     let mut spec = translate::container_spec(record, inputs)?;
-    // A container sees only its own cgroup, by whose limits runtimes size their heaps and thread pools.
-    if let Some(sandbox) = record
-        .sandbox
-        .as_ref()
-        .and_then(|id| core.sandboxes.get(id))
-        && let Some(pod) = &sandbox.spec.resources
-    {
-        spec.resources.memory_bytes = spec.resources.memory_bytes.or(pod.memory_bytes);
-        spec.resources.nano_cpus = spec.resources.nano_cpus.or(pod.nano_cpus);
-    }
+    limits::inherit(&mut spec.resources, &limits::of_pod(core, record));
     let edits = cdi::resolve(&core.cdi_spec_dirs, record)?;
     cdi::apply(&mut spec, edits, core.store.bundle(&record.id)).context(|| "add CDI devices")?;
     crate::isolation::apply(core, record, spec).await

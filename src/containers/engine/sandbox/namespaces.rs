@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 
 use crate::config::etc_files::{self, Params};
 use crate::config::translate::{shm_bytes, sysctls_with_defaults};
-use crate::config::validate;
+use crate::config::{limits, validate};
 use crate::container::actions::release_namespaces;
 use crate::core::{Core, blocking};
 use crate::network::{cluster, endpoints};
@@ -126,8 +126,11 @@ pub(crate) fn resize(
 ) -> Result<()> {
     let mut record = SandboxRecord::clone(&*core.sandboxes.find(reference)?);
     record.spec.resize(resources)?;
+    // On cgroup v1, a child's CPU limit cannot exceed its parent's: a lower one must come first, and a higher one last.
+    let early = limits::update_members(core, &record.id, resources);
     placeholder_cgroup(core, &record.id)?
         .limit_parent(resources)
+        .and_then(|()| early.or_else(|_| limits::update_members(core, &record.id, resources)))
         .context(|| "apply the pod's limits")?;
     core.store.save_sandbox(&record)?;
     core.sandboxes.update(record);
