@@ -12,8 +12,7 @@ fn lab_and_registry(test: &str) -> (Lab, Registry, String) {
     let registry = Registry::start(&lab);
     let image = registry.reference("example/busybox:1");
     lab.orc(["tag", "example/busybox:1", &image]).ok();
-    let pushed = lab.orc(["push", &image]).ok();
-    assert!(pushed.contains(": digest: sha256:"), "{pushed}");
+    assert_eq!(lab.orc(["push", &image]).ok().trim_end(), image);
     lab.orc(["rmi", &image, "example/busybox:1"]).ok();
     assert_eq!(lab.orc(["images", "-q"]).ok(), "");
     (lab, registry, image)
@@ -63,9 +62,13 @@ fn push_and_pull_preserve_image_id() {
     assert_eq!(lab.orc(["inspect", "-f", "{{.Id}}", &image]).ok(), id);
     let again = lab.orc(["pull", &image]);
     let last: Vec<&str> = again.stdout.lines().collect();
-    assert!(last[0].starts_with("Digest: sha256:"), "{again}");
-    assert!(last[1].contains("up to date"), "{again}");
-    assert_eq!(last[2..], [image.as_str()]);
+    assert!(last[0].contains("up to date"), "{again}");
+    assert_eq!(last[1..], [image.as_str()]);
+    for (command, digest) in [("pull", "Digest: sha256:"), ("push", "1: digest: sha256:")] {
+        let script = format!("exec bash -c 'exec -a docker orc {command} {image}'");
+        let printed = lab.sh(lab.path(), &script).ok();
+        assert!(printed.starts_with(digest), "{printed}");
+    }
     let untag_events = format!(
         "start=$(date +%s.%N) && orc rmi {image} >/dev/null &&
          orc events --since $start --until $(date +%s.%N) -f event=untag | wc -l"

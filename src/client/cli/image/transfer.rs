@@ -23,9 +23,10 @@ fn progress_mode(quiet: bool) -> Mode {
     if quiet { Mode::Quiet } else { Mode::Auto }
 }
 
-/// Scripts take the digest from these lines.
-fn print_summary(summary: &image::Summary) {
-    for line in summary.digest.iter().chain(&summary.status) {
+/// Scripts for Docker take the digest from these lines.
+fn print_summary(summary: &image::Summary, as_docker: bool) {
+    let digest = summary.digest.iter().filter(|_| as_docker);
+    for line in digest.chain(&summary.status) {
         out::line(&escape::line(line));
     }
 }
@@ -69,18 +70,24 @@ impl Pull {
         let host = session.host().await?;
         if !self.all_tags {
             return Ok(self
-                .pull_image(&*host, &Reference::parse(&self.image)?)
+                .pull_image(session, &*host, &Reference::parse(&self.image)?)
                 .await?);
         }
         let repository = parse_repository(&self.image)?;
         let name = repository.familiar_name();
         for tag in host.list_tags(&name, None).await? {
-            self.pull_image(&*host, &repository.with_tag(&tag)?).await?;
+            self.pull_image(session, &*host, &repository.with_tag(&tag)?)
+                .await?;
         }
         Ok(OK)
     }
 
-    async fn pull_image(&self, host: &dyn Host, image: &Reference) -> Result<u8> {
+    async fn pull_image(
+        &self,
+        session: &Session,
+        host: &dyn Host,
+        image: &Reference,
+    ) -> Result<u8> {
         let name = image.familiar();
         let is_local = match self.policy {
             PullPolicy::Always => false,
@@ -95,7 +102,7 @@ impl Pull {
             let platform = self.platform.as_deref().filter(|text| !text.is_empty());
             let summary = image::pull(host, &name, platform, progress_mode(self.quiet)).await?;
             if !self.quiet {
-                print_summary(&summary);
+                print_summary(&summary, session.endpoint.client.as_docker);
             }
         }
         out::line(&image.to_string());
@@ -138,29 +145,34 @@ pub(crate) struct Push {
 }
 
 impl Push {
-    /// Prints the digest and the fully qualified reference.
+    /// Prints the fully qualified reference, as `docker` after the digest.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         self.trust.check()?;
         let host = session.host().await?;
         if !self.all_tags {
             return Ok(self
-                .push_image(&*host, &Reference::parse(&self.image)?)
+                .push_image(session, &*host, &Reference::parse(&self.image)?)
                 .await?);
         }
         for tag in image::local_tags(&*host, &parse_repository(&self.image)?).await? {
-            self.push_image(&*host, &tag).await?;
+            self.push_image(session, &*host, &tag).await?;
         }
         Ok(OK)
     }
 
-    async fn push_image(&self, host: &dyn Host, image: &Reference) -> Result<u8> {
+    async fn push_image(
+        &self,
+        session: &Session,
+        host: &dyn Host,
+        image: &Reference,
+    ) -> Result<u8> {
         let name = image.familiar();
         self.platform
             .check(host, std::slice::from_ref(&name))
             .await?;
         let summary = image::push(host, &name, progress_mode(self.quiet)).await?;
-        if !self.quiet {
-            print_summary(&summary);
+        if !self.quiet && session.endpoint.client.as_docker {
+            print_summary(&summary, true);
         }
         out::line(&image.to_string());
         Ok(OK)

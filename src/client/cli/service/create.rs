@@ -83,7 +83,9 @@ impl Create {
     pub(crate) async fn run(self, session: &Session) -> Outcome {
         let mut spec = self.spec(&input::environment()?)?;
         refuse_login(&spec.task.container.image)?;
-        check_service(&spec, None)?;
+        if session.endpoint.client.as_docker {
+            check_service(&spec, None)?;
+        }
         let (host, image) = (session.host().await?, &spec.task.container.image);
         spec.task.credentials = self.flags.registry_auth.credentials(&*host, image).await;
         if !self.flags.no_resolve_image {
@@ -213,7 +215,9 @@ impl Update {
         } else {
             let old_image = current.spec.task.container.image.clone();
             refuse_login(&spec.task.container.image)?;
-            check_service(&spec, Some(&current.spec))?;
+            if session.endpoint.client.as_docker {
+                check_service(&spec, Some(&current.spec))?;
+            }
             let (auth, image) = (self.flags.registry_auth, &spec.task.container.image);
             if auth.is_explicit() || *image != old_image {
                 spec.task.credentials = auth.credentials(&*session.host().await?, image).await;

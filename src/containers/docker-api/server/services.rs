@@ -149,7 +149,7 @@ async fn spec_from_request(
             service::spec_from_wire(view).context(|| "read the current spec of the service")?;
         spec = service_update::apply(current, &served, &spec)?;
     }
-    // orc's client checks its own services, which may be those of a Compose project.
+    // orc's client checks services itself, and only when it is called as `docker`.
     if !call.is_from_orc() {
         check_service(&spec, current.as_ref().map(|(_, spec)| spec))?;
     }
