@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use orc_reconcile::conditions::diff_patch;
 use orc_reconcile::object::ResourceExt;
-use orc_reconcile::operation::{Action, Decision, EventSpec, Operation};
+use orc_reconcile::operation::{Action, Decision, EventSpec};
 use orc_reconcile::reference::Ref;
 use orc_swarm::keys::SERVICE;
 use serde::Serialize;
@@ -36,11 +36,7 @@ pub(super) fn delete_pod(
 
 /// Records an Event once the operations before it have succeeded.
 pub(super) fn record(event: EventSpec, decision: &mut Decision) {
-    decision.operations.push(Operation {
-        actions: Vec::new(),
-        cause: event.reason.clone(),
-        event: Some(event),
-    });
+    decision.operations.push(super::notice::notice(event));
 }
 
 /// Like [`diff_patch`], for a status in which clients distinguish an empty value from an absent one. The fields
