@@ -1,6 +1,7 @@
 //! The one integration binary: the shape of the tree, the contract of the seams, and the whole
 //! program end to end.
 
+mod behaviours;
 mod contract;
 mod docs;
 mod e2e;
