@@ -129,7 +129,7 @@ pub struct Cache {
     pub custom_scales: CustomScales,
     /// When each node's grace period starts, by the leader's clock: normally at its last heartbeat.
     pub heartbeats: HashMap<String, Time>,
-    /// Why the API rejected a controller's last create request, by controller name and reconciled object.
+    /// Why the API rejected a controller's last create or delete request, by controller name and reconciled object.
     pub create_errors: BTreeMap<(&'static str, Ref), String>,
     kinds: BTreeMap<(String, String), (Kind, bool)>,
     metas: BTreeMap<Ref, Arc<Metadata>>,

@@ -65,7 +65,7 @@ pub struct SandboxSpec {
     /// The limits for all containers whose cgroup parent is [`cgroup`], together.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<Box<crate::container::Resources>>,
-    /// `dns` follows the default servers in `resolv.conf`, instead of replacing the host's.
+    /// The DNS servers, search domains and options follow the defaults in `resolv.conf`, instead of replacing them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub appends_dns: bool,
 }
