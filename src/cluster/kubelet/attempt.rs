@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use orc_base::Time;
 use orc_host::container::{
-    Container, Exit, HEALTH_ON_FAILURE_LABEL, HealthStatus, Resources, State,
+    Container, Exit, HEALTH_ON_FAILURE_LABEL, HealthStatus, Resources, State, UserIds,
 };
 
 use crate::naming::AttemptMeta;
@@ -19,6 +19,7 @@ pub(crate) struct Attempt {
     pub(crate) id: String,
     pub(crate) meta: AttemptMeta,
     pub(crate) image_id: String,
+    pub(crate) user: Option<UserIds>,
     /// The sandbox ID. Empty if the engine no longer has the container.
     pub(crate) sandbox: String,
     pub(crate) state: AttemptState,
@@ -99,6 +100,7 @@ impl Attempt {
             id: container.id.clone(),
             meta: AttemptMeta::from_labels(&container.spec.labels)?,
             image_id: container.image_id.clone(),
+            user: container.details.user_ids.clone(),
             sandbox: container.spec.sandbox.clone().unwrap_or_default(),
             state,
             resources: container.spec.resources.clone().into(),

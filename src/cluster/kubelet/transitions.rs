@@ -376,6 +376,7 @@ impl PodState {
                     image: reported.image.clone(),
                 },
                 image_id: reported.image_id.clone(),
+                user: None,
                 sandbox: String::new(),
                 state: AttemptState::Exited(exit),
                 message: None,

@@ -543,6 +543,15 @@ pub struct Container {
     pub cgroup: String,
 }
 
+/// The IDs with which a container's first process started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UserIds {
+    pub uid: u32,
+    pub gid: u32,
+    /// Includes `gid`.
+    pub groups: Vec<u32>,
+}
+
 /// What the host resolved for a container, beyond the fields of [`Container`]. An older daemon reports none of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -551,6 +560,10 @@ pub struct Details {
     pub entrypoint_len: usize,
     /// The spec's user, or else the image's.
     pub user: String,
+    /// What `user` resolved to at the latest start. Unknown with another OCI runtime, and for a container that
+    /// exited before the daemon started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_ids: Option<UserIds>,
     /// The exposed ports of the spec and the image.
     pub exposed_ports: BTreeSet<Port>,
     /// The anonymous volume paths of the spec and the image.

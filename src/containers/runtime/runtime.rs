@@ -62,6 +62,7 @@ pub enum Adopted {
 struct Started {
     control: ShimConnection,
     pid: i32,
+    user: Option<orc_host::container::UserIds>,
     stdio: StdioFds,
     fds: Vec<OwnedFd>,
 }
@@ -126,6 +127,7 @@ impl Runtime {
         ShimHandle::new(
             started.control,
             started.pid,
+            started.user,
             started.stdio,
             started.fds,
             StateDir::new(&spec.state_dir),
@@ -255,6 +257,7 @@ impl Runtime {
             Report::Running {
                 pid,
                 stdio,
+                user,
                 warnings,
                 ..
             } => {
@@ -264,6 +267,7 @@ impl Runtime {
                 Ok(Some(Started {
                     control,
                     pid,
+                    user,
                     stdio,
                     fds,
                 }))
@@ -308,12 +312,13 @@ async fn connect_to_shim(state: &StateDir, cgroup: Option<Cgroup>) -> Result<Opt
                 version,
                 pid,
                 stdio,
+                user,
                 ..
             },
             fds,
         ))) => {
             crate::shim::wire::SHIM_FORMAT.check(version.unwrap_or(1))?;
-            ShimHandle::new(control, pid, stdio, fds, state.clone()).map(Some)
+            ShimHandle::new(control, pid, user, stdio, fds, state.clone()).map(Some)
         }
         // The shim was about to exit and has saved the exit status.
         Ok(Some((Report::Exited(_), _)) | None) => Ok(None),

@@ -179,6 +179,7 @@ impl Starter<'_> {
             pidfd,
             terminal,
             root,
+            user,
             warnings,
         } = spawned;
         parent_stdio.terminal = terminal;
@@ -196,6 +197,7 @@ impl Starter<'_> {
         let mut supervisor =
             Supervisor::container(pid, pidfd, sigchld, stdin, output, listener, state, cgroup);
         supervisor.hooks = hooks;
+        supervisor.user = user;
         supervisor.root = root.map(|root| RootMountGuard::new(&spec.rootfs, root));
         supervisor
             .send_initial_report(self.control, &warnings)

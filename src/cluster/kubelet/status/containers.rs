@@ -72,6 +72,9 @@ pub(crate) fn status(
     }
     if let Some(last) = last {
         status["containerID"] = json!(container_id(&last.id));
+        if let Some(user) = user(desired, last).filter(|_| !desired.is_task()) {
+            status["user"] = user;
+        }
         // Until a resize is complete, the status keeps the previous resources.
         let resources = match resize::pending(desired, container, last) {
             Some(_) => desired
@@ -93,6 +96,18 @@ pub(crate) fn status(
         }
     }
     status
+}
+
+/// After a restart of the daemon, only the previous status has the user of a container that has exited.
+fn user(desired: &DesiredPod, attempt: &Attempt) -> Option<Value> {
+    if let Some(ids) = &attempt.user {
+        let linux = json!({ "uid": ids.uid, "gid": ids.gid, "supplementalGroups": ids.groups });
+        return Some(json!({ "linux": linux }));
+    }
+    let id = Some(container_id(&attempt.id));
+    let mut statuses = desired.container_statuses();
+    let reported = statuses.find(|reported| reported.container_id == id)?;
+    reported.user.as_ref().map(|user| json!(user))
 }
 
 fn mount_status(mount: &VolumeMount) -> Value {

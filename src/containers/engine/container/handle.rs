@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use orc_base::fs::Durability;
 use orc_base::{Error, Id, Result, Time};
-use orc_host::container::{Exit, HEALTH_ON_FAILURE_LABEL, Health, HealthStatus, RestartPolicy};
+use orc_host::container::{
+    Exit, HEALTH_ON_FAILURE_LABEL, Health, HealthStatus, RestartPolicy, UserIds,
+};
 use orc_net::model::Sandbox;
 use orc_runtime::ShimHandle;
 use tokio::sync::watch;
@@ -35,6 +37,7 @@ struct Inner {
     phase_override: Option<Phase>,
     next_run: Option<Time>,
     has_run: bool,
+    user_ids: Option<UserIds>,
 }
 
 impl Inner {
@@ -92,6 +95,7 @@ impl ContainerHandle {
                 phase_override: None,
                 next_run: None,
                 has_run: false,
+                user_ids: None,
             }),
             save_lock: Mutex::new(()),
             wait_state: watch::Sender::new(wait_state),
@@ -174,8 +178,16 @@ impl ContainerHandle {
 
     pub(crate) fn set_run(&self, run: Option<Arc<Run>>) {
         let mut inner = self.lock();
-        inner.has_run |= run.is_some();
+        if let Some(run) = &run {
+            inner.has_run = true;
+            inner.user_ids = run.shim.user().cloned();
+        }
         inner.run = run;
+    }
+
+    /// The IDs of the latest run that this daemon has seen.
+    pub(crate) fn user_ids(&self) -> Option<UserIds> {
+        self.lock().user_ids.clone()
     }
 
     /// Whether this daemon has started the container or found it running.

@@ -46,6 +46,7 @@ pub(crate) fn inspect(core: &Core, handle: &ContainerHandle) -> Container {
         stop_signal: record.effective.stop_signal.clone(),
         hostname: info::hostname(&record),
         details: Details {
+            user_ids: handle.user_ids(),
             next_run: handle.next_run(),
             restarts: restarted_after.map(|exit| exit.to_restarts(state.lifecycle.restarts)),
             ..details(core, &record, is_running, has_run)
@@ -82,6 +83,7 @@ fn details(core: &Core, record: &ContainerRecord, is_running: bool, has_run: boo
     Details {
         entrypoint_len: effective.entrypoint_len.unwrap_or(0),
         user: effective.user.clone(),
+        user_ids: None,
         exposed_ports: effective.exposed_ports.clone(),
         volumes: effective.volumes.clone(),
         etc_directory: has_run.then(|| etc_files_dir(core, record).ok()).flatten(),

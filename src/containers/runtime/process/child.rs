@@ -166,6 +166,7 @@ impl Child<'_> {
             &process.groups,
             process.image_groups,
         )?)?;
+        self.channel.send_user(&identity)?;
         let program = Program::new(&process.args, &process.env, &identity.home)?;
         enter_directory(root, cwd(process))?;
         stdio::connect(self.stdio, terminal, userns.host_uid(identity.uid)?)?;

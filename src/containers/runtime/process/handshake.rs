@@ -1,8 +1,8 @@
 //! The start protocol between a shim and the child that it has cloned, up to the child's `execve`.
 //!
 //! ```text
-//! child : [Terminal] [Root] Warning* Executing           EOF  (success)
-//!         [Terminal] [Root] Warning* [Executing] Failed  EOF  (failure)
+//! child : [Terminal] [Root] [User] Warning* Executing           EOF  (success)
+//!         [Terminal] [Root] [User] Warning* [Executing] Failed  EOF  (failure)
 //! shim  : Created
 //! ```
 //!
@@ -14,12 +14,16 @@
 use std::os::fd::{BorrowedFd, OwnedFd};
 
 use orc_base::{Error, Result};
+use orc_host::container::UserIds;
 use serde::{Deserialize, Serialize};
 
+use crate::isolation::user::Identity;
 use crate::shim::wire::{self, WireError};
 
 /// Maximum number of warnings per start.
 const MAX_WARNINGS: usize = 64;
+/// Maximum number of groups that fit into a packet beside the warnings.
+const MAX_REPORTED_GROUPS: usize = 1024;
 
 /// A message from the child to the shim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,8 @@ pub(crate) enum ChildMessage {
     Mounted,
     /// Carries a descriptor of the root directory.
     Root,
+    /// The IDs that the child is going to have.
+    User(UserIds),
     /// A requested setting could not be applied; the start continues.
     Warning(String),
     /// The child is about to call `execve`.
@@ -55,6 +61,7 @@ pub(crate) struct Handshake {
     warnings: Vec<String>,
     terminal: Option<OwnedFd>,
     pub(crate) root: Option<OwnedFd>,
+    pub(crate) user: Option<UserIds>,
 }
 
 /// The result of processing one message.
@@ -80,6 +87,7 @@ impl Handshake {
             warnings: Vec::new(),
             terminal: None,
             root: None,
+            user: None,
         }
     }
 
@@ -113,6 +121,10 @@ impl Handshake {
             ChildMessage::Mounted => Ok(Step::Mounted),
             ChildMessage::Root => {
                 self.root = fds.into_iter().next();
+                Ok(Step::Pending)
+            }
+            ChildMessage::User(user) => {
+                self.user = Some(user);
                 Ok(Step::Pending)
             }
             ChildMessage::Warning(_) if self.warnings.len() == MAX_WARNINGS => {
@@ -163,6 +175,17 @@ impl Channel {
     /// Sends a message without descriptors.
     pub(crate) fn send(&self, message: &ChildMessage) -> Result<()> {
         wire::send(&self.socket, message, &[])
+    }
+
+    pub(crate) fn send_user(&self, identity: &Identity) -> Result<()> {
+        if identity.groups.len() > MAX_REPORTED_GROUPS {
+            return Ok(());
+        }
+        self.send(&ChildMessage::User(UserIds {
+            uid: identity.uid,
+            gid: identity.gid,
+            groups: identity.groups.clone(),
+        }))
     }
 
     pub(crate) fn warn(&self, error: &Error) -> Result<()> {

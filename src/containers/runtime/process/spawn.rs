@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use orc_base::{Context, Error, Result};
+use orc_host::container::UserIds;
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
@@ -38,6 +39,7 @@ pub(crate) struct Spawned {
     pub(crate) pidfd: OwnedFd,
     pub(crate) terminal: Option<OwnedFd>,
     pub(crate) root: Option<OwnedFd>,
+    pub(crate) user: Option<UserIds>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -74,6 +76,7 @@ impl Spawn<'_> {
                 pidfd,
                 terminal,
                 root: handshake.root,
+                user: handshake.user,
                 warnings,
             }),
             Err(error) => {

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use orc_base::{Clock, Context, Error, Result};
+use orc_host::container::UserIds;
 use rustix::io::Errno;
 use tokio::sync::watch;
 
@@ -26,6 +27,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct ShimHandle {
     pid: i32,
+    user: Option<UserIds>,
     state: StateDir,
     pidfd: Arc<OwnedFd>,
     terminal: Option<OwnedFd>,
@@ -41,6 +43,7 @@ impl ShimHandle {
     pub(crate) fn new(
         control: ShimConnection,
         pid: i32,
+        user: Option<UserIds>,
         stdio: StdioFds,
         fds: Vec<OwnedFd>,
         state: StateDir,
@@ -65,6 +68,7 @@ impl ShimHandle {
         ));
         Ok(Self {
             pid,
+            user,
             state,
             pidfd,
             terminal,
@@ -80,6 +84,11 @@ impl ShimHandle {
     /// [`ShimHandle::signal`], which is safe against PID reuse.
     pub fn pid(&self) -> i32 {
         self.pid
+    }
+
+    /// The IDs of the first process. Unknown with another OCI runtime, and under a shim of 0.3.0 or older.
+    pub fn user(&self) -> Option<&UserIds> {
+        self.user.as_ref()
     }
 
     /// Waits for the container to exit. Any number of callers may wait, even after the exit.

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use orc_base::clock::SystemClock;
 use orc_base::{Clock, Result};
+use orc_host::container::UserIds;
 use rustix::event::{PollFd, PollFlags};
 use rustix::io::Errno;
 use rustix::net::RecvFlags;
@@ -35,6 +36,7 @@ pub(super) struct Supervisor {
     /// `None` for an exec.
     container: Option<Container>,
     pub(super) hooks: Option<HookRunner>,
+    pub(super) user: Option<UserIds>,
     /// Dropped last, after the exit was reported and all sockets were closed.
     pub(super) root: Option<RootMountGuard>,
 }
@@ -77,6 +79,7 @@ impl Supervisor {
             sigchld,
             daemons: Vec::with_capacity(MAX_DAEMONS),
             hooks: None,
+            user: None,
             root: None,
             container: Some(Container {
                 stdin,
@@ -96,6 +99,7 @@ impl Supervisor {
             daemons: Vec::with_capacity(1),
             container: None,
             hooks: None,
+            user: None,
             root: None,
         }
     }
@@ -131,6 +135,7 @@ impl Supervisor {
             version: Some(wire::SHIM_FORMAT.version),
             pid: self.pid.as_raw_nonzero().get(),
             stdio,
+            user: self.user.clone(),
             warnings: wire::truncate_warnings(warnings),
         };
         wire::send(daemon, &report, &all)

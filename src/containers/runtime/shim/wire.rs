@@ -10,6 +10,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use orc_base::format::Format;
 use orc_base::{Context, Error, Kind, Result};
+use orc_host::container::UserIds;
 use rustix::fs::{MemfdFlags, SealFlags};
 use rustix::io::Errno;
 use rustix::net::{
@@ -61,6 +62,8 @@ pub(crate) enum Report {
         version: Option<u32>,
         pid: i32,
         stdio: StdioFds,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        user: Option<UserIds>,
         warnings: Vec<String>,
     },
     /// The start failed and has been cleaned up.
