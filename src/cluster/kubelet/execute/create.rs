@@ -146,7 +146,7 @@ async fn create_and_start(
         shared.record_event(&desired.pod, true, "Unsupported", warning.as_str());
     }
     let name = naming::container_name(&desired.pod, container.name(), restart_count);
-    let created = async {
+    let checked = async {
         check_volumes(ctx, &translated.spec).await?;
         // A container that is known only from a restored pod status has no sandbox.
         if ctx
@@ -156,8 +156,13 @@ async fn create_and_start(
         {
             restored::check_stale_volumes(ctx, &translated.spec).await?;
         }
-        orphans::wait_for_release(ctx, &translated.spec).await?;
-        create_directories(ctx, &translated).await?;
+        orphans::wait_for_release(ctx, &translated.spec).await
+    };
+    let checked: Result<()> = checked.await;
+    checked.map_err(Failure::with_reason("CreateContainerError"))?;
+    let prepared = create_directories(ctx, &translated).await;
+    prepared.map_err(Failure::with_reason("CreateContainerConfigError"))?;
+    let created = async {
         // Fetches the images again, because no container protects a seed image from removal.
         mounted::fetch(&shared.images, &translated.spec.mounts).await?;
         if !is_static(&ctx.uid) {

@@ -10,6 +10,9 @@ use crate::attempt::Attempt;
 use crate::probe::handler::ProbeResult;
 use crate::projected::Projected;
 
+/// The waiting reason of a failure that Kubernetes has no name for.
+pub(crate) const CREATING: &str = "ContainerCreating";
+
 /// A failed operation, with the reason to report in the pod status.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
@@ -22,6 +25,12 @@ impl Failure {
     /// Returns an adapter for `map_err`.
     pub(crate) fn with_reason(reason: &'static str) -> impl FnOnce(Error) -> Self {
         move |error| Self { reason, error }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::with_reason(CREATING)(error)
     }
 }
 

@@ -16,7 +16,7 @@ use orc_reconcile::object::ResourceExt;
 use crate::desired::DesiredPod;
 use crate::execute::context::OperationContext;
 use crate::execute::inputs::gather_inputs;
-use crate::execute::outcome::Failure;
+use crate::execute::outcome::{CREATING, Failure};
 use crate::execute::{identity, storage, token};
 use crate::images::credentials::credentials;
 use crate::projected::{Projected, TokenRequest};
@@ -32,11 +32,19 @@ const MAX_TOKEN_AGE: Duration = Duration::from_secs(24 * 3600);
 pub(crate) async fn volumes(ctx: &OperationContext) -> Option<Result<Projected, Failure>> {
     let desired = ctx.desired_pod()?;
     let projected = sync_volumes(ctx, desired).await;
-    if let Err(error) = &projected {
-        report(ctx, desired, error);
+    if let Err(failure) = &projected {
+        report(ctx, desired, &failure.error);
     }
-    // Uses the same waiting reason as for the sandbox.
-    Some(projected.map_err(Failure::with_reason("ContainerCreating")))
+    Some(projected)
+}
+
+/// The waiting reason of a pod whose `volume` cannot be set up.
+fn failure_reason(volume: &Volume) -> &'static str {
+    match &volume.image {
+        Some(image) if image.pull_policy.as_deref() == Some("Never") => "ErrImageNeverPull",
+        Some(_) => "ErrImagePull",
+        None => CREATING,
+    }
 }
 
 fn report(ctx: &OperationContext, desired: &DesiredPod, error: &Error) {
@@ -55,7 +63,7 @@ fn failure_context(desired: &DesiredPod, volume: &str) -> String {
 
 /// Creates missing volumes and writes changed content. One that fails does not hold up the others, and is an
 /// error only if it has never been set up.
-async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Projected> {
+async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Projected, Failure> {
     let previous = ctx.state.transient.projected.as_deref();
     let mut projected = previous.cloned().unwrap_or_default();
     let now = ctx.shared.now();
@@ -122,7 +130,8 @@ async fn sync_volumes(ctx: &OperationContext, desired: &DesiredPod) -> Result<Pr
         match result.context(|| failure_context(desired, name)) {
             Ok(()) => drop(projected.volumes.insert(name.clone())),
             Err(error) if first_error.is_none() && !projected.volumes.contains(name) => {
-                first_error = Some(error);
+                let reason = failure_reason(volume);
+                first_error = Some(Failure { reason, error });
             }
             Err(error) => report(ctx, desired, &error),
         }

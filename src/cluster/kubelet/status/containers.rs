@@ -273,9 +273,14 @@ fn initial_state<'k>(
         .find_map(|key| pod_state.transient.backoffs.get(key));
     let is_initializing =
         desired.init_containers().next().is_some() && !pod_state.is_starting(container);
-    let reason = match is_initializing && container.role != Role::Ephemeral {
-        true => "PodInitializing",
-        false => "ContainerCreating",
+    let failed_pull = pod_backoff.filter(|backoff| {
+        backoff.reason.starts_with("ErrImage") && was_due(pod_state, desired, container)
+    });
+    let reason = match failed_pull {
+        Some(pull) if pull.reason == "ErrImagePull" && pull.failures > 1 => "ImagePullBackOff",
+        Some(pull) => &pull.reason,
+        None if is_initializing && container.role != Role::Ephemeral => "PodInitializing",
+        None => "ContainerCreating",
     };
     ContainerState::Waiting {
         reason: reason.to_owned(),
