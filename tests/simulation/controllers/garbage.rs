@@ -158,3 +158,36 @@ async fn a_terminating_namespace_says_what_remains() {
     cluster.settle().await;
     assert!(!cluster.exists(&kinds::NAMESPACE, "a").await);
 }
+
+#[tokio::test]
+async fn a_refused_deletion_holds_up_only_its_object() {
+    let mut cluster = Cluster::new().await;
+    for name in ["a", "kept", "z"] {
+        cluster.create(&SECRET, name, "").await;
+    }
+    let rules =
+        "[{apiGroups: [''], apiVersions: [v1], resources: [secrets], operations: [DELETE]}]";
+    let policy = format!(
+        "spec: {{matchConstraints: {{resourceRules: {rules}}}, \
+         validations: [{{expression: \"oldObject.metadata.name != 'kept'\"}}]}}"
+    );
+    let binding = &kinds::VALIDATING_BINDING;
+    cluster
+        .create(&kinds::VALIDATING_POLICY, "keep", &policy)
+        .await;
+    let spec = "spec: {policyName: keep, validationActions: [Deny]}";
+    cluster.create(binding, "keep", spec).await;
+    cluster.delete(&kinds::NAMESPACE, "a").await;
+    cluster.settle().await;
+    cluster.advance(60).await;
+    let left = cluster.list(&SECRET).await;
+    assert_eq!(Vec::from_iter(left.iter().map(|it| it.name())), ["kept"]);
+    let namespace = cluster.get(&kinds::NAMESPACE, "a").await;
+    assert_eq!(
+        condition(&namespace, "NamespaceDeletionContentFailure"),
+        "True ContentDeletionFailed"
+    );
+    cluster.delete(binding, "keep").await;
+    cluster.advance(1000).await;
+    assert!(!cluster.exists(&kinds::NAMESPACE, "a").await);
+}

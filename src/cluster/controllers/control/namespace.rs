@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::control::Controller;
 
+const NAME: &str = "namespace-controller";
 const FINALIZER: &str = "kubernetes";
 const DEFAULT_ACCOUNT: &str = "default";
 const ROOT_CA_CONFIG_MAP: &str = "kube-root-ca.crt";
@@ -30,7 +31,7 @@ pub struct NamespaceController {
 
 impl Controller for NamespaceController {
     fn name(&self) -> &'static str {
-        "namespace-controller"
+        NAME
     }
 
     fn affected(&self, cache: &Cache, change: &Change) -> Vec<Ref> {
@@ -159,7 +160,8 @@ fn delete_content(
             format!("namespace {} is being deleted", object_ref.name),
         );
     }
-    sync_status(object_ref, namespace, &content, now, decision);
+    let refusal = cache.create_errors.get(&(NAME, object_ref.clone()));
+    sync_status(object_ref, namespace, &content, refusal, now, decision);
     let spec = namespace.spec.as_ref();
     let finalizers = spec.and_then(|spec| spec.finalizers.as_ref());
     let has_finalizer = finalizers.is_some_and(|all| all.iter().any(|name| name == FINALIZER));
@@ -201,6 +203,7 @@ fn sync_status(
     object_ref: &Ref,
     namespace: &Namespace,
     content: &[(&Ref, &Arc<Metadata>)],
+    refusal: Option<&String>,
     now: Time,
     decision: &mut Decision,
 ) {
@@ -220,6 +223,11 @@ fn sync_status(
     let finalizing = tally(finalizers, "in").map(|text| {
         let message = format!("Some content in the namespace has finalizers remaining: {text}");
         ("SomeFinalizersRemain", message)
+    });
+    let is_due = content.iter().any(|(_, object)| !object.is_terminating());
+    let refused = refusal.filter(|_| is_due).map(|error| {
+        let message = format!("Failed to delete all resource types: {error}");
+        ("ContentDeletionFailed", message)
     });
     let old = namespace.status.clone().unwrap_or_default();
     let mut conditions = Conditions::new(old.conditions.as_ref());
@@ -241,7 +249,7 @@ fn sync_status(
             "NamespaceDeletionContentFailure",
             "ContentDeleted",
             "All content successfully deleted, may be waiting on finalization",
-            None,
+            refused,
         ),
         (
             "NamespaceContentRemaining",

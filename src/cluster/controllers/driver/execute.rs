@@ -41,7 +41,7 @@ pub(crate) struct Outcome {
     pub(crate) written: Vec<WriteResult>,
     /// The Events to record.
     pub(crate) events: Vec<EventSpec>,
-    /// The first error. No later operation was attempted.
+    /// The error that ended the list, or else the last one that was skipped.
     pub(crate) error: Option<Error>,
     /// The write that caused `error`, if the API refused it.
     pub(crate) refusal: Option<Refusal>,
@@ -53,13 +53,19 @@ pub(crate) struct Outcome {
 pub(crate) struct Executor<'o> {
     objects: &'o dyn Objects,
     options: WriteOptions,
+    /// Whether the operations after one that the API refused are still attempted.
+    pub(crate) skips_refused: bool,
 }
 
 impl<'o> Executor<'o> {
     /// `manager` is the field manager.
     pub(crate) fn new(objects: &'o dyn Objects, manager: &str) -> Self {
         let options = WriteOptions::by(manager);
-        Self { objects, options }
+        Self {
+            objects,
+            options,
+            skips_refused: false,
+        }
     }
 
     /// Executes the operations in order, batching adjacent ones where possible.
@@ -134,9 +140,16 @@ impl<'o> Executor<'o> {
         }
         for operation in batch {
             tracing::debug!(%operation);
-            if self.execute_one(&operation, outcome).await? {
-                outcome.events.extend(operation.event);
+            let earlier = outcome.refusal.take();
+            match self.execute_one(&operation, outcome).await {
+                Ok(true) => outcome.events.extend(operation.event),
+                Ok(false) => {}
+                Err(error) if self.skips_refused && outcome.refusal.is_some() => {
+                    outcome.error = Some(error);
+                }
+                Err(error) => return Err(error),
             }
+            outcome.refusal = outcome.refusal.take().or(earlier);
         }
         Ok(())
     }

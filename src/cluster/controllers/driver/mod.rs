@@ -337,7 +337,9 @@ impl Driver {
     ) {
         let (objects, write_key) = (self.objects.clone(), key.clone());
         let writes = async move {
-            let executor = Executor::new(&*objects, manager);
+            let mut executor = Executor::new(&*objects, manager);
+            // One protected object must not keep the rest of a namespace alive.
+            executor.skips_refused = write_key.as_ref().is_some_and(|key| is_namespace(&key.1));
             let outcome = AssertUnwindSafe(executor.execute(operations))
                 .catch_unwind()
                 .await
@@ -408,12 +410,16 @@ impl Driver {
                 }
                 if let Some(refusal) = outcome.refusal
                     && let Some(metadata) = self.cache.metadata(object_ref)
-                    && let Some(event) = refusal.event(object_ref, &**metadata)
                 {
-                    self.events.push(name, event, now);
-                    self.cache
-                        .create_errors
-                        .insert((name, object_ref.clone()), refusal.message);
+                    let event = refusal.event(object_ref, &**metadata);
+                    if event.is_some() || is_namespace(object_ref) {
+                        self.cache
+                            .create_errors
+                            .insert((name, object_ref.clone()), refusal.message);
+                    }
+                    if let Some(event) = event {
+                        self.events.push(name, event, now);
+                    }
                 }
             }
         }
@@ -574,6 +580,10 @@ fn store_object(
 fn backoff(failures: u32) -> Duration {
     let doubled = 1_u64 << failures.saturating_sub(1).min(16);
     Duration::from_millis(10 * doubled).min(Duration::from_secs(30))
+}
+
+fn is_namespace(object_ref: &Ref) -> bool {
+    object_ref.kind.name == "Namespace"
 }
 
 fn is_status_patch(operation: &Operation) -> bool {
