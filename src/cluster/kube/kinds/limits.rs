@@ -20,6 +20,7 @@ pub static LIMIT_RANGE: ObjectKind = ObjectKind {
         NAME,
         text_column!(text, "Created At", ["metadata", "creationTimestamp"]),
     ],
+    create_on_update: true,
     set_defaults: default_range,
     validate: validate_range,
     ..plain::<api::LimitRange>("limitrange")
