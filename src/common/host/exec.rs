@@ -48,7 +48,7 @@ pub struct Exec {
     pub spec: ExecSpec,
     /// Whether it runs now.
     pub running: bool,
-    /// Its process on the machine, while it runs.
+    /// Its process on the machine, once it has started.
     pub pid: Option<i32>,
     /// 0 to 255; 126 not executable, 127 not found; absent before it ends.
     pub exit_code: Option<i32>,

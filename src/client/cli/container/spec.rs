@@ -42,13 +42,7 @@ pub(crate) fn spec(
     let mut spec = ContainerSpec {
         image: image.clone(),
         platform: flags.platform.clone().filter(|text| !text.is_empty()),
-        entrypoint: flags
-            .entrypoint
-            .as_ref()
-            .map(|program| match program.is_empty() {
-                true => Vec::new(),
-                false => vec![program.clone()],
-            }),
+        entrypoint: flags.entrypoint.clone().map(|program| vec![program]),
         command: (!command.is_empty()).then(|| command.to_vec()),
         env: environment.variables(&flags.env, &flags.env_file)?,
         working_dir: flags.workdir.clone(),
@@ -367,7 +361,7 @@ mod tests {
             "-e A=b -e HOME -e NOPE --env-file vars a",
             r#"env=["A=1","HOME=/root","A=b","HOME=/root","NOPE"] image="a""#,
         );
-        check("--entrypoint= a", r#"entrypoint=[] image="a""#);
+        check("--entrypoint= a", r#"entrypoint=[""] image="a""#);
         check(
             "-p 127.0.0.1:80:8080/udp a",
             concat!(

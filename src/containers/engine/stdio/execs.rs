@@ -27,6 +27,8 @@ struct Entry {
     container: Id,
     spec: ExecSpec,
     sequence: u64,
+    /// Kept after the exit, as in Docker.
+    pid: Option<i32>,
     state: State,
 }
 
@@ -55,6 +57,7 @@ impl Execs {
             container: container.clone(),
             spec: spec.clone(),
             sequence,
+            pid: None,
             state: State::Created,
         };
         entries.execs.insert(id.clone(), entry);
@@ -79,6 +82,7 @@ impl Execs {
 
     pub(crate) fn mark_running(&self, id: &str, exec: Arc<orc_runtime::Exec>) {
         if let Ok(entry) = self.lock().get(id) {
+            entry.pid = Some(exec.pid());
             entry.state = State::Running(exec);
         }
     }
@@ -98,10 +102,7 @@ impl Execs {
             container: entry.container.to_string(),
             spec: entry.spec.clone(),
             running: matches!(entry.state, State::Running(_)),
-            pid: match &entry.state {
-                State::Running(exec) => Some(exec.pid()),
-                _ => None,
-            },
+            pid: entry.pid,
             exit_code: match entry.state {
                 State::Exited(code) => Some(code),
                 _ => None,

@@ -137,8 +137,6 @@ impl Child<'_> {
             }
             false => None,
         };
-        root.create_dir_all(cwd(&spec.process), 0o755)
-            .context(|| format!("create directory {}", spec.process.cwd))?;
         let prepared = self.prepare(
             &root,
             || open_procfs(&root),
