@@ -269,7 +269,8 @@ fn parse_and_run(args: &[OsString], local: &'static dyn LocalDaemon) -> Outcome 
             }
         }
     }
-    usage::parse(&|| help::with_grouped_help(tree(local)), args)
+    let command = || help::with_grouped_help(tree(local));
+    usage::parse(&command, args, is_docker(args))
         .map_or_else(Ok, |matches| dispatch(args, matches, local))
 }
 

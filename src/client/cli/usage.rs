@@ -14,8 +14,12 @@ use crate::unsupported;
 const EXIT_INVALID_FLAGS: u8 = 125;
 
 /// Parses `args`. On `Err`, the message has been printed and the value is the exit code, which is 0 after
-/// `--help` and `--version`.
-pub(crate) fn parse(command: &dyn Fn() -> Command, args: &[OsString]) -> Result<ArgMatches, u8> {
+/// `--help` and `--version`, and for Docker's commands without a subcommand.
+pub(crate) fn parse(
+    command: &dyn Fn() -> Command,
+    args: &[OsString],
+    as_docker: bool,
+) -> Result<ArgMatches, u8> {
     try_parse(command, args).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => {
             let _ = error.print();
@@ -23,7 +27,7 @@ pub(crate) fn parse(command: &dyn Fn() -> Command, args: &[OsString]) -> Result<
         }
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             let _ = error.print();
-            1
+            u8::from(!as_docker)
         }
         kind => {
             let (line, path) = explain(&error, &command(), args);
