@@ -5,7 +5,7 @@
 
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::plan::Up;
+use orc_compose::plan::{Recreate, Up};
 use orc_deploy::target::commands;
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::{Watch as WatchRunner, print_status, watch_rules};
@@ -51,6 +51,11 @@ impl Watch {
         always_build_watched(&mut project);
         let up = Up {
             services: self.services.clone(),
+            recreate_dependencies: if project.as_docker {
+                Recreate::Never
+            } else {
+                Recreate::Diverged
+            },
             ..Up::default()
         };
         let context = flags.open_for_change(session, &project).await?;
@@ -63,7 +68,7 @@ impl Watch {
             self.rebuild_options(),
         )
         .await;
-        print_status("Watch disabled");
+        print_status(project.as_docker, "Watch disabled");
         outcome
     }
 

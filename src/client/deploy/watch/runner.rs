@@ -84,6 +84,7 @@ pub struct Runner<S> {
     /// The IDs of the containers that have received all of those syncs.
     synced_containers: BTreeSet<String>,
     prefixes: Prefixes,
+    as_docker: bool,
 }
 
 impl<S: Backend> Runner<S> {
@@ -96,7 +97,12 @@ impl<S: Backend> Runner<S> {
             sent: BTreeMap::new(),
             synced_containers: BTreeSet::new(),
             prefixes: Prefixes::new(context.options.ansi.stdout(), false, false),
+            as_docker: context.project.as_docker,
         }
+    }
+
+    fn print_status(&self, text: &str) {
+        print_status(self.as_docker, text);
     }
 
     /// Runs until the file watcher fails or the daemon is gone, and returns that error.
@@ -122,7 +128,7 @@ impl<S: Backend> Runner<S> {
         match event {
             WatchEvent::Initial(all) => {
                 self.track_initial_files(&all);
-                print_status("Watch enabled");
+                self.print_status("Watch enabled");
                 for container in self.backend.replicas().await? {
                     self.catch_up(&container).await;
                 }
@@ -130,7 +136,7 @@ impl<S: Backend> Runner<S> {
             WatchEvent::Changes(changes) => {
                 self.track_initial_files(&changes);
                 for operation in plan_operations(&self.watch.rules, &changes) {
-                    print_status(&operation.to_string());
+                    self.print_status(&operation.to_string());
                     self.execute(&operation).await;
                 }
             }
@@ -176,7 +182,7 @@ impl<S: Backend> Runner<S> {
         let Some(operation) = initial_sync(&self.watch.rules, service, &present, &sent) else {
             return;
         };
-        print_status(&operation.to_string());
+        self.print_status(&operation.to_string());
         if let Action::Sync(sync) = &operation.action {
             self.sync_to(container, sync).await;
         }
@@ -190,7 +196,7 @@ impl<S: Backend> Runner<S> {
             Action::Exec { service, spec } => self.exec(service, spec).await,
         };
         if let Err(error) = result {
-            print_status(&format!("{} failed: {error}", operation.action));
+            self.print_status(&format!("{} failed: {error}", operation.action));
         }
     }
 
@@ -201,7 +207,7 @@ impl<S: Backend> Runner<S> {
         let containers = self.service_replicas(&sync.service).await;
         let containers = containers.inspect_err(|_| self.synced_containers.clear())?;
         if containers.is_empty() {
-            print_status(&format!("{} has no container yet", sync.service));
+            self.print_status(&format!("{} has no container yet", sync.service));
         }
         for container in containers {
             self.sync_to(&container, sync).await;
@@ -214,7 +220,7 @@ impl<S: Backend> Runner<S> {
             // The container was removed, and its replacement will catch up.
             Err(error) if error.kind() == Kind::NotFound => {}
             Err(error) => {
-                print_status(&format!("sync to {} failed: {error}", container.name));
+                self.print_status(&format!("sync to {} failed: {error}", container.name));
                 if matches!(error.kind(), Kind::Unavailable | Kind::Timeout) {
                     // It catches up the next time that it is seen.
                     self.synced_containers.remove(&container.id);
@@ -226,7 +232,7 @@ impl<S: Backend> Runner<S> {
 
     async fn rebuild(&self, services: &BTreeSet<String>) -> Result<()> {
         if !self.backend.rebuild(services).await? {
-            print_status("the image is unchanged");
+            self.print_status("the image is unchanged");
         }
         Ok(())
     }
@@ -240,7 +246,7 @@ impl<S: Backend> Runner<S> {
             let name = &container.name;
             let code = self.exec_in(&container, spec).await?;
             if code != 0 {
-                print_status(&format!("exec in {name} exited with code {code}"));
+                self.print_status(&format!("exec in {name} exited with code {code}"));
             }
         }
         Ok(())
@@ -283,7 +289,11 @@ fn print_output(prefixes: &mut Prefixes, name: &str, line: &[u8], is_error: bool
     }
 }
 
-/// Prints a watch status line.
-pub fn print_status(text: &str) {
-    out::note(&format!("\u{29bf} {}", escape::line(text)));
+/// Prints a watch status line. Programs that drive `docker compose watch` wait for it on stdout.
+pub fn print_status(as_docker: bool, text: &str) {
+    if as_docker {
+        out::line(&escape::line(text));
+    } else {
+        out::note(&format!("\u{29bf} {}", escape::line(text)));
+    }
 }

@@ -60,7 +60,7 @@ impl<'a> WatchSwitch<'a> {
     /// Cancels any action in progress.
     pub(crate) fn disable(&mut self) {
         if self.runner_future.take().is_some() {
-            print_status("Watch disabled");
+            print_status(self.context.project.as_docker, "Watch disabled");
         }
     }
 
