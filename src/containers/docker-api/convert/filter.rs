@@ -499,7 +499,7 @@ mod tests {
             None
         );
 
-        let filter = EventFilter {
+        let mut filter = EventFilter {
             subjects: vec![Subject::Network],
             actions: vec!["create".into()],
             names: vec!["front".into()],
@@ -509,7 +509,12 @@ mod tests {
         let text = from_event_filter(&filter).encode().unwrap();
         let (decoded, extra) =
             split_event_filters(Filters::parse(&text).unwrap(), None, None).unwrap();
-        assert_eq!((decoded, extra), (filter, ExtraEventFilter::default()));
+        // Names are prefixes in Docker's API, so the server matches them.
+        let expected = ExtraEventFilter {
+            named: vec![std::mem::take(&mut filter.names)],
+            ..ExtraEventFilter::default()
+        };
+        assert_eq!((decoded, extra), (filter, expected));
     }
 
     #[test]

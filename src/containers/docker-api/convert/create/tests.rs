@@ -282,7 +282,7 @@ fn network_mode_and_endpoints_are_merged() {
     );
     assert_eq!(
         networks("b", json!({"a": {}, "b": {}})).unwrap(),
-        attached_to(&["a", "b"])
+        attached_to(&["b", "a"])
     );
     assert_eq!(
         networks("host", json!({"host": {}})).unwrap().0,
