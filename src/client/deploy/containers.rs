@@ -150,10 +150,14 @@ pub async fn replica(context: &ProjectContext<'_>, service: &str, index: u64) ->
             0 => Error::not_found(format!(
                 "service `{service}` is not running: start it with `orc up`"
             )),
-            index => Error::not_found(format!(
-                "service `{service}` has no container with index {index}"
-            )),
+            index => no_such_replica(service, index),
         })
+}
+
+pub(crate) fn no_such_replica(service: &str, index: u64) -> Error {
+    Error::not_found(format!(
+        "service `{service}` has no container with index {index}"
+    ))
 }
 
 /// The containers of a service, replicas first. An `index` of 0 selects all. Fails with `NotFound` if there
@@ -171,9 +175,7 @@ pub async fn replicas(
     });
     match found.is_empty() {
         false => Ok(found),
-        true if index > 0 => Err(Error::not_found(format!(
-            "service `{service}` has no container with index {index}"
-        ))),
+        true if index > 0 => Err(no_such_replica(service, index)),
         true => Err(Error::not_found(format!(
             "service `{service}` of project {} has no containers: create them with `orc compose create`",
             context.project.name

@@ -31,6 +31,9 @@ pub async fn show(
         !names::is_one_off(container)
             && index.is_none_or(|index| containers::replica_number(container) == index)
     });
+    if let (Some(index), [service], true) = (index, services, containers.is_empty()) {
+        return Err(containers::no_such_replica(service, index));
+    }
     containers.sort_by_key(|container| {
         (
             names::service(container).to_owned(),

@@ -27,6 +27,11 @@ pub(crate) async fn show(
 ) -> Result<()> {
     let (cluster, initial) = (context.services().await?, deployed(context).await?);
     let mut replicas = replicas_by_task(&initial, services);
+    if let (Some(index), [service]) = (index, services)
+        && !replicas.values().any(|(_, number)| *number == index)
+    {
+        return Err(crate::containers::no_such_replica(service, index));
+    }
     replicas.values().for_each(|(name, _)| prefixes.add(name));
     let mut streams = SelectAll::new();
     for service in initial
