@@ -33,6 +33,27 @@ compose_events() {
         .[0].id + ": " + (map(.text + "/" + .status) | reduce .[] as $text ([]; if index([$text]) then . else . + [$text] end) | join(", "))'
 }
 
+# Runs Ansible's site.yaml in check mode, twice for real, and in check mode again. Prints a column of results for each run.
+playbook() {
+    local run=0 mode before
+    for mode in --check '' '' --check; do
+        run=$((run + 1)) before=$(managed_objects)
+        ANSIBLE_PIPELINING=1 ANSIBLE_PYTHON_INTERPRETER=/usr/bin/python3 PYTHONPYCACHEPREFIX=/tmp/pycache \
+            python3 -m ansible playbook --inventory localhost, --connection local site.yaml $mode "$@" </dev/null 2>&1 |
+            cat >log || grep -A3 ERROR log >&2
+        [ $run = 2 ] || [ "$(managed_objects)" = "$before" ] || echo "run $run changed the host"
+        sed -n 's/^TASK \[\(.*\)\] .*/\1/p' log >tasks
+        sed -nE 's/^(ok|changed|skipping|fatal): .*/\1/p' log | xargs printf '%-8s\n' >results.$run
+    done
+    paste --delimiters=' ' results.* tasks
+}
+
+managed_objects() {
+    docker ps --all --no-trunc --filter label=site --format '{{.ID}} {{.State}}' | sort
+    docker network ls --quiet | sort
+    docker volume ls --quiet
+}
+
 # Starts a registry on 127.0.0.1:5000, unless it is running.
 registry() {
     ! curl --silent --output /dev/null 127.0.0.1:5000 || return 0
