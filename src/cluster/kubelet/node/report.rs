@@ -27,6 +27,8 @@ use crate::shared::Shared;
 /// The delay before retrying after an API error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// Informational fields of a node's status that older clients lack.
+const RECENT_FIELDS: [&str; 3] = ["/features", "/runtimeHandlers", "/nodeInfo/swap"];
 /// Engine events within this time are reported together: one image causes several events.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
@@ -49,10 +51,11 @@ async fn watch_and_report(shared: &Shared, changed: &Notify, is_first: &mut bool
     let mut informers =
         Informers::open(objects, vec![watched], |_, found| node = Some(found)).await?;
     let (mut events, mut was_cordoned) = (EventQueue::default(), None);
+    let mut was_edited = false;
     loop {
         let observed = observe(shared).await?;
         if let Some(current) = &mut node {
-            let mut reasons = sync_node(shared, &observed, current, *is_first).await?;
+            let mut reasons = sync_node(shared, &observed, current, *is_first, was_edited).await?;
             *is_first = false;
             let is_cordoned = current["spec"]["unschedulable"] == true;
             if was_cordoned.replace(is_cordoned) == Some(!is_cordoned) {
@@ -74,8 +77,10 @@ async fn watch_and_report(shared: &Shared, changed: &Notify, is_first: &mut bool
             }
             let _ = tokio::time::timeout(API_TIMEOUT, events.flush(objects)).await;
         }
+        was_edited = false;
         tokio::select! {
             event = informers.wait() => {
+                was_edited = true;
                 for update in informers.read(objects, event).await? {
                     apply_update(&mut node, update);
                 }
@@ -138,6 +143,7 @@ async fn sync_node(
     observed: &HostSnapshot,
     node: &mut Value,
     is_first: bool,
+    was_edited: bool,
 ) -> Result<Vec<String>> {
     let deps = &shared.deps;
     let target = Target::new(&NODE, "", &deps.node);
@@ -168,6 +174,12 @@ async fn sync_node(
         && let Some(status) = wanted.as_object_mut()
     {
         status.remove("addresses");
+    }
+    // An old client drops the fields that it does not know. Restoring them at once would conflict with its next write.
+    for field in RECENT_FIELDS.into_iter().filter(|_| was_edited) {
+        if let Some(value) = wanted.pointer_mut(field) {
+            *value = node["status"].pointer(field).cloned().unwrap_or_default();
+        }
     }
     let reasons = status::transitions(&node["status"], &wanted);
     let [old_boot, boot] =
