@@ -9,6 +9,7 @@ mod late_labels;
 pub(crate) mod rollout;
 pub(crate) mod stop;
 pub mod swarm;
+pub mod translate;
 pub(crate) mod undo;
 pub(crate) mod update_monitor;
 pub(crate) mod wait;

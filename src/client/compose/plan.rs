@@ -31,6 +31,7 @@ mod replicas;
 pub(crate) mod resources;
 pub(crate) mod rolling;
 mod routes;
+pub(crate) mod stepless;
 mod summary;
 mod up;
 mod update;

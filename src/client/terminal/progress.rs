@@ -8,8 +8,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use orc_compose::converge::translate::Translator;
 use orc_compose::converge::{Observer, OperationEvent, Phase};
-use orc_compose::events::{ResourceEvent, Translator};
+use orc_compose::events::ResourceEvent;
 use orc_compose::plan::Plan;
 use orc_host::image;
 use orc_host::image::build::BuildEvent;

@@ -9,8 +9,9 @@ use orc_host::image::Progress;
 use serde_json::{Value, json};
 
 use super::support::{fake_host, observed_state, plan_of, project, project_up, up};
+use crate::converge::translate::Translator;
 use crate::converge::{Observer, OperationEvent, Phase, converge};
-use crate::events::{ResourceEvent, Translator};
+use crate::events::ResourceEvent;
 use crate::model::Project;
 use crate::one_off::{RunOptions, one_off};
 use crate::plan::{Action, Down, Goal, Remove, Stop, Up};
