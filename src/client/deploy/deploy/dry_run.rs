@@ -6,13 +6,18 @@
 use orc_base::{Result, os};
 use orc_compose::converge::{Observer, Phase};
 use orc_compose::plan::{Action, Plan};
+use orc_host::Host;
 use orc_terminal::progress::{DRY_RUN_PREFIX, Mode};
 use orc_terminal::{escape, out, terminal};
 
-use crate::deploy::execute::ProjectContext;
+use crate::deploy::options::RunOptions;
 
-pub(crate) async fn show(context: &ProjectContext<'_>, plan: &Plan, verb: &str) -> Result<()> {
-    let options = context.options;
+pub(crate) async fn show(
+    host: &dyn Host,
+    options: RunOptions,
+    plan: &Plan,
+    verb: &str,
+) -> Result<()> {
     if options.prints_steps() {
         print_steps(plan, options.progress);
     }
@@ -28,7 +33,7 @@ pub(crate) async fn show(context: &ProjectContext<'_>, plan: &Plan, verb: &str) 
             ..
         } = &step.action
             && options.events.as_docker
-            && let Err(error) = context.host.resolve_image(image, None).await
+            && let Err(error) = host.resolve_image(image, None).await
         {
             if fallback_build.is_none() {
                 display.event(step.event("Error", Phase::Failed(error.to_string())));

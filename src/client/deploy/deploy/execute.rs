@@ -393,7 +393,7 @@ impl ProjectContext<'_> {
         };
         if self.options.dry_run {
             return Outcome {
-                result: dry_run::show(self, plan, verb).await,
+                result: dry_run::show(&*self.host, self.options, plan, verb).await,
                 ..empty
             };
         }
