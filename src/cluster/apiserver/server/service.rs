@@ -28,6 +28,7 @@ use crate::server::{
     authorize, body, encoding, paths, proxy, reviews, upgrade, usage, verbs, watch,
 };
 use orc_kube::adapter::Adapter;
+use orc_kube::custom::has_condition;
 use orc_kube::pki::peer::Peer;
 use orc_kube::routes::IDENTITY;
 use orc_kube::selector::FieldSelector;
@@ -342,13 +343,15 @@ impl Service {
             return Ok(None);
         }
         let name = format!("{version}.{group}");
-        Ok(self
-            .state
-            .aggregator()
-            .remote_services()
-            .await?
-            .into_iter()
-            .find(|api| api.name() == name))
+        let all = self.state.aggregator().remote_services().await?;
+        match all.into_iter().find(|api| api.name() == name) {
+            // Otherwise a client could use a resource that discovery does not list yet.
+            Some(api) if !has_condition(api.get(&["status"]), "Available") => Err(Status::new(
+                Reason::ServiceUnavailable,
+                format!("APIService {name} is not available: see its conditions"),
+            )),
+            found => Ok(found),
+        }
     }
 
     async fn handle_non_resource(
