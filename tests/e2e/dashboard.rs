@@ -23,6 +23,7 @@ fn displays_and_controls_a_host() {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn displays_and_controls_a_cluster() {
     run(Cluster::new("dashboard", 1, 2).host(), "cluster.js");
 }

@@ -26,6 +26,7 @@ fn marathon_clients_manage_apps() {
 }
 
 #[test]
+#[ignore = "slow: `make slow` runs it"]
 fn mesos_frameworks_share_a_node() {
     host("../platforms/mesos");
 }
