@@ -207,6 +207,7 @@ impl Build {
                 ..Resources::default()
             },
             allow: self.allow.clone(),
+            denies_downloads: false,
             compression: parse::compression(&self.output)?,
             cache_only: false,
             credentials: BTreeMap::new(),

@@ -7,6 +7,7 @@
 
 pub mod converge;
 pub mod events;
+pub mod grants;
 pub mod graph;
 pub mod image_build;
 pub mod lint;

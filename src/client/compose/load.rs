@@ -40,6 +40,7 @@ use crate::load::discover::DiscoveryOptions;
 use crate::load::effective::effective;
 use crate::load::environment::ResolveContext;
 use crate::load::files::{Files, LocalFiles};
+pub use crate::load::interpolate::UNSET_VARIABLE;
 use crate::load::normalize::normalize;
 use crate::load::reader::Reader;
 use crate::load::remote::RemoteFetcher;

@@ -50,6 +50,8 @@ pub struct Project {
     /// service.
     pub findings: Vec<Finding>,
     pub remote: RemoteInfo,
+    /// The commit of a Git source's checkout, which has no `.git`.
+    pub commit: Option<String>,
     /// The variables available to interpolation.
     pub environment: BTreeMap<String, String>,
     /// The command was called as `docker compose`, so plans leave out orc's own shortcuts and refusals.

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 pub use location::Location;
 pub use revision::{FileRevision, Outcome, Revision, SentFile, SentFiles, ServiceRevision, Spec};
-pub use running::{Running, RunningService};
+pub use running::{NORMAL_EXITS, Running, RunningService};
 
 /// Use [`Record::from_json`] and [`Record::to_json`] for the stored form.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]

@@ -42,7 +42,7 @@ use crate::runner::StepRunner;
 use crate::source::contexts::ContextArchive;
 use crate::source::input::{self, Input};
 use crate::source::resolve;
-use orc_dockerfile::graph::{Network, Op, Plan};
+use orc_dockerfile::graph::{CopyFrom, Network, Op, Plan};
 use orc_dockerfile::plan::options::PlanOptions;
 use orc_dockerfile::plan::planner;
 use orc_dockerfile::syntax::ignore::Ignore;
@@ -227,6 +227,11 @@ async fn build_platform(
         return Ok(None);
     }
     check_emulation(&plan)?;
+    if shared.request.spec.denies_downloads && has_download(&plan) {
+        return Err(Error::denied(
+            "`ADD` of a URL uses the host's network and SSH keys: grant that with `--allow build.downloads`, or download in a `RUN` step",
+        ));
+    }
     report_plan(&shared, &plan, resolved.steps);
     let (plan, sources) = (Arc::new(plan), Arc::new(resolved.sources));
     let outcomes = executor::execute(&shared, &plan, &sources).await?;
@@ -316,6 +321,13 @@ fn plan_options(shared: &BuildState, ignore: &Ignore) -> Result<PlanOptions> {
         all_stages: options.check,
         ..PlanOptions::new(Platform::host())
     })
+}
+
+fn has_download(plan: &Plan) -> bool {
+    let is_url = |from: &CopyFrom| matches!(from, CopyFrom::Url { .. } | CopyFrom::Git { .. });
+    plan.steps
+        .iter()
+        .any(|step| matches!(&step.op, Op::Copy(copy) if copy.from.iter().any(is_url)))
 }
 
 /// Fails if a `RUN` step needs an emulator that is not registered (binfmt_misc, proc(5)). Checked per step,

@@ -11,6 +11,8 @@ use orc_base::{Error, Result, spelling};
 use crate::load::context::LoadContext;
 use crate::yaml::node::{FieldPath, MergeMode, Node, Span, Value};
 
+/// The warning about a variable, after its name.
+pub const UNSET_VARIABLE: &str = "variable is not set. Defaulting to a blank string.";
 /// Maximum nesting depth of `${…}` expressions.
 const MAX_DEPTH: usize = 64;
 /// Maximum size of one value after interpolation.
@@ -191,8 +193,7 @@ impl<'a> Interpolation<'a> {
                 true => self.suggestion(&name, " Did"),
                 false => String::new(),
             };
-            let text =
-                format!("The \"{name}\" variable is not set. Defaulting to a blank string.{hint}");
+            let text = format!("The \"{name}\" {UNSET_VARIABLE}{hint}");
             self.warnings.push(field_path.message(span, text));
         }
     }

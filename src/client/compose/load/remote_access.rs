@@ -279,7 +279,7 @@ impl AccessRequests<'_> {
                 &format!("runs a program on the host (`provider: {program}`)"),
             );
         }
-        for key in ["post_start", "pre_stop"] {
+        for key in ["pre_start", "post_start", "pre_stop"] {
             let privileged = |hook: &Node| {
                 let flag = hook.get("privileged");
                 is_remote(flag) && is_true(flag)

@@ -81,6 +81,7 @@ fn lower(
             ..Default::default()
         },
         allow: entitlements(build),
+        denies_downloads: build.denies_downloads,
         check: overrides.check,
         ..BuildSpec::default()
     };

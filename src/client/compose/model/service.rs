@@ -375,10 +375,24 @@ pub struct Build {
     pub privileged: bool,
     /// Additional privileges granted to the build.
     pub entitlements: Vec<String>,
+    /// The project lacks [`crate::grants::DOWNLOADS`].
+    #[serde(skip)]
+    pub denies_downloads: bool,
     pub isolation: Option<String>,
 }
 
 impl Build {
+    /// `None` unless the Dockerfile is a local file.
+    pub fn dockerfile_path(&self) -> Option<std::path::PathBuf> {
+        let context = self.context.as_ref().filter(|context| {
+            !orc_notation::git::is_remote_context(context) && self.dockerfile_inline.is_none()
+        })?;
+        Some(crate::load::files::join(
+            context.as_ref(),
+            self.dockerfile.as_deref().unwrap_or("Dockerfile"),
+        ))
+    }
+
     /// Returns the services whose images this build uses as contexts.
     pub fn services(&self) -> impl Iterator<Item = &str> {
         self.additional_contexts

@@ -18,7 +18,7 @@ use crate::state::observe::{Observed, label};
 use crate::state::{digest, labels, task_containers};
 
 /// The exit codes of a container that has completed or was stopped.
-const NORMAL_EXITS: [i32; 3] = [0, 128 + 9, 128 + 15];
+pub const NORMAL_EXITS: [i32; 3] = [0, 128 + 9, 128 + 15];
 const FINGERPRINT_DIGITS: usize = 16;
 
 /// The services that exist, whether or not they are started.

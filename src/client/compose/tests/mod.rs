@@ -12,6 +12,7 @@ mod errors;
 mod explain;
 mod generate;
 mod golden;
+mod grants;
 mod graph;
 mod hashes;
 mod hooks;

@@ -60,6 +60,9 @@ pub struct BuildSpec {
     pub resources: Resources,
     /// Entitlements granted to the Dockerfile: `network.host`, `security.insecure`.
     pub allow: Vec<String>,
+    /// Refuses an `ADD` of a URL, which the daemon would fetch with its own access.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub denies_downloads: bool,
     /// Compression of new layers: `gzip`, `zstd` or `uncompressed`.
     pub compression: Option<String>,
     /// Add no image to the store: the result goes only to the build cache and the session.
