@@ -234,7 +234,7 @@ async fn serve(
     let routes = ingress.clone();
     tasks.supervise("routes", move || routes.clone().run());
     let (cluster, records) = (member.clone(), storage.clone());
-    let daemon = orc_backup::Daemon {
+    let daemon = Arc::new(orc_records::Daemon {
         host: engine.clone(),
         membership: member.clone(),
         objects: Box::new(move || Box::pin(cluster.clone().cluster_objects())),
@@ -245,7 +245,9 @@ async fn serve(
         clock: Arc::new(orc_base::clock::SystemClock),
         data_root: dirs.data().to_owned(),
         socket: path.clone(),
-    };
+    });
+    let sources = Arc::new(orc_source::Service::new(daemon.clone()));
+    let deployments = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(sources.clone().run()));
     let backups = orc_backup::Service::new(daemon);
     tasks.spawn("backup schedules", backups.clone().run_schedules());
     let backups = Arc::new(backups);
@@ -254,6 +256,7 @@ async fn serve(
         member.clone(),
         ingress.clone(),
         backups.clone(),
+        sources.clone(),
         alerts,
         &tasks,
     )?;
@@ -276,6 +279,8 @@ async fn serve(
             _ = interrupt.recv() => "SIGINT",
         };
         tracing::info!(signal = name, "ending; containers go on");
+        // Otherwise a release would fail on the closed socket, and not be repeated.
+        drop(deployments);
         stopping_member.shutdown().await;
         stopping_engine.begin_shutdown().await;
     };
@@ -284,6 +289,7 @@ async fn serve(
         storage: Some(storage),
         volume_data: Some(engine.clone()),
         backups: Some(backups),
+        sources: Some(sources),
         ingress: Some(ingress),
         audit,
         health: Some(health),

@@ -182,6 +182,11 @@ const LAYERS: &[(&str, &[&str])] = &[
             "tls",
         ],
     ),
+    ("records", &["base", "compose", "host", "kube"]),
+    (
+        "source",
+        &["base", "compose", "docker-api", "notation", "records"],
+    ),
     (
         "backup",
         &[
@@ -191,6 +196,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "host",
             "kube",
             "reconcile",
+            "records",
             "snapshot",
             "swarm",
             "tls",

@@ -26,6 +26,7 @@ pub(super) fn start(
     member: Arc<Member>,
     ingress: Arc<dyn LocalIngress>,
     backups: Arc<dyn Backups>,
+    git: Arc<orc_source::Service>,
     webhook: Option<Webhook>,
     tasks: &Tasks,
 ) -> Result<Arc<dyn Health>> {
@@ -36,6 +37,7 @@ pub(super) fn start(
         membership: member.clone(),
         ingress,
         backups,
+        git,
         objects: Arc::new(move || member.clone().cluster_objects().boxed()),
     };
     let mut webhook_failure = None;

@@ -30,6 +30,7 @@ pub(super) fn run_transcript(lab: &Lab, target: &str, name: &str) {
         "backup_prelude",
         "csi_prelude",
         "handover_prelude",
+        "source_prelude",
         "standby_prelude",
     ];
     let common = preludes

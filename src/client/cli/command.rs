@@ -63,6 +63,9 @@ enum Command {
     Plan(Box<ShortPlan>),
     /// Manage multi-container applications with Compose
     Compose(Box<Compose>),
+    /// Deploy Compose projects from Git repositories
+    #[command(subcommand)]
+    Source(crate::source::command::Sources),
 
     /// Run a command in a new container
     Run(Box<run::Run>),
@@ -365,6 +368,7 @@ impl Command {
             Self::Down(command) => command.run(session).await,
             Self::Plan(command) => command.run(session).await,
             Self::Compose(command) => command.run(session).await,
+            Self::Source(command) => command.run(session).await,
             Self::Run(command) => command.run(session).await,
             Self::Exec(command) => command.run(session).await,
             Self::Ps(command) => command.run(session).await,

@@ -2,7 +2,7 @@
 
 /// Every command, by help heading.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Compose", &["up", "down", "plan", "compose"]),
+    ("Compose", &["up", "down", "plan", "compose", "source"]),
     (
         "Containers",
         &[

@@ -36,6 +36,7 @@ mod project;
 mod routes;
 mod service;
 pub mod session;
+mod source;
 mod stacks;
 mod swarm;
 mod system;

@@ -11,6 +11,7 @@ use orc_commands::settings::{self, UserSettings};
 use orc_deploy::connection::Connection;
 use orc_deploy::group::Member;
 use orc_docker_api::Client;
+use orc_docker_api::sources::Sources;
 use orc_docker_api::storage::Storage;
 use orc_host::Host;
 use orc_host::backup::Backups;
@@ -121,6 +122,10 @@ impl Connection for Session {
 
     async fn backups(&self) -> Result<Arc<dyn Backups>> {
         Ok(self.client().await?.backups())
+    }
+
+    async fn sources(&self) -> Result<Arc<dyn Sources>> {
+        Ok(self.client().await?.sources())
     }
 
     async fn snapshots(&self) -> Result<Arc<dyn Snapshots>> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::{Result, Time};
+use orc_docker_api::sources::Sources;
 use orc_docker_api::storage::Storage;
 use orc_host::Host;
 use orc_host::backup::Backups;
@@ -25,6 +26,12 @@ pub trait Connection {
 
     async fn backups(&self) -> Result<Arc<dyn Backups>> {
         Err(orc_base::Error::denied("backups need the daemon's socket"))
+    }
+
+    async fn sources(&self) -> Result<Arc<dyn Sources>> {
+        Err(orc_base::Error::unsupported(
+            "Git sources need the daemon's socket",
+        ))
     }
 
     /// The daemon's own standby copies.

@@ -27,6 +27,7 @@ pub mod providers;
 pub mod remote;
 pub mod routes;
 pub mod scoped;
+pub mod source;
 pub mod stack;
 pub mod target;
 pub mod watch;

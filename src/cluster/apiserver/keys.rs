@@ -131,7 +131,8 @@ const TABLE: &[(Setter, Impact, &str)] = &[
         Impact::Cluster,
         "orc.dev/allowed-networks orc.dev/allowed-ports orc.dev/empty-since orc.dev/made-for orc.dev/proxy-ports",
     ),
-    // Backup policies and standby records in kube-system.
+    // Backup policies, standby records and Git sources in kube-system.
+    (Setter::Administrator, Impact::Cluster, "orc.dev/source orc.dev/source-log"),
     (Setter::Administrator, Impact::Cluster, "orc.dev/backup-deployment orc.dev/backup-policy orc.dev/standby"),
     // PersistentVolumes.
     (

@@ -13,11 +13,11 @@ Who may call each endpoint, and what it may send. [HTTP API](api.md) describes r
 - **Path:** `{}` stands for a name, and `{..}` for one that may contain slashes. Marathon's and Mesos' paths take the prefix `/orc/v1/namespaces/NAME`.
 - **Permission:** it is checked before the body is read. Whoever can open the socket may call all its endpoints. A verb with a resource is what a user needs in the namespace,
   besides `list pods`, in a [session](api.md#namespace-sessions) or on the cluster port. For this check, one of `resourceNames` is enough, any write counts for another,
-  and Jobs or DaemonSets count for Deployments. Then each object that the request touches is authorized exactly.
+  and Jobs or DaemonSets count for Deployments. Then each object that the request touches is authorized exactly. A [signature](../guides/git.md#webhooks) covers the body, which is hashed but not parsed.
 - **Objects, values:** the most JSON objects, and the most array elements and object members, in a body. They are counted before it is parsed.
 ";
 
-fn tables() -> [(&'static str, Vec<Route>); 5] {
+fn tables() -> [(&'static str, Vec<Route>); 6] {
     let (own, docker): (Vec<_>, Vec<_>) =
         orc_docker_api::server::routes::all().partition(|route| route.pattern.starts_with("/orc/"));
     [
@@ -29,6 +29,7 @@ fn tables() -> [(&'static str, Vec<Route>); 5] {
             orc_mesos::marathon::ROUTES.to_vec(),
         ),
         ("Cluster port: Mesos", orc_mesos::scheduler::ROUTES.to_vec()),
+        ("Webhook port", vec![orc_docker_api::sources::WEBHOOK]),
     ]
 }
 
@@ -36,6 +37,7 @@ fn row(route: &Route) -> String {
     let permission = match route.access {
         Access::Admin => "socket only".to_owned(),
         Access::Node => "nodes only".to_owned(),
+        Access::Signed => "signature".to_owned(),
         Access::Session => "list pods".to_owned(),
         Access::Can(verb, resource) => format!("{verb} {resource}"),
     };

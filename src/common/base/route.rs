@@ -36,6 +36,8 @@ pub enum Access {
     Admin,
     /// Only nodes.
     Node,
+    /// Anyone who signs the request with a source's webhook secret.
+    Signed,
     /// A user who can open a session in the namespace, which requires permission to list its pods.
     Session,
     /// Such a user, with this RBAC verb on some `RESOURCE[.GROUP]` there. Any write counts for another, and so does

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Problem {
-    /// `node`, `service`, `container`, `pod`, `route`, `certificate`, `backup`, `volume`, `failover`, `duty` or `webhook`.
+    /// `node`, `service`, `container`, `pod`, `route`, `certificate`, `backup`, `source`, `volume`, `failover`, `duty` or `webhook`.
     pub kind: String,
     /// The project or namespace, if there is one.
     pub project: String,

@@ -21,6 +21,7 @@ pub mod forward;
 pub mod health;
 #[cfg(feature = "server")]
 pub mod server;
+pub mod sources;
 pub mod storage;
 mod stream;
 #[cfg(test)]

@@ -18,6 +18,7 @@ mod failover;
 #[cfg(test)]
 #[path = "../../../tests/fixtures/mod.rs"]
 mod fixtures;
+mod git;
 mod host;
 mod journal;
 mod listeners;

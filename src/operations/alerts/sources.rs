@@ -38,6 +38,7 @@ pub struct Sources {
     pub ingress: Arc<dyn LocalIngress>,
     pub objects: ClusterObjects,
     pub backups: Arc<dyn Backups>,
+    pub git: Arc<dyn orc_docker_api::sources::Sources>,
 }
 
 /// The status that a daemon can determine without listing the cluster's objects.
@@ -143,6 +144,7 @@ impl Sources {
             problems.extend(found.filter(|problem| !problem.cluster || manager.is_none()));
         }
         problems.extend(self.backup_problems(false).await);
+        problems.extend(crate::git::problems(&*self.git, false).await);
         Ok(LocalStatus {
             name,
             problems,
@@ -179,6 +181,7 @@ impl Sources {
         let mut problems =
             orc_base::task::blocking(move || Ok(cluster::problems(&all, now))).await?;
         problems.extend(self.backup_problems(true).await);
+        problems.extend(crate::git::problems(&*self.git, true).await);
         let volumes = tokio::time::timeout(TIMEOUT, self.volume_problems(&*objects, &options));
         match volumes.await.unwrap_or_else(|_| Err(timed_out())) {
             Ok(found) => problems.extend(found),

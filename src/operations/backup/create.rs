@@ -12,20 +12,21 @@ use orc_archive::pipe;
 use orc_base::task::blocking;
 use orc_base::units::format_bytes;
 use orc_base::{Context, Error, Id, Kind, Result, fs, os};
-use orc_host::backup::{Backup, Deployment, ItemKind, Keep, Location, MAX_DOCUMENT_BYTES, Policy};
+use orc_host::backup::{Backup, ItemKind, Keep, Location, MAX_DOCUMENT_BYTES, Policy};
 use orc_host::journal::Access;
 use orc_host::progress::Silent;
 use orc_host::stream::Stream;
 use orc_host::volume::snapshot::{Source, copy_windows};
+use orc_records::Daemon;
 use orc_snapshot::{check_space, frames};
 use tokio::io::AsyncWriteExt;
 use tokio::runtime::Handle;
 use tokio_util::io::StreamReader;
 
-use crate::daemon::Daemon;
+use crate::deployments::Deployments;
 use crate::live::{LiveData, MANIFEST_FILE, SnapshotSource};
 use crate::progress::Reporter;
-use crate::records::Records;
+use crate::restic::lock::Holder;
 use crate::restic::lock::STALE_AGE;
 use crate::restic::repository::Repository;
 use crate::restic::writer::{Author, Input, Writer};
@@ -37,7 +38,7 @@ const PART_BYTES: u64 = 2 << 20;
 
 pub(crate) struct Creation<'a> {
     pub(crate) daemon: &'a Daemon,
-    pub(crate) deployments: &'a Records<Deployment>,
+    pub(crate) deployments: &'a Deployments,
     pub(crate) policy: &'a Policy,
     pub(crate) reporter: &'a Reporter,
     pub(crate) author: Author,
@@ -65,7 +66,7 @@ impl Creation<'_> {
         }
         let (settings, holder, progress) = (
             policy.repository.clone(),
-            daemon.holder().await?,
+            Holder::of(daemon).await?,
             reporter.clone(),
         );
         let repository = blocking(move || Repository::open(&settings, may_create, holder, progress)).await.map_err(|error| match error.kind() {
@@ -238,11 +239,9 @@ impl Creation<'_> {
 
     /// A file's size must be known before it is stored.
     async fn spool(&self, mut content: Stream<Bytes>, is_immutable: bool) -> Result<Input> {
-        fs::create_dir_all(&self.daemon.directory(), 0o700)?;
-        let path = self
-            .daemon
-            .directory()
-            .join(format!("{}.tmp", Id::random().short()));
+        let directory = self.daemon.data_root.join("backups");
+        fs::create_dir_all(&directory, 0o700)?;
+        let path = directory.join(format!("{}.tmp", Id::random().short()));
         let mut file = tokio::fs::File::from_std(
             os::private_file_options()
                 .read(true)
@@ -339,6 +338,6 @@ pub(crate) async fn same_disk_warning(daemon: &Daemon, location: &Location) -> O
             .find_map(|path| path.metadata().ok())
             .map(|found| found.dev())
     };
-    let host = daemon.holder().await.ok()?.hostname;
+    let host = Holder::of(daemon).await.ok()?.hostname;
     (device(repository) == device(&daemon.data_root)).then(|| format!("repository {location} is a directory on host {host}, on the same disk as its volumes: use another disk, or s3:URL"))
 }

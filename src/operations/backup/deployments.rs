@@ -1,27 +1,20 @@
 //! Stores the [`Deployment`] of each subject.
 
-use orc_base::format::Format;
 use orc_base::{Id, Result};
 use orc_host::backup::{Deployment, Scope, Series, cluster_origin};
+use orc_records::Records;
 
-use crate::records::{Records, Stored};
+pub(crate) struct Deployments(pub(crate) Records<Deployment>);
 
-impl Stored for Deployment {
-    const FORMAT: Format = Format {
-        name: "backup deployment",
-        version: 1,
-    };
-    const PREFIX: &str = "backup-deployment";
-    const DIRECTORY: &str = "deployments";
-    const LABEL: &str = Self::SECRET.0;
-    const KEY: &str = Self::SECRET.1;
+impl std::ops::Deref for Deployments {
+    type Target = Records<Deployment>;
 
-    fn subject(&self) -> String {
-        self.subject.clone()
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 
-impl Records<Deployment> {
+impl Deployments {
     /// Without a record, it continues the backups that release 0.3.0 made here.
     pub(crate) async fn read(&self, subject: &str) -> Result<Deployment> {
         Ok(match self.get(subject).await? {

@@ -13,9 +13,9 @@ use orc_compose::state::labels;
 use orc_host::backup::{Hook, MAX_DOCUMENT_BYTES, Scope};
 use orc_host::container::Container;
 use orc_host::exec::ExecSpec;
+use orc_records::Daemon;
 use serde::{Deserialize, Serialize};
 
-use crate::daemon::Daemon;
 use crate::progress::Reporter;
 
 const FORMAT: Format = Format {
@@ -79,7 +79,7 @@ fn phase(hook: &Hook) -> &'static str {
 }
 
 fn directory(daemon: &Daemon) -> PathBuf {
-    daemon.directory().join("hooks")
+    daemon.data_root.join("backups/hooks")
 }
 
 /// The hooks of one snapshot.

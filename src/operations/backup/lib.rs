@@ -4,19 +4,17 @@
 //! reads the changed files from there into the repository (`restic`). Workers therefore never see its credentials.
 //!
 //! ```ignore
-//! let service = Service::new(Daemon { host, membership, objects, history, clock, data_root, socket });
+//! let service = Service::new(daemon);
 //! tokio::spawn(service.clone().run_schedules());
 //! ```
 
 mod create;
-mod daemon;
 mod deployments;
 mod hooks;
 mod inventory;
 mod live;
 mod policies;
 mod progress;
-mod records;
 mod release;
 mod restic;
 mod schedules;
@@ -27,5 +25,4 @@ mod store;
 mod tests;
 mod verification;
 
-pub use daemon::Daemon;
 pub use service::Service;

@@ -12,8 +12,8 @@ use orc_host::backup::{Item, ItemKind, Manifest, Scope};
 use orc_host::container::Container;
 use orc_host::stream::{Bytes, Lease, Stream};
 use orc_host::volume::snapshot::{NodeDaemon, SnapshotInfo, SnapshotRequest};
+use orc_records::Daemon;
 
-use crate::daemon::Daemon;
 use crate::hooks::Hooks;
 use crate::inventory::project::ProjectState;
 use crate::inventory::{coverage, guards, namespace};

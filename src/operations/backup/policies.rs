@@ -6,9 +6,8 @@ use orc_base::Time;
 use orc_base::format::Format;
 use orc_base::schedule::Schedule;
 use orc_host::backup::{Policy, PolicyStatus};
+use orc_records::Stored;
 use serde::{Deserialize, Serialize};
-
-use crate::records::Stored;
 
 /// Services have just been started then, so a hook may fail at first.
 const FIRST_DELAY: Duration = Duration::from_secs(5);
@@ -43,7 +42,7 @@ impl Stored for Record {
         version: 1,
     };
     const PREFIX: &str = "backup";
-    const DIRECTORY: &str = "";
+    const DIRECTORY: &str = "backups";
     const LABEL: &str = "orc.dev/backup-policy";
     const KEY: &str = "policy.json";
 

@@ -106,19 +106,9 @@ impl Service {
         if !record.policy.scope.is_on_cluster() {
             return Ok(true);
         }
-        let local = self.daemon.manager().await?.name;
-        if let Some(node) = &record.node {
-            return Ok(*node == local);
+        match &record.node {
+            Some(node) => Ok(*node == self.daemon.manager().await?.name),
+            None => self.daemon.is_leader().await,
         }
-        let nodes = tokio::time::timeout(POLL_INTERVAL, self.daemon.membership.nodes())
-            .await
-            .unwrap_or(Ok(Vec::new()))?;
-        Ok(nodes.iter().any(|node| {
-            node.name == local
-                && node
-                    .manager
-                    .as_ref()
-                    .is_some_and(|manager| manager.is_leader)
-        }))
     }
 }

@@ -4,9 +4,9 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::{Error, Result, text};
 use orc_compose::model::protection::{BACKUP, BackupSettings};
 use orc_host::backup::{Policy, Repository, Scope};
+use orc_records::Records;
 
 use crate::policies::Record;
-use crate::records::Records;
 
 /// Stands for the stored value. A password has the subject after it, and a real one never starts with white space.
 const REFERENCE: &str = " stored:";
@@ -27,7 +27,17 @@ fn changed() -> Error {
     Error::conflict("the stored backup settings have changed: run the command again")
 }
 
-impl Records<Record> {
+pub(crate) struct Policies(pub(crate) Records<Record>);
+
+impl std::ops::Deref for Policies {
+    type Target = Records<Record>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Policies {
     /// Undoes [`redact`], and adds the stored credentials for the location, so that they are needed only once.
     pub(crate) async fn complete_repository(&self, repository: &mut Repository) -> Result<()> {
         if let Some(subject) = repository.password.strip_prefix(REFERENCE) {

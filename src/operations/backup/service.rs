@@ -17,21 +17,23 @@ use orc_host::backup::{
 use orc_host::journal::Access;
 use orc_host::stream::{Bytes, Lease, Stream};
 use orc_host::volume::snapshot::Destination;
+use orc_records::{Daemon, Records};
 use parking_lot::Mutex;
 use rustic_core::RusticProgress as _;
 use tokio::sync::{Notify, OnceCell};
 
 use crate::create::{Creation, check_outside, same_disk_warning};
-use crate::daemon::Daemon;
+use crate::deployments::Deployments;
 use crate::inventory::project::ProjectState;
 use crate::live::{FORMAT, LiveData, MANIFEST_FILE};
 use crate::policies::Record;
 use crate::progress::{self, Reporter};
-use crate::records::Records;
+use crate::restic::lock::Holder;
 use crate::restic::lock::STALE_AGE;
 use crate::restic::reader::Reader;
 use crate::restic::repository::Repository;
 use crate::restic::writer::Author;
+use crate::secrets::Policies;
 use crate::{hooks, secrets};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,8 +41,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone)]
 pub struct Service {
     pub(crate) daemon: Arc<Daemon>,
-    pub(crate) policies: Arc<Records<Record>>,
-    pub(crate) deployments: Arc<Records<Deployment>>,
+    pub(crate) policies: Arc<Policies>,
+    pub(crate) deployments: Arc<Deployments>,
     pub(crate) changed: Arc<Notify>,
     hooks_finished: Arc<OnceCell<()>>,
     sessions: Arc<Mutex<BTreeMap<String, Weak<Session>>>>,
@@ -63,11 +65,10 @@ impl Session {
 }
 
 impl Service {
-    pub fn new(daemon: Daemon) -> Self {
-        let daemon = Arc::new(daemon);
+    pub fn new(daemon: Arc<Daemon>) -> Self {
         Self {
-            policies: Arc::new(Records::new(daemon.clone())),
-            deployments: Arc::new(Records::new(daemon.clone())),
+            policies: Arc::new(Policies(Records::new(daemon.clone()))),
+            deployments: Arc::new(Deployments(Records::new(daemon.clone()))),
             daemon,
             changed: Arc::default(),
             hooks_finished: Arc::default(),
@@ -83,7 +84,7 @@ impl Service {
         work: impl FnOnce(Repository) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         self.policies.complete_repository(&mut settings).await?;
-        let holder = self.daemon.holder().await?;
+        let holder = Holder::of(&self.daemon).await?;
         blocking(move || {
             Repository::open(&settings, false, holder, reporter)
                 .and_then(work)
@@ -157,7 +158,7 @@ impl Service {
         let host = if policy.scope.is_on_cluster() {
             backup::cluster_origin(&daemon.manager().await?.cluster)
         } else {
-            daemon.holder().await?.hostname
+            Holder::of(daemon).await?.hostname
         };
         // A repository that has disappeared, as with an unmounted disk, is an error and not a new start.
         let stored = self

@@ -409,6 +409,7 @@ impl Restore {
         }
         failpoint("restore", "copied");
 
+        crate::source::control::pause(&context, "backup restore").await?;
         self.record(&context, Phase::Replacing).await?;
         let replaced = async {
             remove_containers(&context).await?;

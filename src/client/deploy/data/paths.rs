@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::join_all;
 use orc_compose::record::data::{DataMount, DataSource, Inventory};
+use orc_docker_api::sources::is_in_checkout;
 use orc_host::volume::project_files::{PathKind, PathState};
 use orc_terminal::out;
 
@@ -17,6 +18,9 @@ pub(crate) async fn inspect(
     node: &str,
     path: &Path,
 ) -> Option<PathState> {
+    if is_in_checkout(path) {
+        return Some(PathState::default());
+    }
     let files = context
         .connection
         .membership()

@@ -123,6 +123,8 @@ pub struct ProjectContext<'a> {
     /// Where the project runs.
     pub target: &'a dyn Target,
     pub(crate) expiry: LockExpiry,
+    /// See [`Self::hold_lock`].
+    pub(crate) holds_lock: bool,
     pub(crate) inherited_logins: credentials::Inherited,
 }
 
@@ -162,11 +164,18 @@ impl ProjectContext<'_> {
         Ok(lock)
     }
 
+    /// Takes the lock for a whole run of the project's source, whose commands then leave both alone.
+    pub async fn hold_lock(&mut self) -> Result<ProjectLock> {
+        let lock = self.lock().await?;
+        self.holds_lock = true;
+        Ok(lock)
+    }
+
     /// Takes the project lock, regardless of where the project runs. A dry run takes no lock.
     pub(crate) async fn lock_unchecked(&self) -> Result<ProjectLock> {
         let mut lock = ProjectLock::default();
         let project = &self.project.name;
-        let (false, Ok(name)) = (self.options.dry_run, project.parse()) else {
+        let (false, Ok(name)) = (self.options.dry_run || self.holds_lock, project.parse()) else {
             return Ok(lock);
         };
         if self.connection.is_scoped() {

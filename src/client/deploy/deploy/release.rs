@@ -36,7 +36,11 @@ impl RecordedState {
                 .entry(name)
                 .and_modify(|service| service.files = files);
         }
-        intent.commit = git_commit(&context.project.working_dir);
+        intent.commit = context
+            .project
+            .commit
+            .clone()
+            .or_else(|| git_commit(&context.project.working_dir));
         Ok(intent)
     }
 

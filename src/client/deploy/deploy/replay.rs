@@ -57,6 +57,39 @@ pub(crate) async fn load(
     Ok((project, revision))
 }
 
+/// Another manager may have built the revision's images. One that no node has is reported by [`load`].
+pub(super) async fn fetch_images(
+    context: &ProjectContext<'_>,
+    state: &mut RecordedState,
+    revision: &Revision,
+) -> Result<()> {
+    let local = revision
+        .services
+        .values()
+        .filter(|service| service.digests.is_empty() && !service.image_id.is_empty());
+    let missing = BTreeSet::from_iter(
+        local
+            .map(|service| &service.image_id)
+            .filter(|id| state.observed.image(id).is_none()),
+    );
+    if missing.is_empty()
+        || context.target.location() == Location::Host
+        || context.connection.is_scoped()
+        || context.options.dry_run
+    {
+        return Ok(());
+    }
+    for id in missing {
+        let _ = context
+            .connection
+            .membership()
+            .await?
+            .prefetch_image(id, "")
+            .await;
+    }
+    state.observe_images(context).await
+}
+
 /// Gives `observed` the data that a rollback returns to: the anonymous volumes that services last had, and the
 /// directories of the last good revision if only failed releases have used those of another checkout.
 pub(super) async fn restore_data(

@@ -1,18 +1,22 @@
 //! Restores a project or single services from the revision history.
 
 use orc_base::{Context as _, Error, Result};
-use orc_compose::plan::{Goal, Recreate, Stop, Up};
-use orc_compose::record::Revision;
+use orc_compose::plan::{Goal, Pull, Recreate, Stop, Up};
+use orc_compose::record::{Revision, untrusted};
+use orc_docker_api::sources::{Action, Request, is_in_checkout};
 use orc_terminal::out;
+use orc_terminal::progress::Mode;
 
 use crate::data::journal;
 use crate::deploy::execute::ProjectContext;
+use crate::deploy::lock::ProjectLock;
 use crate::deploy::replay;
 use crate::deploy::state::RecordedState;
 use crate::protection::settings;
 use crate::providers;
 use crate::routes;
 use crate::scoped::confined::ConfinedConnection;
+use crate::source::control;
 use crate::target::location::Location;
 
 /// Returns `context` restricted to the permissions of the revision's author. `connection` holds the
@@ -36,7 +40,7 @@ pub(super) async fn with_permissions_of<'a>(
 
 /// Rolls a project back to a revision, by default the last good one before the current, and returns its number.
 pub async fn roll_back(context: &ProjectContext<'_>, number: Option<u64>, up: Up) -> Result<u64> {
-    let _lock = context.lock().await?;
+    let lock = context.lock().await?;
     let state = RecordedState::open(context, context.observe().await?).await?;
     let record = &state.record;
     let revision = number
@@ -49,14 +53,94 @@ pub async fn roll_back(context: &ProjectContext<'_>, number: Option<u64>, up: Up
             revision.outcome.as_str()
         ));
     }
+    control::pause(context, "rollback").await?;
+    let Some(_lock) = unless_from_source(context, lock, Action::Rollback, &revision, &up).await?
+    else {
+        return Ok(revision.number);
+    };
     let up = Up {
         rollback: true,
         unchanged: revision.unchanged_services(&state.running),
         remove: record.added_since(&revision, &state.running),
         ..up
     };
-    apply_revision(context, state, &revision, up).await?;
+    apply_revision(context, state, &revision, up, "rollback").await?;
     Ok(revision.number)
+}
+
+/// Pulls the images of the last good revision, and replaces its containers. Needs no checkout.
+pub async fn redeploy(context: &ProjectContext<'_>, up: Up) -> Result<()> {
+    let lock = context.lock().await?;
+    let mut state = RecordedState::open(context, context.observe().await?).await?;
+    let revision = state.record.good().next().cloned();
+    let mut revision =
+        revision.ok_or_else(|| Error::not_found("no good revision to deploy again"))?;
+    let Some(_lock) = unless_from_source(context, lock, Action::Redeploy, &revision, &up).await?
+    else {
+        return Ok(());
+    };
+    let mut pulled = untrusted::definition(&revision, &context.project.name)?;
+    // The name of a local image may be someone else's on a registry.
+    pulled.services.retain(|name, service| {
+        service.build.is_none()
+            && revision.author.is_none()
+            && revision
+                .services
+                .get(name)
+                .is_some_and(|recorded| !recorded.digests.is_empty())
+    });
+    let pull = Goal::Pull(Pull::default());
+    context
+        .with_project(&pulled)
+        .apply_from(&pull, &state.observed, "pull")
+        .await?;
+    state.observe_images(context).await?;
+    for (name, service) in &mut revision.services {
+        if let Some(image) = state
+            .observed
+            .image(&service.image)
+            .filter(|_| pulled.services.contains_key(name))
+        {
+            (service.image_id, service.digests) = (image.id.clone(), image.digests.clone());
+        }
+    }
+    let up = Up {
+        rollback: true,
+        recreate: Recreate::Force,
+        remove: state.record.added_since(&revision, &state.running),
+        ..up
+    };
+    apply_revision(context, state, &revision, up, "redeploy").await
+}
+
+/// Only a project's source has the secrets of its commits, so it replays them. Otherwise returns the lock.
+async fn unless_from_source(
+    context: &ProjectContext<'_>,
+    lock: ProjectLock,
+    action: Action,
+    revision: &Revision,
+    up: &Up,
+) -> Result<Option<ProjectLock>> {
+    if is_in_checkout(&revision.working_dir)
+        && let Some((sources, source)) = control::find(context).await?
+    {
+        drop(lock);
+        let request = Request {
+            action,
+            revision: Some(revision.number),
+            allow_empty_volumes: up.allow_empty_volumes,
+            ..Request::default()
+        };
+        let output = |line: &str| {
+            if context.options.progress != Mode::Quiet || line.starts_with("warning: ") {
+                out::note(line);
+            }
+        };
+        return control::run(&*sources, &source.project.parse()?, request, output)
+            .await
+            .map(|_| None);
+    }
+    Ok(Some(lock))
 }
 
 /// Scales a service as it runs, for a client that does not have the project's files.
@@ -80,7 +164,14 @@ pub async fn scale(context: &ProjectContext<'_>, service: &str, replicas: u64) -
         recreate: Recreate::Never,
         ..Up::default()
     };
-    apply_revision(context, state, &replay::with_started(revision, service), up).await
+    apply_revision(
+        context,
+        state,
+        &replay::with_started(revision, service),
+        up,
+        "scale",
+    )
+    .await
 }
 
 async fn apply_revision(
@@ -88,17 +179,19 @@ async fn apply_revision(
     mut state: RecordedState,
     revision: &Revision,
     mut up: Up,
+    verb: &str,
 ) -> Result<()> {
     journal::check_start(context, up.allow_empty_volumes).await?;
     // Otherwise a restricted connection would become the author of what was reconciled.
     state.save(context).await;
     let mut connection = None;
     let context = &with_permissions_of(context, revision, &mut connection).await?;
-    let (verb, by) = if up.rollback {
-        ("rollback", format!("rollback to {}", revision.number))
+    let by = if verb == "rollback" {
+        format!("rollback to {}", revision.number)
     } else {
-        ("scale", "scale".to_owned())
+        verb.to_owned()
     };
+    replay::fetch_images(context, &mut state, revision).await?;
     let (mut project, mut intent) = replay::load(context, &state, revision).await?;
     if up.rollback {
         replay::skip_completed_tools(&mut project, &state.record.completed);

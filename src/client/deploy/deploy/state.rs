@@ -91,6 +91,12 @@ impl RecordedState {
         }
     }
 
+    /// After images have arrived.
+    pub(super) async fn observe_images(&mut self, context: &ProjectContext<'_>) -> Result<()> {
+        self.observed.data = std::mem::replace(&mut self.observed, context.observe().await?).data;
+        Ok(())
+    }
+
     /// If this returns `false`, the revision stays unfinished, and the next command completes it.
     pub(super) async fn observe_again(&mut self, context: &ProjectContext<'_>) -> bool {
         let observation = async {

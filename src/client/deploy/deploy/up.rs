@@ -101,16 +101,26 @@ pub(crate) async fn converge(
     observed: Observed,
     verb: &str,
 ) -> Result<()> {
-    let (options, observed) = match context
-        .refresh_images(options.clone(), observed, verb)
-        .await
-    {
-        Ok(refreshed) => refreshed,
-        Err(error) => return Err(Box::pin(reject(context, &options, verb, error)).await),
-    };
+    let (options, observed) = refresh(context, options, observed, verb).await?;
     // Without the boxes here and below, the futures take most of a thread's stack in a debug build.
     Box::pin(deploy(context, &options, observed, verb)).await?;
     context.finish(&Goal::Up(options)).await
+}
+
+/// [`ProjectContext::refresh_images`], whose failure is a revision.
+pub(crate) async fn refresh(
+    context: &ProjectContext<'_>,
+    options: Up,
+    observed: Observed,
+    verb: &str,
+) -> Result<(Up, Observed)> {
+    match context
+        .refresh_images(options.clone(), observed, verb)
+        .await
+    {
+        Err(error) => Err(Box::pin(reject(context, &options, verb, error)).await),
+        refreshed => refreshed,
+    }
 }
 
 /// Plans, executes and records a release whose images are up to date.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use orc_base::{Context, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::state::deployed::Deployed;
+use orc_docker_api::sources::is_in_checkout;
 use orc_host::container::Mount;
 use orc_host::swarm::volumes::{ClusterVolume, VolumeState};
 use orc_host::swarm::{LocalState, Membership, Node, Service, Task, TaskState};
@@ -52,7 +53,7 @@ pub(crate) async fn shares_directory(
     connection: &dyn Connection,
     project: &Project,
 ) -> Result<bool> {
-    if connection.is_scoped() {
+    if connection.is_scoped() || is_in_checkout(&project.working_dir) {
         return Ok(false);
     }
     let client_identity = project
@@ -134,6 +135,9 @@ impl ServerState {
         path: &Path,
         fingerprint: bool,
     ) -> Result<PathState> {
+        if is_in_checkout(path) {
+            return Ok(PathState::default());
+        }
         let files = self.membership.project_files(node).await?;
         let location = if node.is_empty() { "the server" } else { node };
         files

@@ -1,7 +1,7 @@
 //! The cache of remote Compose files: one directory per version, added atomically.
 //!
 //! A version is a digest or a commit, so an entry never changes and is never fetched twice. Only the owner
-//! can access the cache. Entries are never removed, because containers may have bind mounts inside them.
+//! can access the cache. A user's entries are never removed, because containers may have bind mounts inside them.
 
 use std::path::{Path, PathBuf};
 
@@ -76,6 +76,13 @@ impl Cache {
                 .context(|| format!("store {} in the cache", path.display()))
                 .map(|()| path),
         }
+    }
+
+    /// Removes the other entries. Only for the cache of a Git source, which no container mounts.
+    pub(crate) fn retain(&self, is_kept: impl Fn(&str) -> bool) -> Result<()> {
+        let mut others = fs::list(&self.directory)?;
+        others.retain(|path| !is_kept(&path.to_string_lossy()));
+        others.iter().try_for_each(|path| fs::remove_dir_all(path))
     }
 
     /// The marker file that records the user's consent for `fingerprint`.

@@ -43,24 +43,53 @@ const REPOSITORY_VARIABLES: [&str; 7] = [
 pub(crate) async fn fetch(cache: &Cache, repository: &Repository) -> Result<Fetched> {
     let shown = Address::Repository(repository.clone()).redacted();
     let fetch = async {
-        let resolved = resolve(repository).await?;
-        let version = format!("git-{}", resolved.object);
-        let root = match cache.find(&version) {
-            Some(root) => root,
-            None => {
-                let staging = cache.staging_dir()?;
-                check_out(staging.path(), &repository.url, &resolved).await?;
-                cache.commit(&staging, &version)?
-            }
-        };
+        let (version, root) = fetch_commit(cache, repository).await?;
         let file = compose_file(&root, repository.path.as_deref())?;
         Ok::<_, Error>(Fetched {
             root,
             file,
-            version: resolved.object,
+            version,
         })
     };
     fetch.await.context(|| shown)
+}
+
+/// Like [`fetch`], for any repository. Returns the commit and its directory.
+pub(crate) async fn fetch_commit(
+    cache: &Cache,
+    repository: &Repository,
+) -> Result<(String, PathBuf)> {
+    let resolved = resolve(repository).await?;
+    let version = format!("git-{}", resolved.object);
+    if let Some(root) = cache.find(&version) {
+        return Ok((resolved.object, root));
+    }
+    let staging = cache.staging_dir()?;
+    check_out(staging.path(), &repository.url, &resolved).await?;
+    Ok((resolved.object, cache.commit(&staging, &version)?))
+}
+
+/// Writes the files of a cached commit to `tree`, without `.git`.
+pub(crate) async fn export(cached: &Path, tree: &Path) -> Result<()> {
+    let prefix = format!("--prefix={}/", tree.display());
+    git(
+        cached,
+        &["--git-dir=.git", "checkout-index", "--all", &prefix],
+        None,
+    )
+    .await?;
+    let missing = git(
+        cached,
+        &["ls-files", ":(attr:filter=lfs)", ".gitmodules"],
+        None,
+    )
+    .await?;
+    if let Some(file) = missing.lines().next() {
+        orc_terminal::out::warning(&format!(
+            "submodules and Git LFS files are not fetched, and the commit has {file}"
+        ));
+    }
+    Ok(())
 }
 
 struct ResolvedRef {

@@ -17,6 +17,7 @@ use crate::deploy::{record, up};
 use crate::handover::replicas;
 use crate::protection::{settings, standby};
 use crate::scoped::check::require_socket;
+use crate::source::control;
 use crate::target::attached::AttachOptions;
 use crate::target::location::{self, Deployment, Location};
 use crate::target::select::implementation;
@@ -109,6 +110,7 @@ async fn lock_and_prepare<'a>(
         is_on_both,
     )
     .await?;
+    control::follow_project(context).await;
     (up_options.recreate, up_options.recreate_dependencies) = Default::default();
     up_options.renew_anonymous_volumes = false;
     Ok((project, lock, true))
@@ -273,6 +275,13 @@ pub async fn down(
     }
     let _lock = context.lock().await?;
     let named = options.services.clone();
+    if named.is_empty()
+        && let Err(error) = control::pause(&context, "down").await
+    {
+        out::warning(&format!(
+            "the next commit may start the project again: {error}"
+        ));
+    }
     let removes_all = options.volumes && named.is_empty();
     let removes_host_volumes = options.volumes && context.target.location() == Location::Host;
     let observed = context.observe().await?;

@@ -11,6 +11,7 @@ mod cluster;
 mod host;
 mod monitoring;
 mod projects;
+mod sources;
 mod volumes;
 
 #[cfg(feature = "server")]
@@ -25,6 +26,7 @@ pub(crate) static TABLES: &[&[crate::server::route::Endpoint]] = &[
     projects::INGRESS,
     projects::STAGING,
     projects::STORAGE,
+    sources::SOURCES,
     volumes::CLUSTER_VOLUMES,
     volumes::SNAPSHOTS,
     volumes::VOLUME_DATA,

@@ -28,6 +28,7 @@ use crate::convert::unsupported::printable;
 use crate::health::Health;
 use crate::server::query::Query;
 use crate::server::resolver::HostResolver;
+use crate::sources::Sources;
 use crate::storage::Storage;
 
 /// How long a client may take to send a JSON body.
@@ -50,6 +51,7 @@ pub(crate) struct Call {
     pub(crate) health: Option<Arc<dyn Health>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     pub(crate) backups: Option<Arc<dyn Backups>>,
+    pub(crate) sources: Option<Arc<dyn Sources>>,
     /// This host's HTTP ingress routes.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -86,6 +88,10 @@ impl Call {
 
     pub(crate) fn backups(&self) -> Result<Arc<dyn Backups>> {
         supported(self.backups.clone(), "backups")
+    }
+
+    pub(crate) fn sources(&self) -> Result<Arc<dyn Sources>> {
+        supported(self.sources.clone(), "Git sources")
     }
 
     pub(crate) fn ingress(&self) -> Result<Arc<dyn LocalIngress>> {

@@ -31,6 +31,7 @@ use crate::server::resolver::HostResolver;
 use crate::server::route::{self, Endpoint, Match};
 use crate::server::routes::endpoints;
 use crate::server::scoped;
+use crate::sources::Sources;
 use crate::storage::Storage;
 
 /// State shared by all requests.
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     pub(crate) health: Option<Arc<dyn Health>>,
     pub(crate) volume_data: Option<Arc<dyn VolumeData>>,
     pub(crate) backups: Option<Arc<dyn Backups>>,
+    pub(crate) sources: Option<Arc<dyn Sources>>,
     /// This host's HTTP ingress routes.
     pub(crate) ingress: Option<Arc<dyn LocalIngress>>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -132,6 +134,7 @@ async fn route(
         health: shared.health.clone(),
         volume_data: shared.volume_data.clone(),
         backups: shared.backups.clone(),
+        sources: shared.sources.clone(),
         ingress: shared.ingress.clone(),
         clock: shared.clock.clone(),
         name,

@@ -32,6 +32,7 @@ use crate::server::audit;
 use crate::server::dispatch::{self, Shared};
 use crate::server::resolver::HostResolver;
 use crate::server::scoped::Authorize;
+use crate::sources::Sources;
 use crate::storage::Storage;
 
 /// Further connections wait in the listen backlog.
@@ -62,6 +63,7 @@ pub struct Options {
     /// If `None`, the [`VolumeData`] routes respond with 501.
     pub volume_data: Option<Arc<dyn VolumeData>>,
     pub backups: Option<Arc<dyn Backups>>,
+    pub sources: Option<Arc<dyn Sources>>,
     /// If `None`, the [`LocalIngress`] routes respond with 501.
     pub ingress: Option<Arc<dyn LocalIngress>>,
     /// Receives the mutating requests.
@@ -79,6 +81,7 @@ impl Default for Options {
             health: None,
             volume_data: None,
             backups: None,
+            sources: None,
             ingress: None,
             audit: None,
         }
@@ -141,6 +144,7 @@ fn shared(
         health: options.health,
         volume_data: options.volume_data,
         backups: options.backups,
+        sources: options.sources,
         ingress: options.ingress,
         audit: options.audit,
         authorize,

@@ -4,9 +4,8 @@ use orc_base::Result;
 use orc_host::backup::ProjectDefinition;
 use orc_kube::kinds::{LIMIT_RANGE, NAMESPACE, NETWORK_POLICY, RESOURCE_QUOTA};
 use orc_kube::{ListOptions, Object, Reason, Scope, Target};
+use orc_records::Daemon;
 use serde_json::Value;
-
-use crate::daemon::Daemon;
 
 /// The namespace comes first.
 pub(crate) async fn list(daemon: &Daemon, project: &ProjectDefinition) -> Result<Vec<Value>> {

@@ -7,8 +7,8 @@ use orc_kube::kinds::{self, CRD, NAMESPACE, PERSISTENT_VOLUME, PERSISTENT_VOLUME
 use orc_kube::swarm_keys::EXTRAS;
 use orc_kube::{ListOptions, Object, Reason, Scope, Target, custom};
 use orc_reconcile::volume::mounted::is_restore_pod;
+use orc_records::Daemon;
 
-use crate::daemon::Daemon;
 use crate::inventory::volumes;
 
 /// The label that charts and operators already set for Velero.

@@ -20,8 +20,8 @@ use orc_host::swarm::volumes::ClusterVolume;
 use orc_host::volume::Volume;
 use orc_host::volume::project_files::{PathKind, is_cluster_image, is_project_volume};
 use orc_host::volume::snapshot::Source;
+use orc_records::Daemon;
 
-use crate::daemon::Daemon;
 use crate::inventory::owners::{Boundary, NamedBy, released_image};
 use crate::inventory::volumes;
 

@@ -10,8 +10,7 @@ use orc_host::volume::{Volume, VolumeSpec};
 use orc_kube::kinds::{PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD};
 use orc_kube::{ListOptions, Scope, Target};
 use orc_reconcile::volume::mounted;
-
-use crate::daemon::Daemon;
+use orc_records::Daemon;
 
 /// `None` for a tmpfs.
 pub(super) fn item(volume: Volume, node: &str, per_node: bool) -> Option<Item> {

@@ -12,9 +12,8 @@ use orc_host::backup::{ProjectDefinition, ProjectFile};
 use orc_host::container::Mount;
 use orc_host::swarm::{Service, SourceKind};
 use orc_kube::{ListOptions, Scope};
+use orc_records::Daemon;
 use orc_swarm::{names, source};
-
-use crate::daemon::Daemon;
 
 pub(super) struct Stored<'a> {
     pub(super) supplied: &'a ProjectDefinition,

@@ -11,8 +11,8 @@ use orc_compose::record::{Running, untrusted};
 use orc_compose::state::deployed::Deployed;
 use orc_compose::state::observe::{Observed, observe};
 use orc_host::backup::ProjectDefinition;
+use orc_records::Daemon;
 
-use crate::daemon::Daemon;
 use crate::release::contents::Stored;
 
 /// Returns the definition and what it lacks. Without a usable record, that is the one which the client has `supplied`.

@@ -33,6 +33,16 @@ pub(crate) struct Holder {
     pub(crate) engine: String,
 }
 
+impl Holder {
+    pub(crate) async fn of(daemon: &orc_records::Daemon) -> Result<Self> {
+        let info = daemon.host.info().await?;
+        Ok(Self {
+            hostname: info.name,
+            engine: info.id,
+        })
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct LockFile {
     time: Time,

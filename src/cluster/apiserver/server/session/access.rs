@@ -18,7 +18,7 @@ impl Session {
     /// Like [`Self::require`], for the permission of a route.
     pub async fn require_access(&self, access: Access) -> Result<()> {
         let (verb, resource) = match access {
-            Access::Admin | Access::Node => return Err(unavailable()),
+            Access::Admin | Access::Node | Access::Signed => return Err(unavailable()),
             Access::Session => return Ok(()),
             Access::Can(verb, resource) => (verb, resource),
         };

@@ -1,7 +1,8 @@
-//! The parts of the daemon that backups use.
+//! The parts of the daemon that backups and Git sources use.
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use orc_base::{Clock, Error, Name, Result};
@@ -10,7 +11,7 @@ use orc_host::Host;
 use orc_host::swarm::{LocalNode, LocalState, Membership};
 use orc_kube::Objects;
 
-use crate::restic::lock::Holder;
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 type ClusterObjects = Box<dyn Fn() -> BoxFuture<'static, Result<Arc<dyn Objects>>> + Send + Sync>;
 
@@ -29,21 +30,22 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// For records and temporary files.
-    pub(crate) fn directory(&self) -> PathBuf {
-        self.data_root.join("backups")
-    }
-
-    pub(crate) async fn holder(&self) -> Result<Holder> {
-        let info = self.host.info().await?;
-        Ok(Holder {
-            hostname: info.name,
-            engine: info.id,
-        })
+    /// Whether this manager leads its cluster.
+    pub async fn is_leader(&self) -> Result<bool> {
+        let local = self.manager().await?.name;
+        let nodes = tokio::time::timeout(LEADER_TIMEOUT, self.membership.nodes()).await;
+        let nodes = nodes.unwrap_or(Ok(Vec::new()))?;
+        Ok(nodes.iter().any(|node| {
+            node.name == local
+                && node
+                    .manager
+                    .as_ref()
+                    .is_some_and(|manager| manager.is_leader)
+        }))
     }
 
     /// In its inventory, this node has the empty name.
-    pub(crate) async fn project_record(&self, project: &str, on_cluster: bool) -> Result<Record> {
+    pub async fn project_record(&self, project: &str, on_cluster: bool) -> Result<Record> {
         let (stored, local) = if on_cluster {
             (
                 self.membership
@@ -64,7 +66,7 @@ impl Daemon {
     }
 
     /// The engine that has a container or task.
-    pub(crate) async fn host_of(&self, container: &str, on_cluster: bool) -> Result<Arc<dyn Host>> {
+    pub async fn host_of(&self, container: &str, on_cluster: bool) -> Result<Arc<dyn Host>> {
         let other = if on_cluster {
             self.membership.host_running(container).await?
         } else {
@@ -74,7 +76,7 @@ impl Daemon {
     }
 
     /// Fails unless this node is a running manager.
-    pub(crate) async fn manager(&self) -> Result<LocalNode> {
+    pub async fn manager(&self) -> Result<LocalNode> {
         match self.membership.state().await? {
             LocalState::Active(node) if node.is_manager => Ok(node),
             _ => Err(Error::unavailable("this node is not a swarm manager")),

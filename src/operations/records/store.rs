@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Secret;
 use orc_base::format::Format;
 use orc_base::fs::{self, Durability};
 use orc_base::{Context, Error, Kind, Result};
-use orc_host::backup::MAX_DOCUMENT_BYTES;
+use orc_host::backup::{Deployment, MAX_DOCUMENT_BYTES};
 use orc_kube::kinds::SECRET;
 use orc_kube::{
     DeleteOptions, LabelSelector, ListOptions, Object, Reason, Scope, Target, WriteOptions,
@@ -23,10 +23,11 @@ use crate::daemon::Daemon;
 const NAMESPACE: &str = "kube-system";
 const MAX_ATTEMPTS: usize = 10;
 
-pub(crate) trait Stored: Clone + PartialEq + Serialize + DeserializeOwned {
+pub trait Stored: Clone + PartialEq + Serialize + DeserializeOwned {
     const FORMAT: Format;
     /// Of the names of the files and Secrets.
     const PREFIX: &str;
+    /// In the data root.
     const DIRECTORY: &str;
     /// Its value is the format version.
     const LABEL: &str;
@@ -35,8 +36,24 @@ pub(crate) trait Stored: Clone + PartialEq + Serialize + DeserializeOwned {
     fn subject(&self) -> String;
 }
 
-pub(crate) struct Records<T> {
-    pub(crate) daemon: Arc<Daemon>,
+// Only the trait's crate can implement it for a type of `orc-host`.
+impl Stored for Deployment {
+    const FORMAT: Format = Format {
+        name: "backup deployment",
+        version: 1,
+    };
+    const PREFIX: &str = "backup-deployment";
+    const DIRECTORY: &str = "backups/deployments";
+    const LABEL: &str = Self::SECRET.0;
+    const KEY: &str = Self::SECRET.1;
+
+    fn subject(&self) -> String {
+        self.subject.clone()
+    }
+}
+
+pub struct Records<T> {
+    pub daemon: Arc<Daemon>,
     directory: PathBuf,
     file_lock: tokio::sync::Mutex<PhantomData<T>>,
 }
@@ -80,16 +97,16 @@ fn unless_damaged<T>(record: Result<Option<T>>) -> Result<Option<T>> {
 }
 
 impl<T: Stored> Records<T> {
-    pub(crate) fn new(daemon: Arc<Daemon>) -> Self {
+    pub fn new(daemon: Arc<Daemon>) -> Self {
         Self {
-            directory: daemon.directory().join(T::DIRECTORY),
+            directory: daemon.data_root.join(T::DIRECTORY),
             daemon,
             file_lock: tokio::sync::Mutex::default(),
         }
     }
 
     /// Needs no quorum. A record that cannot be read does not hide the others.
-    pub(crate) async fn list(&self) -> Result<Vec<Result<T>>> {
+    pub async fn list(&self) -> Result<Vec<Result<T>>> {
         let files = fs::list(&self.directory)?.into_iter().filter(|path| {
             path.extension()
                 .is_some_and(|extension| extension == "json")
@@ -117,7 +134,7 @@ impl<T: Stored> Records<T> {
             .items)
     }
 
-    pub(crate) async fn get(&self, subject: &str) -> Result<Option<T>> {
+    pub async fn get(&self, subject: &str) -> Result<Option<T>> {
         Ok(self
             .list()
             .await?
@@ -126,8 +143,27 @@ impl<T: Stored> Records<T> {
             .find(|record| record.subject() == subject))
     }
 
+    /// Unlike [`Self::get`], it reports a damaged record, and needs a quorum unless the host has the record.
+    pub async fn read_latest(&self, subject: &str) -> Result<Option<T>> {
+        let local = T::FORMAT.read(&self.path(subject), MAX_DOCUMENT_BYTES as u64)?;
+        if local.is_some() || self.daemon.manager().await.is_err() {
+            return Ok(local);
+        }
+        let target = Target::new(&SECRET, NAMESPACE, &name::<T>(subject));
+        match (self.daemon.objects)().await?.get(&target, "").await {
+            Err(status) if status.reason() == Reason::NotFound => Ok(None),
+            found => decode(&found?).map(Some),
+        }
+    }
+
+    fn path(&self, subject: &str) -> PathBuf {
+        self.directory
+            .join(name::<T>(subject))
+            .with_extension("json")
+    }
+
     /// Needs a quorum only if the cluster has the record.
-    pub(crate) async fn remove(&self, subject: &str, on_cluster: bool) -> Result<()> {
+    pub async fn remove(&self, subject: &str, on_cluster: bool) -> Result<()> {
         if on_cluster
             && !self
                 .secrets()
@@ -140,19 +176,14 @@ impl<T: Stored> Records<T> {
         self.update(subject, on_cluster, &|_| None).await
     }
 
-    pub(crate) async fn update(
+    pub async fn update(
         &self,
         subject: &str,
         on_cluster: bool,
         change: Change<'_, T>,
     ) -> Result<()> {
         if !on_cluster {
-            let (_guard, path) = (
-                self.file_lock.lock().await,
-                self.directory
-                    .join(name::<T>(subject))
-                    .with_extension("json"),
-            );
+            let (_guard, path) = (self.file_lock.lock().await, self.path(subject));
             let old = unless_damaged(T::FORMAT.read(&path, MAX_DOCUMENT_BYTES as u64))?;
             return match change(old.clone()) {
                 None => fs::remove_file(&path),

@@ -1,0 +1,5 @@
+//! `orc source`: deployment from Git.
+
+mod add;
+pub(crate) mod command;
+mod job;

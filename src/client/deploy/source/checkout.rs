@@ -1,0 +1,282 @@
+//! The files of one commit, and the project that they define.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use orc_base::{Context, Error, Result, fs, os};
+use orc_compose::grants::{self, Surroundings};
+use orc_compose::load::files::{self, Files, LocalFiles, PathKind};
+use orc_compose::load::{self, LoadOptions, Loaded};
+use orc_compose::model::Project;
+use orc_compose::output::render::{self, Format};
+use orc_compose::stack::objects::stack_of;
+use orc_compose::state::labels;
+use orc_docker_api::sources::{CHECKOUT_DIR, Job};
+use orc_notation::digest::Digest;
+use orc_notation::git::Repository;
+
+use crate::data::inventory;
+use crate::deploy::execute::ProjectContext;
+use crate::protection::settings;
+use crate::target::location::Location;
+
+pub struct Checkout<'a> {
+    pub job: &'a Job,
+    pub repository: Repository,
+    /// The parent of `tree`, so that a project can keep data in `../files`.
+    root: PathBuf,
+    /// Named as by `git clone`, which gives the project its default name.
+    pub tree: PathBuf,
+}
+
+/// The loader reads through this, so `include`, `extends` and `env_file` cannot leave the checkout.
+impl Files for Checkout<'_> {
+    fn read(&self, path: &Path) -> Result<String> {
+        self.check_file(path)?;
+        LocalFiles.read(path)
+    }
+
+    fn stat(&self, path: &Path) -> PathKind {
+        LocalFiles.stat(path)
+    }
+
+    fn canonical(&self, path: &Path) -> PathBuf {
+        LocalFiles.canonical(path)
+    }
+}
+
+/// The flags that give these grants, for a shell.
+pub fn allow_flags<'g>(grants: impl IntoIterator<Item = &'g String>) -> String {
+    let flags = grants.into_iter().map(|grant| {
+        if grant
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "=/:._-,@".contains(c))
+        {
+            format!("--allow {grant}")
+        } else {
+            format!("--allow '{}'", grant.replace('\'', r"'\''"))
+        }
+    });
+    Vec::from_iter(flags).join(" ")
+}
+
+impl<'a> Checkout<'a> {
+    pub fn new(job: &'a Job) -> Result<Self> {
+        let repository: Repository = job.source.settings.repository.parse()?;
+        let mut names = repository
+            .url
+            .rsplit(['/', ':'])
+            .map(|name| name.trim_end_matches(".git"));
+        let root = os::canonicalize(&job.directory)?.join(CHECKOUT_DIR);
+        let tree = root.join(
+            names
+                .find(|name| !["", ".", ".."].contains(name))
+                .unwrap_or("project"),
+        );
+        Ok(Self {
+            job,
+            repository,
+            root,
+            tree,
+        })
+    }
+
+    fn is_granted(&self, grant: &str) -> bool {
+        self.job.source.settings.grants.contains(grant)
+    }
+
+    fn check_file(&self, path: &Path) -> Result<()> {
+        match grants::for_file(&LocalFiles, &self.root, path)
+            .filter(|grant| !self.is_granted(grant))
+        {
+            Some(grant) => Err(Error::denied(format!(
+                "a file outside the repository needs `{}`",
+                allow_flags([&grant])
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Makes room for another commit.
+    pub fn clear(&self) -> Result<()> {
+        fs::remove_dir_all(&self.root)?;
+        fs::create_dir_all(&self.tree, 0o755)
+    }
+
+    fn add_file(&self, path: &Path, base64: &str) -> Result<()> {
+        let parent = path
+            .parent()
+            .filter(|parent| grants::for_file(&LocalFiles, &self.root, parent).is_none());
+        fs::create_dir_all(
+            parent.ok_or_else(|| Error::denied("it leads out of the repository"))?,
+            0o755,
+        )?;
+        // It may be a symbolic link.
+        fs::remove_file(path)?;
+        let content = BASE64_STANDARD
+            .decode(base64)
+            .map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(std::fs::write(path, content)?)
+    }
+
+    /// Loads the project as `orc up` in its directory would, but with only the source's variables.
+    pub fn load(&self, commit: &str) -> Result<Loaded> {
+        let Job {
+            source, secrets, ..
+        } = self.job;
+        let path = self.repository.path.as_deref().unwrap_or_default();
+        let mut directory = files::join(&self.tree, path);
+        if !directory.exists() || grants::for_file(&LocalFiles, &self.tree, &directory).is_some() {
+            return Err(Error::not_found(format!(
+                "`{path}` is not in the repository"
+            )));
+        }
+        let mut named = Vec::from_iter(source.settings.files.iter().map(PathBuf::from));
+        if directory.is_file() {
+            named.insert(0, directory.clone());
+            directory.pop();
+        }
+        for (path, content) in &secrets.files {
+            self.add_file(&files::join(&directory, path), content)
+                .context(|| format!("add the file {path}"))?;
+        }
+        // This makes `${PWD}/data` a relative path, whose data outlives the checkout.
+        let mut environment = BTreeMap::from([("PWD".to_owned(), ".".to_owned())]);
+        environment.extend(os::home().map(|home| ("HOME".to_owned(), os::to_slash(home))));
+        environment.extend(secrets.variables.clone());
+        let options = LoadOptions {
+            files: named,
+            project_name: Some(source.project.clone()).filter(|name| !name.is_empty()),
+            active_profiles: source.settings.profiles.clone(),
+            env_files: source
+                .settings
+                .env_files
+                .iter()
+                .map(PathBuf::from)
+                .collect(),
+            environment,
+            working_dir: directory,
+            defer_checks: true,
+            ..LoadOptions::default()
+        };
+        let mut loaded = load::load_from(&options, self)?;
+        let project = &mut loaded.project;
+        // The search for a Compose file goes upwards, where another project may be.
+        let is_above = project.working_dir != options.working_dir
+            && options.working_dir.starts_with(&project.working_dir);
+        if project.services.is_empty() || is_above && options.files.is_empty() {
+            return Err(Error::not_found(format!(
+                "`/{path}` of the repository has no Compose file with a service"
+            )));
+        }
+        project.commit = Some(commit.to_owned());
+        let services = project
+            .services
+            .values_mut()
+            .chain(project.disabled.values_mut());
+        for build in services.filter_map(|service| service.build.as_mut()) {
+            build.denies_downloads = !self.is_granted(grants::DOWNLOADS);
+        }
+        Ok(loaded)
+    }
+
+    pub(super) async fn missing_grants(
+        &self,
+        context: &ProjectContext<'_>,
+    ) -> Result<BTreeSet<String>> {
+        // `ProjectContext::observe` would run the project's providers.
+        let observed = &context.target.observe(context).await?;
+        let around = Surroundings {
+            root: &self.root,
+            files: &LocalFiles,
+            observed,
+            data: &inventory::read(context, observed).await?,
+            owners: &owners(context).await?,
+        };
+        let mut needed = grants::needed(context.project, &around)?;
+        needed.retain(|grant| !self.is_granted(grant));
+        Ok(needed)
+    }
+
+    /// Covers the project's definition and all files that it uses, and nothing else in the repository.
+    pub(super) fn digest(&self, project: &Project) -> Result<String> {
+        let mut text = render::render(project, Format::Yaml, &[], true)?
+            .replace(&os::to_slash(&self.root), "");
+        // Secrets and S3 credentials come from variables.
+        text += &format!("{:?}", project.environment);
+        let mut paths = project.relative_binds.clone();
+        paths.extend(settings::read(project)?.map(|backup| backup.password_file));
+        paths.extend(
+            project
+                .secrets
+                .values()
+                .chain(project.configs.values())
+                .filter_map(|source| source.file.clone()),
+        );
+        for service in project.services.values().chain(project.disabled.values()) {
+            text += &service.inputs_digest;
+            if let Some(build) = &service.build {
+                paths.extend(
+                    build
+                        .context
+                        .iter()
+                        .chain(build.additional_contexts.values())
+                        .map(PathBuf::from),
+                );
+                paths.extend(build.dockerfile_path());
+            }
+        }
+        for path in paths
+            .iter()
+            .filter(|path| self.check_file(path).is_ok())
+            .filter_map(|path| os::canonicalize(path).ok())
+        {
+            text += &orc_archive::project::Source {
+                path,
+                ..Default::default()
+            }
+            .fingerprint()?;
+        }
+        Ok(Digest::of(text.as_bytes()).hex().to_owned())
+    }
+}
+
+/// See [`Surroundings::owners`].
+async fn owners(context: &ProjectContext<'_>) -> Result<BTreeMap<String, String>> {
+    let owner = |all: &BTreeMap<String, String>| {
+        all.get(labels::PROJECT)
+            .cloned()
+            .or(stack_of(all).map(str::to_owned))
+    };
+    let mut all = BTreeMap::new();
+    let mut add = |kind, name: &str, owner: Option<String>| {
+        all.extend(owner.map(|owner| (format!("{kind}={name}"), owner)));
+    };
+    let mut networks = context.host.list_networks().await?;
+    for volume in context.host.list_known_volumes().await? {
+        add("volume", &volume.name, owner(&volume.labels));
+    }
+    if context.target.location() == Location::Cluster
+        && crate::target::location::is_manager(context.connection).await?
+    {
+        networks.extend(context.services().await?.list_networks().await?);
+        for copy in context
+            .connection
+            .membership()
+            .await?
+            .volume_copies()
+            .await?
+        {
+            add(
+                "volume",
+                &copy.name,
+                Some(copy.project).filter(|name| !name.is_empty()),
+            );
+        }
+    }
+    for network in networks {
+        add("network", &network.spec.name, owner(&network.spec.labels));
+    }
+    Ok(all)
+}

@@ -1,0 +1,123 @@
+//! Requests and follows the runs of a source, and tells it about the commands that change its project.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use orc_base::{Context, Error, Kind, Name, Result};
+use orc_docker_api::sources::{Request, Run, Source, Sources, Status};
+use orc_terminal::{escape, out};
+use tokio::time::Instant;
+
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::record::ignore_unsupported;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// For a restart of the daemon or an election, after which the run goes on.
+const OUTAGE_LIMIT: Duration = Duration::from_mins(2);
+/// A run that stays queued has no daemon, as under a leader of an earlier release.
+const QUEUE_LIMIT: Duration = Duration::from_hours(2);
+
+/// Gives a run's log to `output` as it grows, and returns the finished run.
+pub async fn follow(
+    sources: &dyn Sources,
+    project: &Name,
+    number: u64,
+    output: impl Fn(&str),
+) -> Result<Run> {
+    let (began, mut answered, mut printed) = (Instant::now(), Instant::now(), 0_usize);
+    loop {
+        let read = async {
+            let run = sources.inspect(project).await?.run(number).cloned();
+            let run = run
+                .ok_or_else(|| Error::not_found(format!("source {project} has no run {number}")))?;
+            Ok::<_, Error>((run, sources.log(project, number).await?))
+        };
+        match read.await {
+            Ok((run, log)) => {
+                let new = log
+                    .text
+                    .get(printed.saturating_sub(log.dropped)..)
+                    .unwrap_or_default();
+                escape::text(new).lines().for_each(&output);
+                (answered, printed) = (Instant::now(), log.dropped + log.text.len());
+                if run.status.is_finished() {
+                    return Ok(run);
+                } else if run.status == Status::Queued && began.elapsed() > QUEUE_LIMIT {
+                    return Err(Error::timeout(format!("run {number} is still queued")));
+                }
+            }
+            Err(error) if error.kind() == Kind::NotFound || answered.elapsed() > OUTAGE_LIMIT => {
+                return Err(error);
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// What a finished run did, as an error unless it is good.
+pub fn verdict(run: &Run) -> Result<String> {
+    let text = match (&run.commit, run.request.revision) {
+        (Some(commit), _) => format!("commit {commit:.12} {}", run.message),
+        (_, Some(revision)) => format!("revision {revision} {}", run.message),
+        _ => run.message.clone(),
+    };
+    if run.status.is_good() {
+        Ok(text)
+    } else {
+        Err(Error::conflict(text))
+    }
+}
+
+/// Requests a run, and waits for its [`verdict`].
+pub async fn run(
+    sources: &dyn Sources,
+    project: &Name,
+    request: Request,
+    output: impl Fn(&str),
+) -> Result<String> {
+    let number = sources.request(project, request).await?;
+    verdict(&follow(sources, project, number, output).await?)
+}
+
+/// The project's source, unless the command is a dry run, cannot reach it, or is one of its own runs.
+pub(crate) async fn find(
+    context: &ProjectContext<'_>,
+) -> Result<Option<(Arc<dyn Sources>, Source)>> {
+    if context.options.dry_run || context.holds_lock || context.connection.is_scoped() {
+        return Ok(None);
+    }
+    let found = async {
+        let sources = context.connection.sources().await?;
+        let source = sources
+            .list()
+            .await?
+            .into_iter()
+            .find(|source| source.project == context.project.name);
+        Ok(source.map(|source| (sources, source)))
+    };
+    ignore_unsupported(found.await)
+}
+
+/// Keeps the next commit from undoing `command`.
+pub(crate) async fn pause(context: &ProjectContext<'_>, command: &str) -> Result<()> {
+    if let Some((sources, Source { project, .. })) = find(context).await? {
+        sources
+            .pause(&project.parse()?, command)
+            .await
+            .context(|| "pause the project's source")?;
+        out::note(&format!(
+            "Paused the source of project {project}: `orc source sync {project}` resumes it"
+        ));
+    }
+    Ok(())
+}
+
+/// After a handover. Otherwise the source follows at its next poll.
+pub(crate) async fn follow_project(context: &ProjectContext<'_>) {
+    if let Ok(Some((sources, source))) = find(context).await
+        && let Err(error) = async { sources.poll(&source.project.parse()?).await }.await
+    {
+        out::warning(&format!("the project's source has not moved yet: {error}"));
+    }
+}

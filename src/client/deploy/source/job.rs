@@ -1,0 +1,162 @@
+//! Carries out a job of the daemon. What it prints is the run's log.
+
+use orc_base::fs::{self, Durability};
+use orc_base::{Error, Result};
+use orc_compose::load::UNSET_VARIABLE;
+use orc_compose::model::Project;
+use orc_docker_api::sources::{Action, Job, REPORT_FILE, Report, Run, Status, Step};
+use orc_notation::git::Repository;
+use orc_terminal::out;
+
+use crate::connection::Connection;
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::options::RunOptions;
+use crate::deploy::record;
+use crate::remote::cache::Cache;
+use crate::remote::git;
+use crate::source::checkout::Checkout;
+use crate::source::release::Release;
+use crate::target::location::{self, Deployment, Location};
+use crate::target::select;
+
+/// A force push can take a commit away, which a rollback still needs for its secrets.
+const KEPT_COMMITS: usize = 5;
+
+/// Fails only if the job should be repeated.
+pub async fn run(connection: &dyn Connection, options: RunOptions, job: &Job) -> Result<()> {
+    let checkout = &Checkout::new(job)?;
+    let cache = &Cache::open(&job.directory.join("commits"))?;
+    let failed = |error: Error| Report::failed(error.to_string());
+    let report = match &job.step {
+        Step::Fetch => fetch(checkout, cache).await.unwrap_or_else(failed),
+        Step::Probe => probe(connection, options, checkout, cache)
+            .await
+            .unwrap_or_else(failed),
+        Step::Run(run) => release(connection, options, checkout, cache, run).await?,
+    };
+    fs::write_json(
+        &job.directory.join(REPORT_FILE),
+        &report,
+        Durability::Process,
+    )
+}
+
+async fn fetch(checkout: &Checkout<'_>, cache: &Cache) -> Result<Report> {
+    let (commit, _) = git::fetch_commit(cache, &checkout.repository).await?;
+    let source = &checkout.job.source;
+    let released = source
+        .runs
+        .iter()
+        .rev()
+        .filter(|run| run.status == Status::Succeeded);
+    let mut kept = Vec::from_iter(
+        released
+            .filter_map(|run| run.commit.as_ref())
+            .take(KEPT_COMMITS),
+    );
+    kept.extend(
+        source
+            .deployed
+            .iter()
+            .map(|deployed| &deployed.commit)
+            .chain([&commit]),
+    );
+    cache.retain(|version| kept.iter().any(|commit| version.ends_with(*commit)))?;
+    Ok(Report {
+        status: Status::Succeeded,
+        commit: Some(commit),
+        ..Report::default()
+    })
+}
+
+async fn switch(checkout: &Checkout<'_>, cache: &Cache, commit: &str) -> Result<()> {
+    let repository = Repository {
+        reference: Some(commit.to_owned()),
+        ..checkout.repository.clone()
+    };
+    let (_, cached) = git::fetch_commit(cache, &repository).await?;
+    checkout.clear()?;
+    // After a power loss, the copy may be damaged.
+    git::export(&cached, &checkout.tree)
+        .await
+        .inspect_err(|_| _ = fs::remove_dir_all(&cached))
+}
+
+async fn probe(
+    connection: &dyn Connection,
+    options: RunOptions,
+    checkout: &Checkout<'_>,
+    cache: &Cache,
+) -> Result<Report> {
+    let fetched = fetch(checkout, cache).await?;
+    let commit = fetched.commit.as_deref().unwrap_or_default();
+    switch(checkout, cache, commit).await?;
+    let mut loaded = checkout.load(commit)?;
+    loaded
+        .warnings
+        .retain(|warning| warning.contains(UNSET_VARIABLE));
+    let context = select::open(connection, options, &loaded.project, None).await?;
+    Ok(Report {
+        project: loaded.project.name.clone(),
+        missing_grants: checkout.missing_grants(&context).await?,
+        unset_variables: loaded.warnings,
+        ..fetched
+    })
+}
+
+/// Opens the project where it runs, or else where the source would have it.
+async fn open<'a>(
+    connection: &'a dyn Connection,
+    options: RunOptions,
+    job: &Job,
+    project: &'a Project,
+) -> Result<ProjectContext<'a>> {
+    let context = select::open(connection, options, project, None).await?;
+    let is_new = location::find(connection, &project.name).await? == Deployment::None
+        && record::read_or_empty(&context).await?.location.is_none();
+    if is_new && (job.source.cluster || job.source.settings.prefers_cluster) {
+        return select::open_at(connection, options, project, Location::Cluster).await;
+    }
+    if job.source.cluster && context.target.location() == Location::Host {
+        return Err(Error::conflict(
+            "the project has left the cluster: its host takes the source over",
+        ));
+    }
+    Ok(context)
+}
+
+async fn release(
+    connection: &dyn Connection,
+    options: RunOptions,
+    checkout: &Checkout<'_>,
+    cache: &Cache,
+    run: &Run,
+) -> Result<Report> {
+    let mut named = Project::default();
+    named.name.clone_from(&checkout.job.source.project);
+    let mut context = open(connection, options, checkout.job, &named).await?;
+    let _lock = context.hold_lock().await?;
+    let source = connection
+        .sources()
+        .await?
+        .inspect(&named.name.parse()?)
+        .await?;
+    if !source.runs.iter().any(|stored| stored.is_attempt(run)) {
+        return Err(Error::conflict("another manager has taken over the run"));
+    }
+    if run.request.action == Action::Push && source.paused.is_some() {
+        out::note("The source was paused");
+        return Ok(Report::new(
+            Status::Skipped,
+            "was not deployed, because the source was paused".into(),
+        ));
+    }
+    let switch = async |commit: &str| switch(checkout, cache, commit).await;
+    Release {
+        context: &context,
+        checkout,
+        switch,
+    }
+    .run(run)
+    .await
+}

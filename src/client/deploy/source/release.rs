@@ -1,0 +1,421 @@
+//! Releases a commit, and returns to the last good release if that fails. The caller holds the project's lock throughout.
+
+use std::time::Duration;
+
+use orc_base::units::format_duration;
+use orc_base::{Error, Result, Time};
+use orc_compose::converge::diagnosis::Diagnosis;
+use orc_compose::model::Project;
+use orc_compose::plan::{BuildPolicy, Up};
+use orc_compose::record::{Outcome, Revision, Running};
+use orc_docker_api::sources::{Action, Deployed, Report, Request, Run, Status, is_in_checkout};
+use orc_host::container::{Container, State};
+use orc_terminal::{escape, out};
+
+use crate::data::{guard, inventory};
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::release::amend;
+use crate::deploy::state::RecordedState;
+use crate::deploy::{record, rollback, up};
+use crate::source::checkout::{Checkout, allow_flags};
+use crate::target::location::Location;
+use crate::target::{commands, select};
+
+/// A container without a health check counts as ready at once, so it must also run for this long.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// It may crash until its database is up.
+const SETTLE_ATTEMPTS: usize = 6;
+
+pub struct Release<'a, F> {
+    /// Its project has only a name.
+    pub context: &'a ProjectContext<'a>,
+    pub checkout: &'a Checkout<'a>,
+    /// Puts a commit's files in the checkout.
+    pub switch: F,
+}
+
+/// How far a release got.
+#[derive(Clone, Copy, PartialEq)]
+enum Phase {
+    Load,
+    Build,
+    Deploy,
+}
+
+fn log_error(error: &Error) {
+    out::note(&format!("error: {}", escape::text(&error.to_string())));
+}
+
+fn runs_exactly(revision: &Revision, running: &Running) -> bool {
+    let unchanged = revision.unchanged_services(running);
+    let expected = revision
+        .services
+        .iter()
+        .filter(|(_, service)| service.fingerprint.is_some());
+    running
+        .services
+        .keys()
+        .chain(expected.map(|(name, _)| name))
+        .all(|name| unchanged.contains(name))
+}
+
+impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
+    /// Fails only if the run should be repeated.
+    pub async fn run(&self, run: &Run) -> Result<Report> {
+        let (context, request) = (self.context, &run.request);
+        let mut before = RecordedState::open(context, context.observe().await?).await?;
+        before.save(context).await;
+        let (began, mut phase) = (context.connection.now(), Phase::Load);
+        let attempt = async {
+            match &run.commit {
+                Some(commit) => self.deploy(commit, request, &before, &mut phase).await,
+                None => {
+                    self.replay(
+                        before.record.find(request.revision.unwrap_or_default())?,
+                        request,
+                        &mut phase,
+                    )
+                    .await
+                }
+            }
+        };
+        let error = match self.within_timeout(Box::pin(attempt)).await {
+            Ok(report) => return Ok(report),
+            Err(error) if context.expiry.has_expired() => return Err(error),
+            Err(error) => error,
+        };
+        log_error(&error);
+        // Its containers may look ready, which would make it `recovered`.
+        let last = before.record.revisions.last().map(|last| last.number);
+        let is_own = |latest: &Revision| Some(latest.number) > last && latest.time >= began;
+        let fail = |latest: &mut Revision| {
+            latest.incomplete = true;
+            if latest.outcome.is_good() {
+                latest.outcome = Outcome::Failed;
+            }
+        };
+        amend(context, is_own, fail).await;
+        let failure = match phase {
+            Phase::Load => "is invalid",
+            Phase::Build => "failed to build or pull",
+            Phase::Deploy => "failed to deploy",
+        };
+        let state = match before.record.good().next() {
+            // An earlier attempt may have been interrupted half way.
+            Some(good)
+                if request.action != Action::Rollback
+                    && (phase == Phase::Deploy
+                        || run.attempts > 1 && !runs_exactly(good, &before.running)) =>
+            {
+                self.restore(good).await
+            }
+            _ if phase == Phase::Deploy => "may run in part".into(),
+            _ => "nothing was changed".into(),
+        };
+        Ok(Report::failed(format!(
+            "{failure}, and {state}: see `orc source logs {}`",
+            context.project.name
+        )))
+    }
+
+    async fn within_timeout<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let limit = self.checkout.job.source.settings.timeout();
+        let Ok(result) = tokio::time::timeout(limit, work).await else {
+            self.context.target.on_interrupt(self.context).await?;
+            return Err(Error::timeout(format!(
+                "the release did not end within the source's timeout of {}",
+                format_duration(limit)
+            )));
+        };
+        result
+    }
+
+    async fn load(&self, commit: &str) -> Result<Project> {
+        (self.switch)(commit).await?;
+        let loaded = self.checkout.load(commit)?;
+        out::warnings(&loaded.warnings);
+        Ok(loaded.project)
+    }
+
+    async fn deploy(
+        &self,
+        commit: &str,
+        request: &Request,
+        before: &RecordedState,
+        phase: &mut Phase,
+    ) -> Result<Report> {
+        out::note(&format!("Deploying commit {commit}"));
+        let project = self.load(commit).await?;
+        let (mut context, name) = (self.context.with_project(&project), &project.name);
+        let blocked = |message: String| {
+            out::note(&format!("The commit {}", escape::line(&message)));
+            Ok(Report::new(Status::Blocked, message))
+        };
+        let missing = self.checkout.missing_grants(&context).await?;
+        if !missing.is_empty() {
+            return blocked(format!(
+                "needs more access to the host: grant it with `orc source sync {name} {}`",
+                allow_flags(&missing)
+            ));
+        }
+        let digest = self.checkout.digest(&project)?;
+        let moves = request.cluster && context.target.location() == Location::Host;
+        let report = |status, revision, verb: &str| Report {
+            deployed: Some(Deployed {
+                commit: commit.to_owned(),
+                revision,
+                digest: digest.clone(),
+            }),
+            ..Report::new(status, format!("{verb} revision {revision}"))
+        };
+        if let Some(revision) = self
+            .unchanged(&project, &digest, request, before)
+            .filter(|_| !moves)
+        {
+            return Ok(report(Status::Unchanged, revision, "changes nothing in"));
+        }
+        let mut options = Up {
+            build: BuildPolicy::Always,
+            wait: true,
+            remove_orphans: true,
+            allow_empty_volumes: request.allow_empty_volumes,
+            ..Up::default()
+        };
+        *phase = Phase::Build;
+        if moves {
+            context.target = select::open_at(
+                context.connection,
+                context.options,
+                &project,
+                Location::Cluster,
+            )
+            .await?
+            .target;
+        } else {
+            let observed;
+            (options, observed) =
+                up::refresh(&context, options, context.observe().await?, "up").await?;
+            options.build = BuildPolicy::Missing;
+            let hazards = guard::check(
+                &context,
+                &options,
+                &inventory::read(&context, &observed).await?,
+                &observed,
+            )
+            .await;
+            let flag = match hazards {
+                Err(error) if error.kind() == orc_base::Kind::Conflict => {
+                    Some((vec![error.to_string()], " --allow-empty-volumes"))
+                }
+                // Nobody would read the warnings of `up`.
+                hazards => Some((hazards?, ""))
+                    .filter(|(all, _)| request.action == Action::Push && !all.is_empty()),
+            };
+            if let Some((hazards, flag)) = flag {
+                out::warnings(&hazards);
+                return blocked(format!(
+                    "would leave data behind: see `orc source logs {name}`, and confirm with `orc source sync {name}{flag}`"
+                ));
+            }
+        }
+        *phase = Phase::Deploy;
+        let began = context.connection.now();
+        let outcome = Box::pin(commands::up(
+            &context,
+            moves.then_some(Location::Cluster),
+            options,
+            false,
+            None,
+        ))
+        .await;
+        outcome.map_err(|failure| {
+            failure
+                .error
+                .unwrap_or_else(|| out::exit(failure.code.into()))
+        })?;
+        settle(&context, began).await?;
+        Ok(report(
+            Status::Succeeded,
+            latest(&context).await?,
+            "runs as",
+        ))
+    }
+
+    /// The revision that already runs these inputs. Without its cache, a build would give another image.
+    fn unchanged(
+        &self,
+        project: &Project,
+        digest: &str,
+        request: &Request,
+        state: &RecordedState,
+    ) -> Option<u64> {
+        let deployed = self
+            .checkout
+            .job
+            .source
+            .deployed
+            .as_ref()
+            .filter(|deployed| deployed.digest == digest)?;
+        let (own, good) = (
+            state.record.find(deployed.revision).ok()?,
+            state.record.good().next()?,
+        );
+        let is_intact = state.running.services.iter().all(|(name, found)| {
+            (found.is_up || found.is_ready)
+                && !found.is_failing
+                && own
+                    .services
+                    .get(name)
+                    .is_some_and(|service| service.replicas == Some(found.replicas))
+        });
+        let mut policies = project
+            .services
+            .values()
+            .filter_map(|service| service.pull_policy.as_deref());
+        let pulls = policies
+            .any(|policy| !["missing", "if_not_present", "never", "build"].contains(&policy));
+        let is_same = is_in_checkout(&good.working_dir)
+            && good.changes(Some(own)).is_empty()
+            && runs_exactly(good, &state.running);
+        (is_same && (request.action == Action::Push || is_intact && !pulls)).then_some(good.number)
+    }
+
+    /// A revision has no secrets, so they come from its commit, or else from the deployed one.
+    async fn checkout_of(&self, revision: &Revision) -> Project {
+        let deployed = self.checkout.job.source.deployed.as_ref();
+        let own = deployed
+            .filter(|deployed| deployed.revision == revision.number)
+            .map(|deployed| &deployed.commit);
+        let commits = own
+            .into_iter()
+            .chain(&revision.commit)
+            .chain(deployed.map(|deployed| &deployed.commit));
+        for commit in commits.filter(|_| is_in_checkout(&revision.working_dir)) {
+            match self.load(commit).await {
+                Ok(project) => return project,
+                Err(error) => out::warning(&format!(
+                    "cannot use the secrets of commit {commit:.12}: {error}"
+                )),
+            }
+        }
+        let mut project = self.context.project.clone();
+        project.working_dir.clone_from(&revision.working_dir);
+        project
+    }
+
+    async fn replay(
+        &self,
+        revision: &Revision,
+        request: &Request,
+        phase: &mut Phase,
+    ) -> Result<Report> {
+        let project = self.checkout_of(revision).await;
+        // A failed release may have moved the project.
+        let target = select::open(
+            self.context.connection,
+            self.context.options,
+            &project,
+            None,
+        )
+        .await?
+        .target;
+        let context = &ProjectContext {
+            target,
+            ..self.context.with_project(&project)
+        };
+        let options = Up {
+            wait: true,
+            allow_empty_volumes: request.allow_empty_volumes,
+            ..Up::default()
+        };
+        let began = context.connection.now();
+        *phase = Phase::Deploy;
+        if request.action == Action::Redeploy {
+            Box::pin(rollback::redeploy(context, options)).await?;
+            settle(context, began).await?;
+        } else {
+            Box::pin(rollback::roll_back(context, Some(revision.number), options)).await?;
+        }
+        let (commit, revision) = (
+            revision.commit.clone().or(project.commit.clone()),
+            latest(context).await?,
+        );
+        Ok(Report {
+            deployed: commit.clone().map(|commit| Deployed {
+                commit,
+                revision,
+                digest: String::new(),
+            }),
+            commit,
+            ..Report::new(Status::Succeeded, format!("runs as revision {revision}"))
+        })
+    }
+
+    /// Returns what runs now.
+    async fn restore(&self, good: &Revision) -> String {
+        out::note(&format!("Restoring revision {}", good.number));
+        let request = Request {
+            action: Action::Rollback,
+            ..Request::default()
+        };
+        let restored = self
+            .within_timeout(Box::pin(self.replay(good, &request, &mut Phase::Load)))
+            .await;
+        let verb = restored
+            .inspect_err(log_error)
+            .map_or("could not be", |_| "was");
+        format!("revision {} {verb} restored", good.number)
+    }
+}
+
+async fn latest(context: &ProjectContext<'_>) -> Result<u64> {
+    Ok(record::read(context)
+        .await?
+        .good()
+        .next()
+        .map_or(0, |good| good.number))
+}
+
+/// Fails if a container that was created since `began` keeps crashing.
+async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<()> {
+    let sample = async || {
+        let mut all = context.target.containers(context, &[]).await?;
+        // A cluster has its times in seconds.
+        all.retain(|one| {
+            one.created.secs() >= began.secs()
+                && !one.details.is_scheduled
+                && !crate::containers::names::is_one_off(one)
+        });
+        Ok::<_, Error>(all)
+    };
+    let mut earlier = sample().await?;
+    if earlier.iter().all(|one| one.health.is_some()) {
+        return Ok(());
+    }
+    for left in (0..SETTLE_ATTEMPTS).rev() {
+        tokio::time::sleep(SETTLE_TIME).await;
+        let now = sample().await?;
+        let has_crashed = |one: &&Container| match &one.state {
+            State::Restarting { .. } => true,
+            State::Exited { exit } => {
+                exit.oom_killed || !orc_compose::record::NORMAL_EXITS.contains(&exit.code)
+            }
+            state => earlier
+                .iter()
+                .any(|old| old.name == one.name && old.state != *state),
+        };
+        match now.iter().find(has_crashed) {
+            None => break,
+            Some(one) if left == 0 || matches!(one.state, State::Exited { .. }) => {
+                let diagnosis =
+                    Diagnosis::examine(&*context.host, one, context.connection.now()).await;
+                return Err(Error::conflict(format!(
+                    "{} does not keep running\n{diagnosis}",
+                    one.name
+                )));
+            }
+            Some(_) => earlier = now,
+        }
+    }
+    Ok(())
+}

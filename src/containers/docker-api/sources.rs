@@ -1,0 +1,307 @@
+//! Git sources: the repositories from which the daemon deploys projects.
+//!
+//! The daemon stores and schedules them. For anything that touches a repository or a project, it gives a [`Job`] to its
+//! own binary, which is an ordinary client.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use orc_base::route::Route;
+use orc_base::{Name, Result, Time, route};
+use serde::{Deserialize, Serialize};
+
+/// The only route of a webhook's listener.
+pub const WEBHOOK: Route = route!(POST "/orc/v1/sources/{}/webhook" (Signed, Stream));
+/// The user of the revisions that a source deploys.
+pub const USER: &str = "orc-source";
+/// In [`Job::directory`]. It has the same path for every commit, and exists only while a job runs.
+pub const CHECKOUT_DIR: &str = ".orc-checkout";
+/// In [`Job::directory`].
+pub const REPORT_FILE: &str = "report.json";
+
+/// Whether a path is in a source's checkout. No container may mount one, so it counts as absent from the server.
+pub fn is_in_checkout(path: &Path) -> bool {
+    path.iter().any(|name| name == CHECKOUT_DIR)
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// `URL#REF:PATH`.
+    pub repository: String,
+    /// These four are the flags of `up`, in the repository's directory `PATH`.
+    pub files: Vec<String>,
+    pub env_files: Vec<String>,
+    pub env_name: Option<String>,
+    pub profiles: Vec<String>,
+    /// A project that runs nowhere goes to the cluster.
+    pub prefers_cluster: bool,
+    /// The access to the host that commits may have.
+    pub grants: BTreeSet<String>,
+    pub interval_seconds: u32,
+    pub timeout_seconds: u32,
+    pub webhook: Option<SocketAddr>,
+}
+
+impl Settings {
+    pub fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_seconds.into())
+    }
+}
+
+/// The API accepts these, and never returns them.
+#[derive(Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Secrets {
+    pub variables: BTreeMap<String, String>,
+    /// Added to each checkout, in Base64 by relative path.
+    pub files: BTreeMap<String, String>,
+    pub ssh_key: Option<String>,
+    pub known_hosts: Option<String>,
+    pub token: Option<String>,
+    pub sops_key: Option<String>,
+    pub webhook: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Source {
+    pub project: String,
+    pub settings: Settings,
+    /// The managers share it, and their leader polls.
+    pub cluster: bool,
+    /// The command that paused it.
+    pub paused: Option<String>,
+    /// The last commit that was tried. A poll does not try it again.
+    pub head: Option<String>,
+    pub deployed: Option<Deployed>,
+    /// Why the last poll failed.
+    pub error: Option<String>,
+    /// Why this daemon cannot listen for the webhook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub webhook_error: Option<String>,
+    /// Oldest first.
+    pub runs: Vec<Run>,
+}
+
+impl Source {
+    pub fn run(&self, number: u64) -> Option<&Run> {
+        self.runs.iter().find(|run| run.number == number)
+    }
+
+    /// The latest run that came to a verdict about a commit.
+    pub fn last_result(&self) -> Option<&Run> {
+        self.runs.iter().rfind(|run| {
+            run.status.is_finished() && run.status != Status::Skipped && run.commit.is_some()
+        })
+    }
+
+    /// The status and the reason, if it needs attention.
+    pub fn problem(&self) -> Option<(&'static str, String)> {
+        let failed = self.last_result().filter(|run| !run.status.is_good());
+        let describe = |run: &Run| {
+            let commit = run.commit.as_deref().unwrap_or_default();
+            format!("commit {commit:.12} {}", run.message)
+        };
+        match (&self.error, failed, &self.webhook_error) {
+            _ if self.paused.is_some() => None,
+            (Some(error), ..) => Some(("Unreachable", error.clone())),
+            (_, Some(run), _) if run.status == Status::Blocked => Some(("Blocked", describe(run))),
+            (_, Some(run), _) => Some(("Failed", describe(run))),
+            (.., error) => Some(("No webhook", error.clone()?)),
+        }
+    }
+
+    /// One line for a list.
+    pub fn summary(&self) -> String {
+        let is_busy = self.runs.iter().any(|run| !run.status.is_finished());
+        match (&self.paused, self.problem(), self.last_result()) {
+            _ if is_busy => "deploying".into(),
+            (Some(command), ..) => format!("paused by `{command}`"),
+            (_, Some((status, reason)), _) => format!("{}: {reason}", status.to_lowercase()),
+            (.., None) => "pending".into(),
+            _ if self.deployed.is_none() => "replaced by another deployment".into(),
+            (.., Some(run)) if run.has_warnings => "deployed, with warnings in its log".into(),
+            _ => "deployed".into(),
+        }
+    }
+}
+
+/// The last good release.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Deployed {
+    pub commit: String,
+    pub revision: u64,
+    /// Of everything in the commit that the project uses. Empty after a rollback.
+    pub digest: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Action {
+    /// A poll has found a new commit, so nobody is watching.
+    Push,
+    #[default]
+    Sync,
+    Rollback,
+    Redeploy,
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Request {
+    pub action: Action,
+    /// For a rollback or redeployment.
+    pub revision: Option<u64>,
+    /// Added to the source's grants.
+    pub grants: BTreeSet<String>,
+    /// Moves the project to the cluster.
+    pub cluster: bool,
+    pub allow_empty_volumes: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    #[default]
+    Queued,
+    Running,
+    Succeeded,
+    /// The commit has nothing new for this project.
+    Unchanged,
+    /// It needs a decision, and has changed nothing.
+    Blocked,
+    Failed,
+    /// The source was paused in the meantime.
+    Skipped,
+}
+
+impl Status {
+    pub fn is_finished(self) -> bool {
+        !matches!(self, Self::Queued | Self::Running)
+    }
+
+    pub fn is_good(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Unchanged)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Run {
+    pub number: u64,
+    pub time: Time,
+    pub request: Request,
+    pub status: Status,
+    /// How often it was started. Only the last attempt may change the project or report.
+    pub attempts: u32,
+    pub commit: Option<String>,
+    /// Completes "commit X …". Alerts have it, so it quotes no output of a build or container.
+    pub message: String,
+    pub has_warnings: bool,
+}
+
+impl Run {
+    /// Whether `other` is its attempt in progress.
+    pub fn is_attempt(&self, other: &Self) -> bool {
+        self.status == Status::Running
+            && (self.number, self.time, self.attempts) == (other.number, other.time, other.attempts)
+    }
+}
+
+/// The end of a run's output.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Log {
+    /// The number of bytes before `text`.
+    pub dropped: usize,
+    pub text: String,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Definition {
+    /// For [`Sources::probe`], it may be empty.
+    pub project: String,
+    pub settings: Settings,
+    pub secrets: Secrets,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Job {
+    pub step: Step,
+    pub source: Source,
+    pub secrets: Secrets,
+    pub directory: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Step {
+    /// Fetches the branch's commit.
+    Fetch,
+    /// Also loads the project.
+    Probe,
+    Run(Run),
+}
+
+/// The result of a [`Job`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub status: Status,
+    pub message: String,
+    pub commit: Option<String>,
+    pub deployed: Option<Deployed>,
+    /// The rest is from a probe.
+    pub project: String,
+    pub missing_grants: BTreeSet<String>,
+    pub unset_variables: Vec<String>,
+    pub known_hosts: Option<String>,
+}
+
+impl Report {
+    pub fn new(status: Status, message: String) -> Self {
+        Self {
+            status,
+            message,
+            ..Self::default()
+        }
+    }
+
+    pub fn failed(message: String) -> Self {
+        Self::new(Status::Failed, message)
+    }
+}
+
+/// Implemented by the daemon and by its client.
+#[async_trait]
+pub trait Sources: Send + Sync {
+    /// Those of this host and, on a manager, of the cluster. Needs no quorum.
+    async fn list(&self) -> Result<Vec<Source>>;
+
+    async fn inspect(&self, project: &Name) -> Result<Source>;
+
+    /// Fetches and loads a project, and stores nothing.
+    async fn probe(&self, definition: Definition) -> Result<Report>;
+
+    /// Stores a source, and returns the number of its first run.
+    async fn add(&self, definition: Definition, replace: bool) -> Result<u64>;
+
+    /// The project stays as it is.
+    async fn remove(&self, project: &Name) -> Result<()>;
+
+    /// A run that has begun to change the project goes on.
+    async fn pause(&self, project: &Name, command: &str) -> Result<()>;
+
+    /// Has it follow its project to the host or cluster, and poll now.
+    async fn poll(&self, project: &Name) -> Result<()>;
+
+    /// Queues a run, and returns its number. A sync resumes the source, and a rollback pauses it.
+    async fn request(&self, project: &Name, request: Request) -> Result<u64>;
+
+    async fn log(&self, project: &Name, run: u64) -> Result<Log>;
+}
