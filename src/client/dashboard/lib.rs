@@ -13,6 +13,7 @@
 mod actions;
 mod auth;
 mod backend;
+mod backups;
 mod browser;
 mod projection;
 mod projects;

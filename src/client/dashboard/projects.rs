@@ -14,11 +14,14 @@ use orc_deploy::connection::Connection;
 use orc_deploy::containers::names;
 use orc_deploy::deploy::options::RunOptions;
 use orc_deploy::deploy::{record, rollback};
+use orc_deploy::source::control;
 use orc_deploy::target::{commands, select};
 use orc_terminal::progress::Mode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
+
+use crate::backups;
 
 /// How many operations run at once, and how many more wait.
 const MAX_OPERATIONS: usize = 16;
@@ -37,6 +40,12 @@ pub(crate) enum Operation {
     Start,
     Stop,
     Restart,
+    Redeploy,
+    /// Deploys the commit of its source.
+    Sync,
+    Pause,
+    BackUp,
+    Verify,
     /// Not an action: it has its own route, which a read-only dashboard serves too.
     #[serde(skip)]
     Revisions,
@@ -130,6 +139,31 @@ impl Queue {
                         )
                         .await?;
                     }
+                    Operation::Redeploy => {
+                        Box::pin(rollback::redeploy(
+                            &work,
+                            Up {
+                                wait: true,
+                                ..Up::default()
+                            },
+                        ))
+                        .await?;
+                    }
+                    Operation::Sync => {
+                        let (sources, name) = (session.sources().await?, named.name.parse()?);
+                        return Ok(control::run(&*sources, &name, Default::default(), |_| {})
+                            .await?
+                            .into());
+                    }
+                    Operation::Pause => {
+                        session
+                            .sources()
+                            .await?
+                            .pause(&named.name.parse()?, "source pause")
+                            .await?;
+                    }
+                    Operation::BackUp => return Ok(backups::create(&work).await?.into()),
+                    Operation::Verify => return Ok(Box::pin(backups::verify(&work)).await?.into()),
                     Operation::Rollback { revision } => {
                         rollback::roll_back(&work, Some(revision), Up::default()).await?;
                     }
@@ -170,6 +204,7 @@ fn revisions(record: Record, project: &str) -> Result<Value> {
             "number": revision.number,
             "time": revision.time,
             "by": revision.by,
+        "commit": revision.commit,
             "status": revision.outcome.as_str(),
             "file": file,
             "images": Value::from_iter(images),

@@ -59,6 +59,7 @@ impl ReadRequest {
                 "v1",
                 "attention" | "logs" | "resources" | "routes",
             ]
+            | ["docker", "orc", "v1", "sources", _, "log"]
             | ["docker", "orc", "v1", "resources", _] => (None, None),
             ["docker", "info" | "events" | "nodes" | "networks"]
             | ["docker", "containers", "json"]

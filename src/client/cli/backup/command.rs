@@ -231,15 +231,9 @@ impl Backup {
 }
 
 async fn create(session: &Session, policy: Policy) -> Outcome {
-    let (backups, repository) = (session.backups().await?, policy.repository.clone());
-    let created = follow(backups.create(policy).await?).await?;
-    out::line(&format!("{:.8}", created.id));
-    let is_partial = created.has_warned
-        && backups
-            .list(repository)
-            .await?
-            .iter()
-            .any(|backup| backup.id == created.id && backup.is_partial);
+    let (id, is_partial) =
+        orc_deploy::backup::session::create(&*session.backups().await?, policy).await?;
+    out::line(&format!("{id:.8}"));
     Ok(if is_partial { PARTIAL } else { OK })
 }
 

@@ -66,6 +66,22 @@ pub async fn follow(mut events: Stream<Event>) -> Result<Finished> {
     }
 }
 
+/// Makes a backup, and returns its ID and whether it is partial.
+pub async fn create(
+    backups: &dyn Backups,
+    policy: orc_host::backup::Policy,
+) -> Result<(String, bool)> {
+    let repository = policy.repository.clone();
+    let created = follow(backups.create(policy).await?).await?;
+    let is_partial = created.has_warned
+        && backups
+            .list(repository)
+            .await?
+            .iter()
+            .any(|backup| backup.id == created.id && backup.is_partial);
+    Ok((created.id, is_partial))
+}
+
 /// An open backup or snapshot.
 pub struct Session {
     pub manifest: Manifest,

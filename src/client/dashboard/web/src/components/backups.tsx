@@ -5,6 +5,7 @@ import type { VNode } from "preact";
 import { get } from "../data/api";
 import * as format from "../format";
 import { useLoad } from "../hooks";
+import { Action } from "./actions";
 import { Await, Section, Table } from "./basics";
 
 interface Policy {
@@ -29,14 +30,30 @@ function status(policy: Policy): string {
   return policy.last_success ? "OK" : "Pending";
 }
 
-export function Backups(): VNode {
+function actions({ subject }: Policy): VNode | null {
+  const [kind, name] = subject.split("/");
+  if (kind !== "project") return null;
+  return (
+    <>
+      <Action verb="Back up" subject={`project ${name}`} action={{ on: "project", name, verb: "backUp" }} />
+      <Action
+        verb="Verify"
+        subject={`project ${name}`}
+        action={{ on: "project", name, verb: "verify" }}
+        warning="The latest backup runs as an isolated copy for a while, which needs as much disk and memory as the project."
+      />
+    </>
+  );
+}
+
+export function Backups({ project }: { project?: string }): VNode {
   const loaded = useLoad("backups", () => get<Policy[]>("docker/orc/v1/backups/policies"), { everyMs: 15_000 });
   return (
     <Section title="Backups">
       <Await loaded={loaded}>
         {(rows) => (
           <Table
-            rows={rows}
+            rows={rows.filter((policy) => !project || policy.subject === `project/${project}`)}
             id={(policy) => policy.subject}
             empty="Nothing is backed up. Add x-orc-backup to a Compose file."
             columns={[
@@ -50,6 +67,7 @@ export function Backups(): VNode {
                 "wide",
               ],
               ["Status", status],
+              ["Actions", actions, "actions"],
             ]}
           />
         )}

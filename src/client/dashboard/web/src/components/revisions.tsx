@@ -25,15 +25,25 @@ interface Revision {
 }
 
 async function ofProject(name: string): Promise<Revision[]> {
-  type Stored = { number: number; time: string; by: string; status: string; file: object; images: Labels };
-  return (await get<Stored[]>("revisions", { project: name })).map(({ number, time, by, status, file, images }) => ({
-    number,
-    time,
-    note: by,
-    problem: ["succeeded", "recovered"].includes(status) ? undefined : status,
-    text: format.yaml({ ...file, "x-image-ids": images }),
-    rollback: { on: "project", name, verb: "rollback", revision: number },
-  }));
+  type Stored = {
+    number: number;
+    time: string;
+    by: string;
+    commit?: string;
+    status: string;
+    file: object;
+    images: Labels;
+  };
+  return (await get<Stored[]>("revisions", { project: name })).map(
+    ({ number, time, by, commit, status, file, images }) => ({
+      number,
+      time,
+      note: commit ? `${by} · ${commit.slice(0, 12)}` : by,
+      problem: ["succeeded", "recovered"].includes(status) ? undefined : status,
+      text: format.yaml({ ...file, "x-image-ids": images }),
+      rollback: { on: "project", name, verb: "rollback", revision: number },
+    }),
+  );
 }
 
 async function ofService(service: Service): Promise<Revision[]> {
@@ -121,7 +131,7 @@ function List({ revisions, subject }: { revisions: Revision[]; subject: string }
               verb="Roll back"
               subject={`${subject} to revision ${revision.number}`}
               action={revision.rollback}
-              warning="Containers that differ are replaced, and newer services are removed. Volume data and your files are not rolled back."
+              warning="Containers that differ are replaced, and newer services are removed. Volume data and your files are not rolled back. A Git source is paused."
             />
           )}
         </div>

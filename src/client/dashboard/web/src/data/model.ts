@@ -333,6 +333,7 @@ function linked(problem: T.Problem, instances: Map<string, Instance>): Problem {
     route: "/routes",
     certificate: "/routes",
     backup: "/storage",
+    source: `${path(problem.cluster ? "namespaces" : "projects", problem.name)}?tab=source`,
     volume: "/cluster",
     failover: "/cluster",
     service: path(problem.cluster ? "namespaces" : "projects", project),

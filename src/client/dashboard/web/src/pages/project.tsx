@@ -3,10 +3,13 @@
 import type { VNode } from "preact";
 
 import { Action } from "../components/actions";
+import { Backups } from "../components/backups";
 import { Empty, Heading, Search, Section, Tabs } from "../components/basics";
 import { Graph } from "../components/graph";
 import { Logs } from "../components/logs";
+import { Outdated } from "../components/outdated";
 import { Revisions } from "../components/revisions";
+import { Source } from "../components/source";
 import { ContainerActions, InstanceTable, ServiceTable } from "../components/tables";
 import { get } from "../data/api";
 import { instancesOf, path, type Project } from "../data/model";
@@ -64,6 +67,10 @@ function ProjectActions({ name }: { name: string }): VNode {
     <>
       {button("Start")}
       {button("Restart", "Open connections are dropped.")}
+      {button(
+        "Redeploy",
+        "The images of the last good release are pulled again, and all containers are replaced. Their data stays.",
+      )}
       {button("Stop", "It stays stopped until you start it again.")}
     </>
   );
@@ -78,6 +85,7 @@ export function ProjectPage({ project, name }: { project?: Project; name: string
           {location.pathname === path("projects", name) && <StartAgain name={name} />}
         </Heading>
         <Empty>This project has no containers or workloads. They appear here as soon as they are created.</Empty>
+        <Source name={name} />
       </>
     );
   }
@@ -106,6 +114,9 @@ export function ProjectPage({ project, name }: { project?: Project; name: string
             Services: () => <Services project={project} />,
             Logs: () => <Logs {...logs} showSource />,
             Revisions: () => <Revisions project={project} />,
+            Source: !!composeName && (() => <Source name={composeName} />),
+            Updates: !!composeName && (() => <Outdated name={composeName} />),
+            Backups: !!composeName && (() => <Backups project={composeName} />),
           }}
         />
       ) : (
