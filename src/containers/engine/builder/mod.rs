@@ -1,6 +1,7 @@
 //! Image builds, and the containers that run their `RUN` steps.
 
 pub(crate) mod builds;
+mod priority;
 pub(crate) mod running_builds;
 pub(crate) mod ssh_agents;
 pub(crate) mod steps;

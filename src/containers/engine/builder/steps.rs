@@ -22,6 +22,7 @@ use orc_runtime::log::{LogReader, Stream};
 use orc_runtime::spec::{LogSpec, Mount, Namespace, Namespaces, Propagation, Rootfs, Submounts};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::builder::priority;
 use crate::builder::ssh_agents::AgentSocket;
 use crate::builder::stubs::Stubs;
 use crate::config::effective::effective;
@@ -186,7 +187,7 @@ fn step_record(step: &RunStep, steps: &Steps) -> Result<ContainerRecord> {
             names.push(name);
         }
     }
-    let spec = settings.apply_to(ContainerSpec {
+    let mut spec = settings.apply_to(ContainerSpec {
         image: "a build step".into(),
         entrypoint: Some(Vec::new()),
         command: Some(step.argv.clone()),
@@ -203,6 +204,7 @@ fn step_record(step: &RunStep, steps: &Steps) -> Result<ContainerRecord> {
         networks: networks.collect(),
         ..ContainerSpec::default()
     });
+    priority::lower(core, &mut spec);
     let mut record = ContainerRecord {
         format: FORMAT,
         name: format!("build-{}", step.id.short()).parse()?,
@@ -289,7 +291,7 @@ impl StepContainer {
             started = self.start(&directory, &log) => started?,
         };
         let mut reader = LogReader::from_start(&log);
-        let mut exit_code = None;
+        let mut exited = None;
         loop {
             while let Some(record) = logs::read_record(&mut reader)? {
                 let chunk = (record.stream == Stream::Stderr, record.bytes);
@@ -298,11 +300,14 @@ impl StepContainer {
                 }
             }
             // The shim writes all output before it reports the exit.
-            if let Some(code) = exit_code {
+            if let Some((code, oom_killed)) = exited {
+                if code != 0 && oom_killed {
+                    return Err(priority::out_of_memory(&self.record.spec, code));
+                }
                 return Ok(code);
             }
             tokio::select! {
-                exit = shim.wait() => exit_code = Some(exit.code),
+                exit = shim.wait() => exited = Some((exit.code, exit.oom_killed)),
                 found = tail.wait_for_change(|| logs::read_record(&mut reader).transpose()) => {
                     if let Some(record) = found.transpose()? {
                         let chunk = (record.stream == Stream::Stderr, record.bytes);
@@ -368,6 +373,7 @@ impl StepContainer {
         let spec =
             crate::isolation::apply(&self.core, &Arc::new(self.record.clone()), spec).await?;
         let shim = self.core.runtime.start(&spec).await?;
+        priority::renice(&self.core, shim.pid());
         Ok((shim, agents))
     }
 
