@@ -6,6 +6,7 @@ pub(crate) mod dry_run;
 pub mod execute;
 mod failed_update;
 pub mod lock;
+pub(crate) mod old_builds;
 pub mod options;
 pub mod record;
 pub(crate) mod release;

@@ -12,8 +12,8 @@ use orc_compose::state::task_containers;
 
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::failed_update::{roll_back_failed, roll_back_release};
-use crate::deploy::record;
 use crate::deploy::state::RecordedState;
+use crate::deploy::{old_builds, record};
 use crate::files::manifest;
 
 impl RecordedState {
@@ -163,6 +163,10 @@ impl RecordedState {
             .succeed(&intent, &deployed, (&before, &self.running), &self.observed)?;
         self.remember_good_paths();
         self.save(context).await;
+        // `watch` has `--prune` for this.
+        if verb != "watch" {
+            old_builds::remove(context, &self.record, &self.observed.images).await;
+        }
         Ok(())
     }
 
@@ -192,6 +196,7 @@ impl RecordedState {
             }
             self.save(context).await;
         }
+        old_builds::remove(context, &self.record, &self.observed.images).await;
         failure
     }
 

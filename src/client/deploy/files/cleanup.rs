@@ -6,14 +6,13 @@ use std::collections::BTreeSet;
 use orc_base::{Context, Kind, Result};
 use orc_compose::model::Project;
 use orc_compose::record::Revision;
-use orc_compose::state::labels;
 use orc_host::swarm::Service;
 use orc_host::swarm::volumes::{VolumeState, local_volume};
 use orc_host::volume::project_files::{AttachRequest, FILE_VOLUME, FILES_IMAGE, required_images};
 use orc_terminal::out;
 
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::record;
+use crate::deploy::{old_builds, record};
 use crate::files::server::{Options, ServerState};
 use crate::files::transfer::move_volume;
 use crate::files::{mounts, names, secrets};
@@ -166,10 +165,7 @@ async fn remove_unused(
     let (host, prefix) = (connection.host().await?, names::image_prefix(project));
     let mut unused = Vec::new();
     for image in host.list_images().await? {
-        let is_old_build = cluster
-            && image.tags.is_empty()
-            && image.digests.is_empty()
-            && image.config.labels.get(labels::PROJECT) == Some(&project.name);
+        let is_old_build = cluster && old_builds::is_unnamed_build(&image, &project.name);
         let files = image.tags.iter().filter(|tag| tag.starts_with(&prefix));
         let names = files.chain(is_old_build.then_some(&image.id));
         unused.extend(
