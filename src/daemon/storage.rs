@@ -17,7 +17,7 @@ use orc_base::{Context, Error, Id, Name, Result};
 use orc_buildkit::Mirrors;
 use orc_compose::state::labels::PROJECT;
 use orc_docker_api::storage::{
-    MAX_HISTORY_BYTES, MirrorUpdate, SessionEvent, StagingDirectory, Storage,
+    Blobs, MAX_HISTORY_BYTES, MirrorUpdate, SessionEvent, StagingDirectory, Storage,
 };
 use orc_engine::Engine;
 use orc_host::Containers as _;
@@ -159,6 +159,17 @@ impl Storage for DiskStorage {
                 .try_for_each(fs::sync_directory)
         })
         .await
+    }
+
+    async fn image_blobs(&self) -> Result<Blobs> {
+        let engine = Arc::clone(&self.engine);
+        let blobs = blocking(move || Ok(engine.image_store().image_blobs())).await?;
+        let digests = blobs.iter().map(ToString::to_string).collect();
+        Ok(Blobs { digests })
+    }
+
+    async fn save_image_without(&self, name: &str, present: Blobs) -> Result<Stream<Bytes>> {
+        self.engine.save_for_peer(name, &present.digests).await
     }
 
     async fn directory_identity(&self, path: &Path) -> Result<Option<(u64, u64)>> {

@@ -43,7 +43,12 @@ pub struct Client {
     pub(crate) connections: Arc<ConnectionPool>,
     settings: Arc<dyn Settings>,
     build_hook: Option<BuildHook>,
+    builder: Option<Builder>,
 }
+
+/// Runs a build instead of the daemon. The user's settings are not in the request yet.
+pub type Builder =
+    Arc<dyn Fn(BuildRequest) -> BoxFuture<'static, Result<Stream<BuildEvent>>> + Send + Sync>;
 
 /// Wraps [`Client::send_build`]. The user's settings are already in the request.
 pub type BuildHook = fn(Client, BuildRequest) -> BoxFuture<'static, Result<Stream<BuildEvent>>>;
@@ -65,6 +70,7 @@ impl Client {
             connections: Arc::new(ConnectionPool::new(Box::new(dialer))),
             settings: Arc::new(settings::NoSettings),
             build_hook: None,
+            builder: None,
         }
     }
 
@@ -79,6 +85,13 @@ impl Client {
     #[must_use]
     pub fn with_build_hook(mut self, hook: BuildHook) -> Self {
         self.build_hook = Some(hook);
+        self
+    }
+
+    /// Leaves every build to `builder`, which has to store the image in this daemon.
+    #[must_use]
+    pub fn with_builder(mut self, builder: Builder) -> Self {
+        self.builder = Some(builder);
         self
     }
 

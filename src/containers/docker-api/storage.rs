@@ -38,6 +38,12 @@ pub struct MirrorUpdate {
     pub added: Vec<(String, u64)>,
 }
 
+/// The blobs that a daemon's images consist of.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Blobs {
+    pub digests: Vec<String>,
+}
+
 /// A line of a build session.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum SessionEvent {
@@ -109,6 +115,16 @@ pub trait Storage: Send + Sync {
         update: MirrorUpdate,
         tar: Stream<Bytes>,
     ) -> Result<()>;
+
+    async fn image_blobs(&self) -> Result<Blobs> {
+        Err(Error::unsupported("partial images are not supported"))
+    }
+
+    /// The archive of an image, for a daemon that has the blobs `present`.
+    async fn save_image_without(&self, name: &str, present: Blobs) -> Result<Stream<Bytes>> {
+        let _ = (name, present);
+        Err(Error::unsupported("partial images are not supported"))
+    }
 
     /// The contents of a staging directory as a tar archive.
     async fn download(&self, name: &Name) -> Result<Stream<Bytes>>;

@@ -2,6 +2,7 @@
 
 pub mod base_images;
 pub mod context;
+pub mod delegate;
 mod listing;
 mod mirror;
 pub mod output;

@@ -508,6 +508,9 @@ impl orc_host::Images for Client {
     }
 
     async fn build_image(&self, mut request: BuildRequest) -> Result<Stream<BuildEvent>> {
+        if let Some(builder) = &self.builder {
+            return builder(request).await;
+        }
         let architecture = orc_host::System::info(self).await?.architecture;
         request.spec = self
             .settings

@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::client::project_files::NodeFiles;
-use crate::storage::{MirrorUpdate, SessionEvent, StagingDirectory, Storage};
+use crate::storage::{Blobs, MirrorUpdate, SessionEvent, StagingDirectory, Storage};
 
 endpoints! {
     STORAGE = |call| call.storage()?, {
@@ -60,6 +60,12 @@ endpoints! {
 
     POST "/orc/v1/build-sessions" (Admin, Empty)
     fn open_build_session() -> Stream<SessionEvent> as lines;
+
+    GET "/orc/v1/images/blobs" (Admin, Empty)
+    fn image_blobs() -> Blobs as json;
+
+    POST "/orc/v1/images/save" (Admin, Json)
+    fn save_image_without([required text "name"] name: &str, [json] present: Blobs) -> Stream<Bytes> as tar;
 }
 
 endpoints! {
