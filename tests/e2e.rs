@@ -18,6 +18,7 @@ mod compose_cli;
 mod confine;
 mod daemon;
 mod dashboard;
+mod delivery_docker;
 mod delivery_git;
 mod dns;
 mod docker_cli;

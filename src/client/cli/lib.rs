@@ -20,6 +20,7 @@ pub mod connect;
 mod container;
 mod context;
 mod context_group;
+mod dockerd;
 pub mod endpoint;
 pub mod external;
 mod filter_flag;

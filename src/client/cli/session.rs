@@ -7,6 +7,8 @@ use async_trait::async_trait;
 use orc_base::clock::{Clock, SystemClock};
 use orc_base::{Result, Time};
 use orc_commands::build::upload;
+use orc_commands::remote::address::Address;
+use orc_commands::remote::endpoint::Endpoint;
 use orc_commands::settings::{self, UserSettings};
 use orc_deploy::connection::Connection;
 use orc_deploy::group::Member;
@@ -131,6 +133,17 @@ impl Connection for Session {
     async fn snapshots(&self) -> Result<Arc<dyn Snapshots>> {
         let client = self.client().await?;
         Ok(client)
+    }
+
+    async fn volume_data(&self) -> Result<Arc<dyn VolumeData>> {
+        Session::volume_data(self).await
+    }
+
+    fn local_dockerd(&self) -> Option<Endpoint> {
+        self.client.get().filter(|client| !client.is_remote())?;
+        let endpoint = crate::dockerd::endpoint(None).ok()?;
+        matches!(endpoint.host.parse(), Ok(Address::Unix(path)) if path.exists())
+            .then_some(endpoint)
     }
 
     async fn credentials(&self, image: &str) -> Option<Credentials> {

@@ -245,7 +245,7 @@ pub(crate) fn network(project: &Project, key: &str, network: &Network) -> Result
 }
 
 /// Returns the spec of the volume with `key` in the Compose file.
-pub(crate) fn volume(project: &Project, key: &str, volume: &Volume) -> VolumeSpec {
+pub fn volume(project: &Project, key: &str, volume: &Volume) -> VolumeSpec {
     let mut labels = volume.labels.clone();
     labels.extend(owner_labels(project, labels::VOLUME, key, &volume.hash));
     VolumeSpec {

@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use orc_base::{Result, Time};
+use orc_commands::remote::endpoint::Endpoint;
 use orc_docker_api::sources::Sources;
 use orc_docker_api::storage::Storage;
 use orc_host::Host;
 use orc_host::backup::Backups;
 use orc_host::image::Credentials;
 use orc_host::swarm::Membership;
+use orc_host::volume::VolumeData;
 use orc_host::volume::snapshot::Snapshots;
 
 /// A user's connection to a daemon. It may be opened lazily, by the first call that needs it.
@@ -39,6 +41,18 @@ pub trait Connection {
         Err(orc_base::Error::denied(
             "standby copies need the daemon's socket",
         ))
+    }
+
+    /// The contents of the daemon's own volumes.
+    async fn volume_data(&self) -> Result<Arc<dyn VolumeData>> {
+        Err(orc_base::Error::denied(
+            "copying volumes needs the daemon's socket",
+        ))
+    }
+
+    /// The socket of the user's dockerd, if it exists on the daemon's host.
+    fn local_dockerd(&self) -> Option<Endpoint> {
+        None
     }
 
     /// The user's credentials for the registry of `image`.

@@ -9,9 +9,10 @@
 //! or Ctrl-C, the same steps run in the opposite direction.
 
 pub(crate) mod certificates;
+pub(crate) mod docker;
 pub(crate) mod replicas;
 mod shared_auth;
-mod volumes;
+pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +55,15 @@ pub(crate) async fn hand_over(
     journal::check_start(from, up.allow_empty_volumes).await?;
     let data = state.observed.data.clone().filter(|_| !is_on_both);
     let checked = async {
-        check_scope(from, &up, &containers)?;
+        let running = containers.iter().filter(|found| found.state.is_active());
+        let running = running.map(|found| {
+            (
+                &*found.name,
+                names::service(found),
+                names::is_one_off(found),
+            )
+        });
+        check_scope(from.project, &up, running)?;
         volumes::check(from, lenient).await?;
         validate(to, up.clone(), data).await
     };
@@ -154,19 +163,16 @@ pub(crate) async fn hand_over(
 }
 
 /// Refuses if the handover would stop something that it does not start again.
-fn check_scope(from: &ProjectContext<'_>, up: &Up, containers: &[Container]) -> Result<()> {
-    let (project, scope) = (from.project, up.scope(from.project)?);
-    let mut problems = BTreeSet::new();
-    for container in containers
-        .iter()
-        .filter(|container| container.state.is_active())
-    {
-        let service = names::service(container);
+/// `running` has the name and service of each container, and whether it is a one-off.
+pub(crate) fn check_scope<'c>(
+    project: &Project,
+    up: &Up,
+    running: impl Iterator<Item = (&'c str, &'c str, bool)>,
+) -> Result<()> {
+    let (scope, mut problems) = (up.scope(project)?, BTreeSet::new());
+    for (name, service, is_one_off) in running {
         problems.insert(match project.service(service) {
-            _ if names::is_one_off(container) => format!(
-                "one-off container {} is running: wait for it or stop it",
-                container.name
-            ),
+            _ if is_one_off => format!("one-off container {name} is running: wait for it or stop it"),
             Some(_) if !scope.contains(service) => {
                 format!("service {service} is running but not selected: name it, enable its profile with `--profile`, or stop it")
             }
@@ -181,7 +187,11 @@ fn check_scope(from: &ProjectContext<'_>, up: &Up, containers: &[Container]) -> 
 }
 
 /// Builds and pulls, and plans `up` as if the source were gone, so that errors come before anything stops.
-async fn validate(to: &ProjectContext<'_>, up: Up, data: Option<Inventory>) -> Result<(Up, Plan)> {
+pub(crate) async fn validate(
+    to: &ProjectContext<'_>,
+    up: Up,
+    data: Option<Inventory>,
+) -> Result<(Up, Plan)> {
     let images =
         orc_compose::plan::images(to.project, &to.observe().await?, &up, &BTreeSet::new())?;
     to.execute(&images, "up").await?;
@@ -227,7 +237,7 @@ pub(crate) fn whole_project(project: &Project) -> Project {
     project
 }
 
-fn down_goal(up: &Up) -> Goal {
+pub(crate) fn down_goal(up: &Up) -> Goal {
     Goal::Down(Down {
         remove_orphans: true,
         timeout: up.timeout,

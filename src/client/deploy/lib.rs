@@ -18,6 +18,7 @@ pub mod containers;
 pub mod data;
 pub mod deploy;
 pub mod files;
+pub mod from_docker;
 pub mod group;
 mod handover;
 pub mod images;

@@ -16,6 +16,7 @@ mod body;
 pub mod buildkit;
 pub mod client;
 mod convert;
+pub mod dockerd;
 mod endpoints;
 pub mod forward;
 pub mod health;

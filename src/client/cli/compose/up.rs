@@ -1,19 +1,24 @@
 //! `compose up` and `compose create`: converge a project to its Compose files.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use orc_base::{Error, Result};
+use orc_base::{Context, Error, Result};
+use orc_commands::build::delegate;
 use orc_commands::exit::Outcome;
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, PullPolicy, Recreate, Up as UpOptions};
 use orc_deploy::attach::follow::ServiceSelection;
 use orc_deploy::attach::foreground;
+use orc_deploy::from_docker;
 use orc_deploy::protection::takeover::Takeover;
+use orc_deploy::scoped::check::require_socket;
 use orc_deploy::target::{AttachOptions, commands};
 use orc_deploy::watch::backend::{RebuildOptions, always_build_watched};
 use orc_deploy::watch::runner::Watch;
+use orc_docker_api::Client;
 use orc_notation::flags::{service, time};
 use orc_terminal::color::Ansi;
 use orc_terminal::out;
@@ -179,6 +184,7 @@ impl Create {
     orc up                       run in the foreground; Ctrl-C stops the project\n  \
     orc up -d --wait             run in the background; return once all services are healthy\n  \
     orc up -d --cluster          move the project and its data to the cluster\n  \
+    orc up -d --from-docker      take the project and its data over from Docker\n  \
     orc up -d --scale web=3 web  run three containers of one service")]
 pub(crate) struct Up {
     /// Run in the background
@@ -208,6 +214,12 @@ pub(crate) struct Up {
     /// After the loss of a server, continue on the standby copies; works without a quorum, and on a worker
     #[arg(long)]
     failover: bool,
+    /// Take the project over from Docker, with its images and volumes [default address: that of the docker command]
+    #[arg(long, value_name = "ADDRESS", require_equals = true, conflicts_with_all = ["failover", "renew_anon_volumes", "abort_on_container_exit", "abort_on_container_failure", "exit_code_from"])]
+    from_docker: Option<Option<String>>,
+    /// Build on the daemon of this context, and send only the missing layers
+    #[arg(long, value_name = "CONTEXT", conflicts_with = "no_build", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    build_on: Option<String>,
     /// Show timestamps
     #[arg(long)]
     timestamps: bool,
@@ -397,7 +409,23 @@ impl Up {
         if self.failover {
             self.take_over(session, &project, &mut flags).await?;
         }
-        let context = flags.open_for_change(session, &project).await?;
+        let mut context = flags.open_for_change(session, &project).await?;
+        if let Some(name) = &self.build_on {
+            let client = building_on(session, name).await;
+            context.host = Arc::new(client.context(|| format!("build on context {name}"))?);
+        }
+        if let Some(address) = &self.from_docker {
+            if session.member.is_some() {
+                return Err(
+                    Error::invalid("`--from-docker` needs a single context, not a group").into(),
+                );
+            }
+            let docker = crate::dockerd::connect(address.as_deref()).await?;
+            let code = Box::pin(from_docker::take_over(&context, &docker, &mut request)).await?;
+            if detached || flags.dry_run {
+                return Ok(code);
+            }
+        }
         context.copy_group_images(&request).await?;
         let code = commands::up(
             &context,
@@ -485,6 +513,20 @@ impl Up {
             shown: Some(shown),
         })
     }
+}
+
+/// A client of the session's daemon whose builds run on the context `name`.
+async fn building_on(session: &Session, name: &str) -> Result<Client> {
+    let mut endpoint = session.endpoint.clone();
+    (endpoint.client.context, endpoint.host) = (Some(name.to_owned()), None);
+    let builder = Session::new(endpoint);
+    for daemon in [session, &builder] {
+        require_socket(daemon, "`--build-on`")?;
+    }
+    Ok(delegate::building_on(
+        &*session.client().await?,
+        &*builder.client().await?,
+    ))
 }
 
 #[cfg(test)]

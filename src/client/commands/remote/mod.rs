@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod context;
+pub mod dockerd;
 pub mod endpoint;
 pub(crate) mod ssh;
 pub mod tcp;

@@ -109,6 +109,9 @@ impl Restore {
     }
 
     async fn record(&self, context: &ProjectContext<'_>, phase: Phase) -> Result<()> {
+        if phase == Phase::Done {
+            crate::handover::docker::clear(context).await?;
+        }
         match &self.journal {
             Some(journal) => {
                 journal

@@ -7,6 +7,7 @@ use orc_host::journal::{Access, Entry};
 use crate::backup::series;
 use crate::deploy::execute::ProjectContext;
 use crate::deploy::record::ignore_unsupported;
+use crate::handover::docker::{self, Stage};
 use crate::target::location::Location;
 
 fn subject(context: &ProjectContext<'_>) -> String {
@@ -24,6 +25,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>) -> Result<()> {
     if context.options.dry_run {
         return Ok(());
     }
+    docker::clear(context).await?;
     series::update(context.connection, &subject(context), |stored| {
         stored.journal = None;
     })
@@ -32,6 +34,7 @@ pub(crate) async fn finish(context: &ProjectContext<'_>) -> Result<()> {
 
 /// After `down -v`, nothing is left to finish, and the project is no longer what was restored.
 pub(crate) async fn forget(context: &ProjectContext<'_>) -> Result<()> {
+    docker::clear(context).await?;
     series::update(context.connection, &subject(context), |stored| {
         (stored.journal, stored.copy_of) = (None, None);
     })
@@ -46,7 +49,17 @@ pub(crate) async fn check_start(
     let stored = series::deployment(context.connection, &subject(context))
         .await?
         .unwrap_or_default();
-    match stored.check(Access::Start) {
+    let mut checked = stored.check(Access::Start);
+    if stored.journal == Some(Entry::Handover)
+        && docker::read(context)
+            .await?
+            .is_some_and(|undo| undo.stage != Stage::Starting)
+    {
+        checked = Err(Error::conflict(
+            "the takeover from Docker has not finished: repeat `orc up --from-docker`",
+        ));
+    }
+    match checked {
         Ok(()) => Ok(stored.journal),
         Err(_) if is_accepted => finish(context).await.map(|()| None),
         Err(error) => Err(Error::conflict(format!(

@@ -67,7 +67,7 @@ pub(super) fn written_by_disabled(project: &Project) -> impl Iterator<Item = &Pa
 
 /// The writable paths that each get a volume. An `existing` volume keeps its path when mounts above or below
 /// it change.
-pub(super) fn writable_roots(
+pub(crate) fn writable_roots(
     project: &Project,
     mut existing: BTreeSet<PathBuf>,
 ) -> BTreeSet<PathBuf> {

@@ -132,14 +132,7 @@ impl Placement {
         }
         files.attach_volume(&self.name, &self.attach).await?;
         if cluster {
-            let reported =
-                tokio::time::timeout(REPORT_TIMEOUT, self.wait_until_reported(membership)).await;
-            reported.map_err(|_| {
-                Error::timeout(format!(
-                    "its node did not report it within {}s",
-                    REPORT_TIMEOUT.as_secs()
-                ))
-            })??;
+            wait_until_reported(membership, &self.name, &self.node).await?;
         }
         let Some((node, path)) = self.move_to.as_ref().zip(self.attach.path.clone()) else {
             return Ok(());
@@ -156,24 +149,35 @@ impl Placement {
         }
         moved
     }
+}
 
-    /// Until the cluster knows the volume, the scheduler would start a task anywhere with an empty one.
-    async fn wait_until_reported(&self, membership: &dyn Membership) -> Result<()> {
+/// Until the cluster knows a volume, the scheduler would start a task anywhere with an empty one.
+pub(crate) async fn wait_until_reported(
+    membership: &dyn Membership,
+    name: &str,
+    node: &str,
+) -> Result<()> {
+    let reported = async {
         let node = match membership.state().await? {
-            LocalState::Active(local) if self.node.is_empty() => local.name,
-            _ => self.node.clone(),
+            LocalState::Active(local) if node.is_empty() => local.name,
+            _ => node.to_owned(),
         };
         let volumes = membership.volumes().await?;
         while !volumes
             .cluster_volumes()
             .await?
             .iter()
-            .any(|copy| copy.name == self.name && copy.node == node)
+            .any(|copy| copy.name == name && copy.node == node)
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
+    };
+    let seconds = REPORT_TIMEOUT.as_secs();
+    let timed_out = |_| Error::timeout(format!("its node did not report it within {seconds}s"));
+    tokio::time::timeout(REPORT_TIMEOUT, reported)
+        .await
+        .map_err(timed_out)?
 }
 
 pub(crate) async fn move_volume(membership: &dyn Membership, name: &str, node: &str) -> Result<()> {

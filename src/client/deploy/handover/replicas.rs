@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use crate::connection::Connection;
 
 const REPLICAS: &str = "replicas";
+/// See [`super::docker`]. The cluster has no copy of this member.
+pub(super) const DOCKER: &str = "docker";
 
 /// Empty if there is no journal, or if the daemon does not support one.
 pub(crate) async fn read(connection: &dyn Connection, project: &str) -> Result<Replicas> {
@@ -39,7 +41,7 @@ pub(crate) async fn write(
     project: &str,
     replicas: &Replicas,
 ) -> Result<()> {
-    let stored = if replicas.is_empty() {
+    let mut stored = if replicas.is_empty() {
         Value::Null
     } else {
         json!({ REPLICAS: replicas })
@@ -57,12 +59,16 @@ pub(crate) async fn write(
     if let Err(error) = copy.await {
         tracing::debug!(%error, "the cluster has no copy of the handover journal");
     }
-    let written = connection
-        .storage()
-        .await?
-        .set_handover(&project.parse()?, stored)
-        .await;
-    written.context(|| format!("write the handover journal of project {project}"))
+    let written = async {
+        let (storage, name) = (connection.storage().await?, project.parse()?);
+        if let Some(undo) = storage.handover(&name).await?.get(DOCKER) {
+            stored[DOCKER] = undo.clone();
+        }
+        storage.set_handover(&name, stored).await
+    };
+    written
+        .await
+        .context(|| format!("write the handover journal of project {project}"))
 }
 
 /// The cluster stores the copy like a revision history, under a name that no project can have.

@@ -18,7 +18,7 @@ use crate::stack::services::{deployed, has_cluster};
 use crate::target::location::{Location, active_node};
 
 /// All copies of all volumes that the cluster knows.
-pub(super) async fn cluster_volumes(context: &ProjectContext<'_>) -> Result<Vec<ClusterVolume>> {
+pub(crate) async fn cluster_volumes(context: &ProjectContext<'_>) -> Result<Vec<ClusterVolume>> {
     if has_cluster(context).await? {
         context.connection.membership().await?.volume_copies().await
     } else {
@@ -51,7 +51,7 @@ async fn anonymous_volumes(context: &ProjectContext<'_>) -> Result<Replicas> {
 }
 
 /// Writes the journal, and protects its volumes from `volume prune` while nothing mounts them.
-pub(super) async fn write_journal(context: &ProjectContext<'_>) -> Result<()> {
+pub(crate) async fn write_journal(context: &ProjectContext<'_>) -> Result<()> {
     let (project, replicas) = (&context.project.name, anonymous_volumes(context).await?);
     replicas::write(context.connection, project, &replicas).await?;
     for (name, existing) in replicas {

@@ -10,7 +10,7 @@ use orc_swarm::names::label;
 use crate::connection::Connection;
 
 /// Fails if the connection is limited to a namespace.
-pub(crate) fn require_socket(connection: &dyn Connection, operation: &str) -> Result<()> {
+pub fn require_socket(connection: &dyn Connection, operation: &str) -> Result<()> {
     if connection.is_scoped() {
         return Err(Error::denied(format!(
             "{operation} is not available with a kubeconfig: it needs the daemon's socket"

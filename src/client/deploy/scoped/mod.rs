@@ -1,6 +1,6 @@
 //! Deploying with a kubeconfig, which gives access to one namespace through the cluster port.
 
-pub(crate) mod check;
+pub mod check;
 pub(crate) mod confined;
 pub mod dial;
 pub mod leftovers;

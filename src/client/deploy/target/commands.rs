@@ -44,6 +44,12 @@ pub async fn up(
     }
     let context = context.with_project(&project);
     let (up_options, observed) = context.confirm_volume_recreation(up_options, yes).await?;
+    Box::pin(crate::from_docker::hint::warn(
+        &context,
+        &up_options,
+        &observed,
+    ))
+    .await;
     match attachment {
         Some(mut attachment) => {
             if let Some(watch) = &mut attachment.watch {

@@ -36,6 +36,11 @@ pub trait Dial: fmt::Display + Send + Sync {
         false
     }
 
+    /// What messages call the server.
+    fn server(&self) -> &'static str {
+        "the orc daemon"
+    }
+
     /// See [`orc_host::swarm::Membership::forward`].
     async fn forward(&self, address: SocketAddr) -> Result<SocketAddr> {
         Ok(address)
@@ -149,8 +154,11 @@ impl ConnectionPool {
             std::error::Error::source(error).and_then(|source| source.downcast_ref::<Error>());
         match body_error {
             Some(error) => error.clone(),
-            None => Error::unavailable(error.to_string())
-                .within(format!("send request to the orc daemon at {}", self.daemon)),
+            None => Error::unavailable(error.to_string()).within(format!(
+                "send request to {} at {}",
+                self.daemon.server(),
+                self.daemon
+            )),
         }
     }
 }

@@ -15,6 +15,11 @@ impl RequestUri {
         Self(format!("/v{}{path}", format_version(API_VERSION)))
     }
 
+    /// A URI in the server's own API version.
+    pub(crate) fn unversioned(path: &str) -> Self {
+        Self(path.to_owned())
+    }
+
     /// A URI with `name` substituted into a pattern such as `/containers/{}/json`.
     pub(crate) fn with_name(pattern: &str, name: &str) -> Self {
         Self::new(pattern).name(name)

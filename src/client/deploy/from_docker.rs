@@ -1,0 +1,256 @@
+//! `up --from-docker`: a handover whose source is a dockerd.
+//!
+//! ```text
+//! survey ─▶ copy images ─▶ build and check ─▶ stop Docker's ─▶ copy volumes ─▶ disable restarts ─▶ up --wait
+//! ```
+//!
+//! Docker's data is only read. The handover journal says how to undo each step before it is taken. After an error
+//! or Ctrl-C that happens at once, and after a crash at the start of the next attempt.
+
+mod copy;
+pub(crate) mod hint;
+mod images;
+mod originals;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use orc_apply::connect;
+use orc_base::failpoint::failpoint;
+use orc_base::{Error, Result};
+use orc_commands::exit::{Failure, OK, Outcome, or_interrupted};
+use orc_compose::plan::{Down, Up};
+use orc_docker_api::dockerd::Dockerd;
+use orc_host::backup::Scope;
+use orc_host::journal::Entry;
+use orc_terminal::out;
+
+use crate::backup::series;
+use crate::data::journal;
+use crate::deploy::execute::ProjectContext;
+use crate::deploy::state::RecordedState;
+use crate::deploy::up;
+use crate::from_docker::survey::Survey;
+use crate::handover::docker::{self as undo, Stage, Undo};
+use crate::handover::{self, replicas};
+use crate::scoped::check::require_socket;
+use crate::stack::services::has_cluster;
+use crate::target::location::{self, Deployment, Location};
+use crate::target::select::open_at;
+use crate::{providers, routes};
+
+/// Moves the project from `docker`, and waits until it is healthy. `up` then holds what an attached command still has to do.
+pub async fn take_over(context: &ProjectContext<'_>, docker: &Dockerd, up: &mut Up) -> Outcome {
+    let (connection, name) = (context.connection, &context.project.name);
+    require_socket(connection, "`--from-docker`")?;
+    if series::deployment(connection, &Scope::project_subject(name))
+        .await?
+        .is_none()
+    {
+        return Err(Error::unsupported(
+            "the running daemon is too old for `--from-docker`: run `orc daemon restart`",
+        )
+        .into());
+    }
+    let _lock = context.lock_unchecked().await?;
+    let resumed = recover(context, docker).await?;
+    if resumed.is_none() && location::find(connection, name).await? != Deployment::None {
+        return Err(Error::conflict(format!(
+            "project {name} already exists in orc, so nothing was copied: leave out `--from-docker`, or first delete orc's data with `orc down --volumes`"
+        )).into());
+    }
+    let survey = Survey::read(context, docker).await?;
+    survey.keep_scale(context.project, up);
+    let project = providers::resolve_variables(context, up, "up").await?;
+    let context = &context.with_project(&project);
+    let mut release = Up {
+        wait: up.start,
+        ..up.clone()
+    };
+    let (mut undo, moves) = match resumed {
+        Some(undo) if is_final(context, &survey, &undo).await? => {
+            journal::finish(context).await?;
+            return Box::pin(up::run_interruptible(
+                context,
+                release,
+                context.observe().await?,
+            ))
+            .await;
+        }
+        Some(undo) => (undo, None),
+        None => {
+            journal::check_start(context, false).await?;
+            let mut moves = survey.moves(context.project, up)?;
+            copy::check(context, up, &mut moves).await?;
+            out::warnings(&moves.warnings);
+            let undo = Undo {
+                engine: survey.info.id.clone(),
+                stage: Stage::Preparing,
+                cluster: context.target.location() == Location::Cluster,
+                containers: originals::in_start_order(&survey.containers),
+                networks: survey.networks.clone(),
+                volumes: moves.volumes.keys().cloned().collect(),
+            };
+            if context.options.dry_run {
+                copy::preview(context, &survey, &moves, &release).await?;
+                return Ok(OK);
+            }
+            (undo, Some(moves))
+        }
+    };
+    out::note(&format!(
+        "Taking over project {name} from Docker at {docker}"
+    ));
+    let began = connection.now();
+    let moved = or_interrupted(Box::pin(async {
+        if let Some(moves) = moves {
+            images::copy(&*context.host, docker, &survey.images).await?;
+            if undo.cluster {
+                connect::ensure_cluster(&*connection.membership().await?).await?;
+            }
+            advance(context, &mut undo, Stage::Preparing).await?;
+            copy::create_volumes(context, &moves).await?;
+            failpoint("from-docker", "prepared");
+            release = handover::validate(context, release.clone(), None).await?.0;
+            advance(context, &mut undo, Stage::Copying).await?;
+            originals::stop(docker, &mut undo, release.timeout).await?;
+            failpoint("from-docker", "stopped");
+            copy::fill_volumes(context, docker, &survey, &moves).await?;
+            originals::retire(docker, name, &undo).await?;
+            failpoint("from-docker", "retired");
+            advance(context, &mut undo, Stage::Starting).await?;
+            failpoint("from-docker", "copied");
+        }
+        up::run_detached(context, release.clone(), context.observe().await?).await?;
+        journal::finish(context).await?;
+        Ok(OK)
+    }));
+    if let Err(Failure { code, error }) = moved.await {
+        let returned =
+            or_interrupted(async { Ok(give_back(context, docker, &mut undo).await.map(|()| OK)?) });
+        let state = match returned.await {
+            Ok(_) if undo.stage == Stage::Preparing => "nothing has changed in Docker".to_owned(),
+            Ok(_) => format!("project {name} is back in Docker"),
+            Err(failure) => format!(
+                "Docker has the data of project {name}, but the return there has not finished ({}): repeat the command",
+                failure
+                    .error
+                    .map_or("interrupted".into(), |error| error.to_string())
+            ),
+        };
+        let cause = error.unwrap_or_else(|| Error::unavailable("the takeover was interrupted"));
+        let error = Some(Error::new(cause.kind(), format!("{cause}\n{state}")));
+        return Err(Failure { code, error });
+    }
+    out::note(
+        "Docker keeps its stopped containers and its copy of the data, until you run `docker compose down --volumes`",
+    );
+    (up.recreate, up.recreate_dependencies) = Default::default();
+    (up.build, up.pull, up.rerun_completed) = (release.build, None, false);
+    or_interrupted(async { Ok(up::conclude(context, up, began).await.map(|()| OK)?) }).await
+}
+
+async fn advance(context: &ProjectContext<'_>, undo: &mut Undo, stage: Stage) -> Result<()> {
+    journal::begin(context, Entry::Handover).await?;
+    undo::write(
+        context,
+        Some(&Undo {
+            stage,
+            ..undo.clone()
+        }),
+    )
+    .await?;
+    undo.stage = stage;
+    Ok(())
+}
+
+/// Returns an unfinished attempt that only lacks its release, and undoes any other.
+async fn recover(context: &ProjectContext<'_>, docker: &Dockerd) -> Result<Option<Undo>> {
+    let Some(mut undo) = undo::read(context).await? else {
+        return Ok(None);
+    };
+    let location = if undo.cluster {
+        Location::Cluster
+    } else {
+        Location::Host
+    };
+    let can_resume = undo.stage == Stage::Starting
+        && !originals::have_run(docker, &context.project.name, &undo).await?;
+    let advice = if context.options.dry_run {
+        "without `--dry-run`".to_owned()
+    } else if undo.engine != docker.info().await?.id {
+        "with the address of the same dockerd".to_owned()
+    } else if !can_resume {
+        let earlier = open_at(
+            context.connection,
+            context.options,
+            context.project,
+            location,
+        )
+        .await?;
+        return give_back(&earlier, docker, &mut undo).await.map(|()| None);
+    } else if location != context.target.location() {
+        format!("with `{}`", location.flag())
+    } else {
+        return Ok(Some(undo));
+    };
+    Err(Error::conflict(format!(
+        "an earlier takeover from Docker has not finished: repeat the command {advice}"
+    )))
+}
+
+/// Whether there is no way back: the release has succeeded without its client, or Docker's containers are gone.
+async fn is_final(context: &ProjectContext<'_>, survey: &Survey, undo: &Undo) -> Result<bool> {
+    let state = RecordedState::open(context, context.observe().await?).await?;
+    let is_good = state
+        .record
+        .revisions
+        .last()
+        .is_some_and(|latest| latest.outcome.is_good());
+    Ok(is_good && !state.running.services.is_empty()
+        || survey.containers.is_empty() && !undo.containers.is_empty())
+}
+
+/// Idempotent. Docker's containers start only once orc's are gone, because both may write to the same directories.
+async fn give_back(context: &ProjectContext<'_>, docker: &Dockerd, undo: &mut Undo) -> Result<()> {
+    let name = &context.project.name;
+    if undo.stage > Stage::Preparing {
+        out::note(&format!("Returning project {name} to Docker"));
+    }
+    if undo.stage >= Stage::Starting {
+        // A full disk must not keep the project down. The next attempt also notices that Docker's containers have run.
+        if let Err(error) = advance(context, undo, Stage::Returning).await {
+            out::warning(&error.to_string());
+        }
+        Box::pin(remove_release(context)).await?;
+        failpoint("from-docker", "removed");
+    }
+    if undo.stage > Stage::Preparing {
+        originals::restore(docker, undo).await?;
+    }
+    copy::discard(context, docker, undo).await?;
+    replicas::remove_entries(context.connection, name, |_| true).await?;
+    journal::finish(context).await
+}
+
+async fn remove_release(context: &ProjectContext<'_>) -> Result<()> {
+    let project = handover::whole_project(context.project);
+    let context = &context.with_project(&project);
+    let down = handover::down_goal(&Up::default());
+    context.apply(&down, "down").await?;
+    if context.target.location() == Location::Cluster && has_cluster(context).await? {
+        crate::stack::removal::wait_for_removal(&project.name, &*context.host).await?;
+        routes::wait_for_withdrawal(context).await;
+    }
+    let mut state = RecordedState::open(context, context.observe().await?).await?;
+    state.forget(
+        context,
+        &Down {
+            volumes: true,
+            ..Down::default()
+        },
+    );
+    state.record.data = Default::default();
+    state.save(context).await;
+    crate::protection::settings::unregister(context).await
+}

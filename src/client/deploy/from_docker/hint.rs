@@ -1,0 +1,112 @@
+//! Warns when a plain `up` is about to create empty volumes whose data is in Docker.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use orc_base::Result;
+use orc_commands::remote::dockerd;
+use orc_compose::plan::Up;
+use orc_compose::state::labels;
+use orc_compose::state::observe::Observed;
+use orc_docker_api::dockerd::Source;
+use orc_terminal::out;
+
+use crate::deploy::execute::ProjectContext;
+use crate::from_docker::survey::{belongs_to, label};
+use crate::handover::volumes::cluster_volumes;
+use crate::target::location::Location;
+
+/// How long a dockerd that hangs may delay `up`.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) async fn warn(context: &ProjectContext<'_>, up: &Up, observed: &Observed) {
+    if !up.allow_empty_volumes
+        && let Ok(Ok(found)) =
+            tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed)).await
+        && !found.is_empty()
+    {
+        out::warning(&format!(
+            "project {} starts with empty volumes, although Docker has data for it ({}): to take that over, delete orc's data with `orc down --volumes`, and run `orc up --from-docker`",
+            context.project.name,
+            Vec::from_iter(found).join(", ")
+        ));
+    }
+}
+
+async fn left_in_docker(
+    context: &ProjectContext<'_>,
+    up: &Up,
+    observed: &Observed,
+) -> Result<BTreeSet<String>> {
+    let (project, mut found) = (context.project, BTreeSet::new());
+    let Some(endpoint) = context.connection.local_dockerd() else {
+        return Ok(found);
+    };
+    let running = context.target.running(context, observed).await?;
+    let (mut named, mut with_anonymous) = (BTreeSet::new(), BTreeSet::new());
+    let scope = up.scope(project)?;
+    for service in scope
+        .iter()
+        .filter(|name| !running.services.contains_key(*name))
+        .filter_map(|name| project.service(name))
+    {
+        let mut mounts = service
+            .volumes
+            .iter()
+            .filter(|mount| mount.kind == "volume");
+        let declared = mounts
+            .clone()
+            .filter_map(|mount| project.volumes.get(mount.source.as_ref()?));
+        named.extend(
+            declared
+                .map(|volume| &volume.name)
+                .filter(|name| !observed.volumes.contains_key(*name)),
+        );
+        let has_anonymous = mounts.any(|mount| mount.source.is_none())
+            || observed
+                .image_of(project, service)
+                .is_none_or(|image| !image.config.volumes.is_empty());
+        if has_anonymous
+            && !observed
+                .inherited_volumes
+                .contains_key(&format!("{}_{}", project.name, service.name))
+        {
+            with_anonymous.insert(service.name.as_str());
+        }
+    }
+    if named.is_empty() && with_anonymous.is_empty() {
+        return Ok(found);
+    }
+    let docker = dockerd::connect(&endpoint).await?;
+    if context.target.location() == Location::Cluster {
+        let (local, copies) = (
+            context.host.list_known_volumes().await?,
+            cluster_volumes(context).await?,
+        );
+        named.retain(|name| {
+            local.iter().all(|volume| volume.name != **name)
+                && copies.iter().all(|copy| copy.name != **name)
+        });
+    }
+    let containers = docker
+        .containers(Some(&format!("{}={}", labels::PROJECT, project.name)))
+        .await?;
+    for volume in docker.volumes().await? {
+        if volume.owns_data() && named.contains(&volume.name) {
+            found.insert(format!("volume {}", volume.name));
+        }
+        let source = Source::Volume(volume.name);
+        for container in containers
+            .iter()
+            .filter(|container| volume.anonymous && belongs_to(container, &project.name))
+        {
+            let service = label(container, labels::SERVICE);
+            if with_anonymous.contains(service)
+                && container.mounts.iter().any(|mount| mount.source == source)
+            {
+                found.insert(format!("anonymous volumes of service {service}"));
+            }
+        }
+    }
+    Ok(found)
+}

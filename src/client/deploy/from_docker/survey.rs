@@ -1,0 +1,346 @@
+//! What Docker has of a project, and which of it has to be copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use orc_base::{Error, Result, os};
+use orc_compose::lower;
+use orc_compose::model::Project;
+use orc_compose::model::service::Service;
+use orc_compose::plan::Up;
+use orc_compose::state::labels;
+use orc_compose::state::replicas::{Replica, Replicas, merge};
+use orc_docker_api::dockerd::{Container, Dockerd, Image, Info, Mount, Network, Source};
+use orc_host::image::platform::architecture;
+use orc_host::volume::project_files::PathKind;
+use orc_host::volume::{Volume, VolumeSpec, is_data_path};
+use orc_notation::reference::{normalize, split};
+
+use crate::data::paths::inspect;
+use crate::deploy::execute::ProjectContext;
+use crate::files::server::shares_directory;
+use crate::files::{is_database, mounts, names};
+
+#[derive(Default)]
+pub(super) struct Survey {
+    pub(super) info: Info,
+    pub(super) containers: Vec<Container>,
+    /// The containers that are not the project's.
+    pub(super) others: Vec<Container>,
+    pub(super) volumes: Vec<Volume>,
+    /// Those whose subnet or interface name the Compose file fixes, so that both engines cannot have them.
+    pub(super) networks: Vec<Network>,
+    /// Docker's image for each name in the project, with the digests by which it can be pulled.
+    pub(super) images: BTreeMap<String, Image>,
+    /// The sources of writable bind mounts that are regular files.
+    pub(super) files: BTreeSet<String>,
+    /// orc's daemon can read Docker's data root.
+    pub(super) is_readable: bool,
+    /// A path means the same to both daemons.
+    pub(super) is_same_host: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    /// By their names in orc.
+    pub(super) volumes: BTreeMap<String, NewVolume>,
+    pub(super) replicas: Replicas,
+    /// Data that is not copied: its path in Docker, and the path on orc's host where the user has to put it.
+    pub(super) paths: BTreeSet<(String, String)>,
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct NewVolume {
+    pub(super) spec: VolumeSpec,
+    pub(super) anonymous: bool,
+    /// `None` if both engines mount the same storage.
+    pub(super) source: Option<Source>,
+}
+
+pub(super) fn label<'c>(container: &'c Container, key: &str) -> &'c str {
+    container.labels.get(key).map_or("", String::as_str)
+}
+
+/// A container of `docker run` inherits the project's label from an image that Compose has built.
+pub(super) fn belongs_to(container: &Container, project: &str) -> bool {
+    label(container, labels::PROJECT) == project && container.labels.contains_key(labels::ONE_OFF)
+}
+
+fn is_one_off(container: &Container) -> bool {
+    label(container, labels::ONE_OFF) == "True"
+}
+
+fn all_services(project: &Project) -> impl Iterator<Item = &Service> {
+    project.services.values().chain(project.disabled.values())
+}
+
+impl Survey {
+    pub(super) async fn read(context: &ProjectContext<'_>, docker: &Dockerd) -> Result<Self> {
+        let project = context.project;
+        let mut this = Self {
+            info: docker.info().await?,
+            volumes: docker.volumes().await?,
+            ..Self::default()
+        };
+        (this.containers, this.others) = docker
+            .containers(None)
+            .await?
+            .into_iter()
+            .partition(|found| belongs_to(found, &project.name));
+        for network in project
+            .networks
+            .values()
+            .filter(|network| !network.external)
+        {
+            if network
+                .ipam
+                .iter()
+                .flat_map(|ipam| &ipam.config)
+                .any(|pool| pool.subnet.is_some())
+                || network
+                    .driver_opts
+                    .contains_key("com.docker.network.bridge.name")
+            {
+                this.networks
+                    .extend(docker.network(&network.name, &this.containers).await?);
+            }
+        }
+        for container in &this.containers {
+            for mount in container.mounts.iter().filter(|mount| mount.is_writable) {
+                if let Source::Path(path) = &mount.source
+                    && is_data_path(path.as_ref())
+                    && docker.is_file(&container.id, &mount.target).await
+                {
+                    this.files.insert(path.clone());
+                }
+            }
+        }
+        let is_native = architecture(&this.info.architecture)
+            == architecture(&context.host.info().await?.architecture);
+        for service in
+            all_services(project).filter(|service| is_native || service.platform.is_some())
+        {
+            let name = service.image_name(&project.name);
+            // The tag may have moved to a version that the data is not meant for.
+            let running = this.replicas(service).find(|found| {
+                service.image.is_none() || normalize(&found.image) == normalize(&name)
+            });
+            let running = running.map(|found| (name.as_str(), found.image_id.clone()));
+            let tags = service
+                .additional_images()
+                .map(|(image, _)| image)
+                .chain([name.as_str()]);
+            for (name, source) in running
+                .into_iter()
+                .chain(tags.map(|tag| (tag, tag.to_owned())))
+            {
+                // Only a pull gives an image its digest.
+                if !name.contains('@')
+                    && !this.images.contains_key(name)
+                    && let Some(mut image) = docker.image(&source).await?
+                {
+                    let is_pulled = service.build.is_none() && service.platform.is_none();
+                    let repository = |text: &str| normalize(split(text).0);
+                    image
+                        .digests
+                        .retain(|digest| is_pulled && repository(digest) == repository(name));
+                    this.images.insert(name.to_owned(), image);
+                }
+            }
+        }
+        // A host that was cloned from Docker's has its old files too, but not a volume that is created now.
+        let sees = async |path: &str| {
+            inspect(context, "", path.as_ref())
+                .await
+                .is_some_and(|state| state.kind == PathKind::Empty)
+        };
+        this.is_readable = docker.probe(sees).await?;
+        this.is_same_host = this.is_readable
+            || !docker.is_remote() && shares_directory(context.connection, project).await?;
+        Ok(this)
+    }
+
+    fn replicas<'s>(&'s self, service: &'s Service) -> impl Iterator<Item = &'s Container> {
+        self.containers
+            .iter()
+            .filter(|found| label(found, labels::SERVICE) == service.name && !is_one_off(found))
+    }
+
+    pub(super) fn volume(&self, name: &str) -> Option<&Volume> {
+        self.volumes.iter().find(|volume| volume.name == name)
+    }
+
+    /// Keeps the replicas that `--scale` has added in Docker, each of which may have data.
+    pub(super) fn keep_scale(&self, project: &Project, up: &mut Up) {
+        for service in project.services.values() {
+            let count = self.replicas(service).count() as u64;
+            if count > service.replicas() {
+                up.scale.entry(service.name.clone()).or_insert(count);
+            }
+        }
+    }
+
+    pub(super) fn moves(&self, project: &Project, up: &Up) -> Result<Moves> {
+        let (mut moves, mut problems) = (Moves::default(), BTreeSet::new());
+        for (key, declared) in &project.volumes {
+            let Some(found) = self.volume(&declared.name) else {
+                continue;
+            };
+            let mut spec = lower::volume(project, key, declared);
+            if declared.external {
+                (spec.driver, spec.options, spec.labels) = (
+                    found.driver.clone(),
+                    found.options.clone(),
+                    found.labels.clone(),
+                );
+            }
+            let is_plain = matches!(&*spec.driver, "" | "local") && spec.options.is_empty();
+            if !is_plain && (found.owns_data() || found.options != spec.options) {
+                problems.insert(format!("volume {} has another driver or other options in Docker: declare it as `docker volume inspect` shows it", found.name));
+            }
+            if let Some(path) = spec.options.get("device").filter(|path| {
+                !self.is_same_host && path.starts_with('/') && !path.starts_with("//")
+            }) {
+                moves.paths.insert((path.clone(), path.clone()));
+            }
+            let source = is_plain.then(|| Source::Volume(found.name.clone()));
+            moves.volumes.insert(
+                found.name.clone(),
+                NewVolume {
+                    spec,
+                    anonymous: false,
+                    source,
+                },
+            );
+        }
+        if self.containers.is_empty() && moves.volumes.is_empty() {
+            let names = BTreeSet::from_iter(
+                self.others
+                    .iter()
+                    .filter_map(|found| found.labels.get(labels::PROJECT).cloned()),
+            );
+            let advice = if names.is_empty() {
+                "check its address".to_owned()
+            } else {
+                format!(
+                    "select one of its projects with `-p`: {}",
+                    Vec::from_iter(names).join(", ")
+                )
+            };
+            return Err(Error::not_found(format!(
+                "Docker has no containers or volumes of project {}: {advice}",
+                project.name
+            )));
+        }
+        let mut containers =
+            Vec::from_iter(self.containers.iter().filter(|found| !is_one_off(found)));
+        // A shared anonymous volume belongs to the container that the others have it from.
+        containers.sort_by_key(|found| found.has_volumes_from);
+        for container in containers {
+            self.add_mounts(project, container, &mut moves);
+        }
+        let running = self.containers.iter().filter(|found| found.is_running);
+        let running = running.map(|found| {
+            (
+                &*found.name,
+                label(found, labels::SERVICE),
+                is_one_off(found),
+            )
+        });
+        crate::handover::check_scope(project, up, running)?;
+        for other in &self.others {
+            let name = &other.name;
+            for (volume, new) in &moves.volumes {
+                let writes =
+                    |mount: &Mount| mount.is_writable && Some(&mount.source) == new.source.as_ref();
+                if other.is_running && other.mounts.iter().any(writes) {
+                    problems.insert(format!(
+                        "Docker's container {name} also writes to volume {volume}: stop it first"
+                    ));
+                }
+            }
+            for network in self
+                .networks
+                .iter()
+                .filter(|network| other.endpoints.contains_key(&network.name))
+            {
+                problems.insert(format!("Docker's container {name} also uses network {}, whose addresses the project needs: disconnect it first", network.name));
+            }
+        }
+        Error::all(problems.into_iter().map(Error::conflict))?;
+        moves.warnings.dedup();
+        Ok(moves)
+    }
+
+    fn add_mounts(&self, project: &Project, container: &Container, moves: &mut Moves) {
+        let key = label(container, labels::SERVICE);
+        let mut volumes = BTreeMap::new();
+        for mount in &container.mounts {
+            let (service, target) = (project.service(key), &mount.target);
+            let declared = service
+                .iter()
+                .flat_map(|service| &service.volumes)
+                .find(|new| Path::new(&new.target) == Path::new(target));
+            let new_source = declared.and_then(|new| new.source.as_deref());
+            let new_path = new_source.filter(|_| declared.is_some_and(|new| new.kind == "bind"));
+            match (&mount.source, new_path) {
+                (Source::Volume(name), _) if moves.volumes.contains_key(name) => {}
+                (Source::Volume(name), _) if service.is_some() && new_source.is_none() && self.volume(name).is_some_and(|found| found.anonymous) => {
+                    volumes.insert(target.clone(), name.clone());
+                    moves.volumes.insert(name.clone(), NewVolume { anonymous: true, source: Some(mount.source.clone()), ..NewVolume::default() });
+                }
+                (Source::Path(old), _) if !mount.is_writable || !is_data_path(old.as_ref()) => {}
+                (Source::Path(old), Some(new)) => self.add_bind(project, old, new, moves),
+                (Source::Path(_), None) if container.has_volumes_from => {}
+                (Source::Volume(name) | Source::Path(name), _) => moves.warnings.push(format!(
+                    "service {key}: the data of {target} is left behind in Docker, because the Compose file does not mount {name} there"
+                )),
+            }
+        }
+        if !volumes.is_empty() {
+            let number = label(container, labels::CONTAINER_NUMBER)
+                .parse()
+                .unwrap_or(1);
+            merge(
+                &mut moves.replicas,
+                [(
+                    format!("{}_{key}", project.name),
+                    Replica {
+                        number,
+                        node: String::new(),
+                        volumes,
+                    },
+                )],
+            );
+        }
+    }
+
+    /// A project directory that orc would not find in place becomes the volume that a remote client gets for it.
+    fn add_bind(&self, project: &Project, old: &str, new: &str, moves: &mut Moves) {
+        let path = Path::new(new);
+        let is_same_path = old == new
+            || os::canonicalize(Path::new(old))
+                .is_ok_and(|old| os::canonicalize(path).is_ok_and(|new| old == new));
+        if self.is_same_host && is_same_path {
+            return;
+        }
+        let is_root = mounts::writable_roots(project, BTreeSet::new()).contains(path);
+        if is_root && !self.files.contains(old) {
+            let source = Some(Source::Path(old.to_owned()));
+            moves.volumes.insert(
+                names::volume(project, path),
+                NewVolume {
+                    source,
+                    ..NewVolume::default()
+                },
+            );
+        } else if !project.relative_binds.contains(path) || is_root && !path.is_file() {
+            moves.paths.insert((old.to_owned(), new.to_owned()));
+        } else if is_root && (!is_same_path || is_database(path)) {
+            moves.warnings.push(format!(
+                "Docker's file {old} is not copied: services get {new} from this checkout"
+            ));
+        }
+    }
+}
