@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use orc_base::{Error, Result};
+use orc_host::ingress::hosts::one_per_host;
 use orc_host::ingress::settings::{ROUTE, entries, secret_names};
 use orc_host::swarm::ServiceSpec;
 use serde_json::Value;
@@ -21,7 +22,7 @@ pub fn of_service(spec: &ServiceSpec) -> Result<BTreeSet<String>> {
         *name = NamespacedName::from_docker_name(name, &spec.labels)?.name;
     }
     let namespace = NamespacedName::from_docker_name(&spec.name, &spec.labels)?.namespace;
-    Ok(entries(&routes)
+    Ok(one_per_host(entries(&routes))?
         .iter()
         .map(|route| of_route(route, &namespace))
         .collect())

@@ -3,6 +3,7 @@
 pub mod access;
 mod api;
 pub mod federation;
+pub mod hosts;
 pub mod htpasswd;
 pub mod policies;
 pub mod replacement;

@@ -1,13 +1,15 @@
 //! Converts user-facing route settings into proxy routes. No I/O.
 
 use orc_base::Result;
-use orc_host::ingress::settings::{RouteSettings, Tls};
+use orc_host::ingress::settings::{RouteSettings, Scalar, Sticky, Tls};
 use orc_host::ingress::table::{
-    Backend, Breaker, Cors, Fallback, KeyPair, ListenerKind, Matcher, Mirror, PathMatch, RateLimit,
-    Route, TextMatch,
+    Affinity, Backend, Breaker, Cors, Fallback, KeyPair, ListenerKind, Matcher, Mirror, PathMatch,
+    RateLimit, Redirect, Rewrite, Route, TextMatch,
 };
 
 use crate::builder::{Builder, Owner};
+
+const STICKY_COOKIE: &str = "orc-sticky";
 
 impl Builder<'_> {
     /// Adds a route that `service` declares for itself. `secret` looks up a certificate by name.
@@ -156,6 +158,11 @@ impl Builder<'_> {
             backend_tls: _,
             max_body_size: _,
             host: _,
+            redirect_from: _,
+            redirect: _,
+            redirect_status: _,
+            response_headers: _,
+            sticky: _,
             internal: _,
             port: _,
             path: _,
@@ -170,6 +177,7 @@ impl Builder<'_> {
             self.error(owner.name, error);
             route.access.blocked = true;
         }
+        apply_response(route, settings);
         route.filters.compress |= compress.0;
         route.filters.access_log = access_log.map(|log| log.0).or(route.filters.access_log);
         if let Some(cors) = cors.clone() {
@@ -233,6 +241,51 @@ impl Builder<'_> {
         policy.allow = allow
             .as_ref()
             .map(|names| names.iter().map(qualified).collect());
+    }
+}
+
+/// Applies the redirect, the response headers and the session cookie.
+fn apply_response(route: &mut Route, settings: &RouteSettings) {
+    if let Some(Scalar(target)) = settings.redirect.clone() {
+        route.filters.redirect = Some(Redirect {
+            status: settings.redirect_status.map_or(308, |status| status.0),
+            scheme: target.scheme.map(str::to_owned),
+            port: target.port,
+            to: Rewrite {
+                host: target.host,
+                prefix: target.prefix,
+                ..Rewrite::default()
+            },
+        });
+        // A route that shares this one's requests by `weight` must not reach the service without its authentication.
+        for backend in &mut route.backends {
+            backend.weight = 0;
+        }
+    }
+    let edits = &mut route.filters.response_headers;
+    for (name, Scalar(value)) in settings.response_headers.clone() {
+        if value.is_empty() {
+            edits.remove.push(name);
+        } else {
+            edits.set.push((name, value));
+        }
+    }
+    if let Some(Sticky { cookie, max_age }) = &settings.sticky {
+        // Services under other paths of the host have their own cookies.
+        let path = match &route.matcher.path {
+            PathMatch::Prefix(prefix) if !prefix.contains(';') => prefix,
+            _ => "/",
+        };
+        let mut attributes = vec![format!(
+            "Path={}; HttpOnly; SameSite=Lax",
+            normalize_prefix(path)
+        )];
+        attributes.extend(max_age.map(|age| format!("Max-Age={}", age.0.0.as_secs().max(1))));
+        attributes.extend(settings.https_redirect.0.then(|| "Secure".to_owned()));
+        route.policy.affinity = Some(Affinity {
+            cookie: cookie.as_deref().unwrap_or(STICKY_COOKIE).to_owned(),
+            attributes: attributes.join("; "),
+        });
     }
 }
 

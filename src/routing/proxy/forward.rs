@@ -63,9 +63,22 @@ fn checked_deadline(start: Instant, time: Duration) -> Option<Instant> {
     (time.as_secs() < u64::from(u32::MAX)).then(|| start + time)
 }
 
-/// The next backend's upstream, and its stable counterpart.
-fn choose(table: &Table, route: &Route) -> Option<(Arc<Upstream>, Option<Arc<Upstream>>)> {
-    let backend = route.next_backend()?;
+/// The upstream of the backend that the session's cookie names, or else of the next one, and its stable counterpart.
+fn choose(
+    table: &Table,
+    route: &Route,
+    request: &OutboundRequest,
+) -> Option<(Arc<Upstream>, Option<Arc<Upstream>>)> {
+    let pinned = route.spec.policy.affinity.as_ref().and_then(|spec| {
+        route.spec.backends.iter().find(|backend| {
+            let upstream = table.upstreams.get(&backend.upstream);
+            backend.weight > 0
+                && upstream.is_some_and(|upstream| {
+                    affinity::preferred(spec, &request.headers, upstream).is_some()
+                })
+        })
+    });
+    let backend = pinned.or_else(|| route.next_backend())?;
     let stable = backend
         .stable
         .as_ref()
@@ -85,7 +98,7 @@ impl<'a> Forwarder<'a> {
         request: &'a OutboundRequest,
         start: Instant,
     ) -> Option<Self> {
-        let (upstream, stable) = choose(table, route)?;
+        let (upstream, stable) = choose(table, route, request)?;
         let mut forwarder = Self::new(state, table, upstream, &route.spec.policy, request, start);
         (forwarder.route, forwarder.stable) = (Some(route.clone()), stable);
         if let Some(spec) = &route.spec.policy.affinity {
@@ -403,7 +416,7 @@ impl<'a> Forwarder<'a> {
             && replacement.spec.backends != route.spec.backends
         {
             *route = replacement.clone();
-            next = choose(&table, route);
+            next = choose(&table, route, self.request);
         }
         let (upstream, stable) = next.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
         self.stable = stable;

@@ -4,6 +4,7 @@
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use orc_base::Time;
+use orc_host::ingress::hosts::one_per_host;
 use orc_host::ingress::settings::{ROUTE, RouteSettings, Tls, entries};
 use orc_reconcile::cache::{Cache, Change};
 use orc_reconcile::object::ResourceExt;
@@ -47,16 +48,18 @@ impl Controller for RouteAnnotationController {
             .map_or(Ok(json!([])), |text| orc_kube::json::from_yaml(text));
         // The ingress controller reports an invalid annotation. The existing Ingresses stay until it is
         // corrected.
-        let Some((routes, value)) = value
-            .ok()
-            .and_then(|value| Some((RouteSettings::parse_all(&value).ok()?, value)))
-        else {
+        let Some((routes, expanded)) = value.ok().and_then(|value| {
+            Some((
+                RouteSettings::parse_all(&value).ok()?,
+                one_per_host(entries(&value)).ok()?,
+            ))
+        }) else {
             return decision;
         };
         let mut targets = Vec::new();
         for (route, entry) in routes
             .iter()
-            .zip(entries(&value))
+            .zip(&expanded)
             .filter(|(route, _)| route.host.is_some())
         {
             let suffix = if targets.is_empty() {

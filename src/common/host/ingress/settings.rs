@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::ingress::access::{self, AddressRange};
-use crate::ingress::htpasswd;
+use crate::ingress::{hosts, htpasswd};
 
 /// The label of a Swarm service, and the annotation of a Service, Ingress or HTTPRoute, with route settings.
 pub const ROUTE: &str = "orc.dev/route";
@@ -34,12 +34,34 @@ const ACCESS_CONTROL_KEYS: [&str; 6] = [
     "backend_tls",
 ];
 
+/// They describe the connection or the framing of the body, which the proxy decides.
+const RESERVED_HEADERS: [&str; 7] = [
+    "connection",
+    "content-length",
+    "keep-alive",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+const MAX_HEADER_BYTES: usize = 8192;
+
 /// One route to the service that declares it.
 #[derive(Debug, Clone, PartialEq, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RouteSettings {
     /// Exact, or `*.example.com`.
     pub host: Option<String>,
+    /// Never set after parsing: see [`hosts::one_per_host`].
+    pub redirect_from: Option<Value>,
+    /// Responds with a redirect instead of calling the service.
+    pub redirect: Option<Scalar<RedirectTarget>>,
+    pub redirect_status: Option<Scalar<u16>>,
+    /// They replace the service's. An empty value removes the header.
+    pub response_headers: BTreeMap<String, Scalar<String>>,
+    /// Session affinity by cookie: a boolean, or a mapping.
+    #[serde(deserialize_with = "sticky")]
+    pub sticky: Option<Sticky>,
     /// Makes this a route for service-to-service calls: to this service (`true`) or to the named one.
     pub internal: Option<Scalar<String>>,
     /// The container's port.
@@ -322,6 +344,69 @@ impl FromStr for Target {
     }
 }
 
+/// `[SCHEME://]HOST[:PORT][/PATH]` or `/PATH`. What is left out comes from the request.
+#[derive(Debug, Clone, PartialEq)]
+pub struct RedirectTarget {
+    pub scheme: Option<&'static str>,
+    pub host: Option<String>,
+    pub port: Option<u16>,
+    /// Replaces the route's `path`.
+    pub prefix: Option<String>,
+}
+
+impl FromStr for RedirectTarget {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        const EXPECTED: &str = "expected a host name, a path or an HTTP URL, without a query";
+        let (scheme, port, rest) = match text.split_once("://") {
+            Some(("http", rest)) => (Some("http"), Some(80), rest),
+            Some(("https", rest)) => (Some("https"), Some(443), rest),
+            _ => (None, None, text),
+        };
+        let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let (host, port) = match authority.split_once(':') {
+            Some((host, port)) => (
+                host,
+                Some(port.parse().map_err(|_| Error::invalid(EXPECTED))?),
+            ),
+            None => (authority, port),
+        };
+        let host = hosts::normalize(host);
+        require(
+            (is_name(&host) || text.starts_with('/'))
+                && (path.is_empty() || is_path(path))
+                && port != Some(0),
+            EXPECTED,
+        )?;
+        let [host, prefix] =
+            [host, path.to_owned()].map(|part| Some(part).filter(|part| !part.is_empty()));
+        Ok(Self {
+            scheme,
+            host,
+            port,
+            prefix,
+        })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Sticky {
+    /// The cookie's name.
+    pub cookie: Option<String>,
+    /// Defaults to the browser's session.
+    pub max_age: Option<Scalar<PositiveDuration>>,
+}
+
+fn sticky<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Sticky>, D::Error> {
+    match Value::deserialize(deserializer)? {
+        value @ (Value::Object(_) | Value::Null) => serde_json::from_value(value),
+        flag => Scalar::<bool>::deserialize(flag).map(|flag| flag.0.then(Sticky::default)),
+    }
+    .map_err(D::Error::custom)
+}
+
 /// The source of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tls {
@@ -441,9 +526,9 @@ impl Canary {
 }
 
 impl RouteSettings {
-    /// Parses a service's routes: one mapping or a list of mappings.
+    /// Parses a service's routes: one mapping or a list of mappings. Each result has at most one host.
     pub fn parse_all(value: &Value) -> Result<Vec<Self>> {
-        let parse = |value| {
+        let parse = |value: &Value| {
             let route = Self::parse(value)?;
             require(
                 route.host.is_some() != route.internal.is_some(),
@@ -455,7 +540,10 @@ impl RouteSettings {
             )?;
             Ok(route)
         };
-        entries(value).iter().map(parse).collect()
+        hosts::one_per_host(entries(value))?
+            .iter()
+            .map(parse)
+            .collect()
     }
 
     /// Parses one mapping. Unlike [`Self::parse_all`], does not require `host`, `internal` or `port`.
@@ -473,11 +561,19 @@ impl RouteSettings {
         let mut route: Self = decode(value)?;
         route.internal.take_if(|service| service.0 == "false");
         if let Some(host) = &mut route.host {
-            *host = host.trim_end_matches('.').to_ascii_lowercase();
+            *host = hosts::normalize(host);
         }
         route.check_conditions()?;
         route.check_policy()?;
         route.check_access_control()?;
+        route.check_redirect()?;
+        route.check_response()?;
+        // One redirect does both.
+        if let Some(Scalar(target)) = &mut route.redirect
+            && std::mem::take(&mut route.https_redirect.0)
+        {
+            target.scheme.get_or_insert("https");
+        }
         Ok(route)
     }
 
@@ -614,12 +710,6 @@ impl RouteSettings {
             self.port != Some(Scalar(0)),
             "port: must be from 1 to 65535",
         )?;
-        let is_path = |path: &str| {
-            path.starts_with('/')
-                && path
-                    .bytes()
-                    .all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte))
-        };
         require(
             self.path.as_deref().is_none_or(is_path),
             "path: must start with `/` and have no spaces, query or fragment",
@@ -641,6 +731,70 @@ impl RouteSettings {
         require(
             self.allow.is_none() || self.host.is_none(),
             "allow: only an internal route knows the calling service",
+        )
+    }
+
+    fn check_redirect(&self) -> Result<()> {
+        require(
+            self.redirect_from.is_none(),
+            "redirect_from: requires `host`",
+        )?;
+        let Some(Scalar(target)) = &self.redirect else {
+            return require(
+                self.redirect_status.is_none(),
+                "redirect_status: requires `redirect` or `redirect_from`",
+            );
+        };
+        require(
+            self.redirect_status
+                .is_none_or(|status| matches!(status.0, 301..=303 | 307 | 308)),
+            "redirect_status: must be 301, 302, 303, 307 or 308",
+        )?;
+        require(
+            self.internal.is_none() && !self.strip_prefix.0,
+            "redirect: cannot be combined with `internal` or `strip_prefix`",
+        )?;
+        let own = format!(
+            "{}/",
+            self.path
+                .as_deref()
+                .unwrap_or_default()
+                .trim_end_matches('/')
+        );
+        let is_loop = self.host.is_some()
+            && (target.host.is_none() || target.host == self.host)
+            && matches!(target.port, None | Some(80 | 443))
+            && target
+                .prefix
+                .as_ref()
+                .is_none_or(|prefix| format!("{prefix}/").starts_with(&own));
+        require(
+            !is_loop,
+            "redirect: leads back to this route: use another host or path, or `https_redirect`",
+        )
+    }
+
+    fn check_response(&self) -> Result<()> {
+        for (name, Scalar(value)) in &self.response_headers {
+            let shown = excerpt(name);
+            require(
+                is_name(name) && !RESERVED_HEADERS.contains(&name.to_ascii_lowercase().as_str()),
+                &format!("response_headers: `{shown}` cannot be set"),
+            )?;
+            require(
+                !value.contains(char::is_control) && name.len() + value.len() <= MAX_HEADER_BYTES,
+                &format!(
+                    "response_headers: `{shown}` must be one line of at most {MAX_HEADER_BYTES} bytes"
+                ),
+            )?;
+        }
+        let cookie = self
+            .sticky
+            .as_ref()
+            .and_then(|sticky| sticky.cookie.as_deref());
+        require(
+            cookie.is_none_or(is_name),
+            "sticky.cookie: use only letters, digits, `-`, `_` and `.`",
         )
     }
 
@@ -734,6 +888,13 @@ fn decode<T: DeserializeOwned>(value: &Value) -> Result<T> {
 fn is_name(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     !text.is_empty() && text.bytes().all(allowed)
+}
+
+fn is_path(text: &str) -> bool {
+    text.starts_with('/')
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte))
 }
 
 fn require(condition: bool, message: &str) -> Result<()> {

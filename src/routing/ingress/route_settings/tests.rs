@@ -88,3 +88,81 @@ fn allowed_callers_default_to_the_routes_project() {
         ["shop/api", "other-project/worker"]
     );
 }
+
+#[test]
+fn no_further_name_reaches_the_service_without_authentication() {
+    let declared = json!({
+        "host": ["a.test", "b.test"], "redirect_from": "www.a.test", "port": 80, "tls": "auto",
+        "forward_auth": { "service": "auth", "path": "/check" },
+    });
+    let (fixture, owner) = (
+        crate::fixture::Fixture::default(),
+        Owner {
+            name: "shop/web",
+            scope: "shop",
+        },
+    );
+    let mut builder = Builder::new(&fixture, &[]);
+    for settings in RouteSettings::parse_all(&declared).unwrap() {
+        builder.add_declared(owner, "web", &settings, |_| unreachable!());
+    }
+    assert_eq!(
+        Vec::from_iter(builder.automatic_hosts()),
+        ["a.test", "b.test", "www.a.test"]
+    );
+    let routes = builder.finish(None).0.routes;
+    assert_eq!(routes.len(), 6);
+    for route in routes {
+        let is_alias = route.matcher.host == "www.a.test";
+        assert_eq!(route.access.is_open(), is_alias);
+        assert_eq!(route.backends[0].weight == 0, is_alias);
+    }
+}
+
+#[test]
+fn invalid_names_redirects_and_headers_are_refused() {
+    for (keys, expected) in [
+        (json!({ "host": [] }), "1 to 100"),
+        (json!({ "host": ["a", null] }), "expected a host name"),
+        (json!({ "host": ["a", "b/c"] }), "not a host name"),
+        (json!({ "redirect_from": "A." }), "listed twice"),
+        (json!({ "host": "*.a", "redirect_from": "b" }), "wildcard"),
+        (
+            json!({ "host": null, "internal": true, "redirect_from": "b" }),
+            "1 to 100",
+        ),
+        (json!({ "redirect": "https://a" }), "leads back"),
+        (json!({ "path": "/v", "redirect": "/v/2" }), "leads back"),
+        (json!({ "redirect": "" }), "HTTP URL"),
+        (json!({ "redirect": "ftp://b" }), "HTTP URL"),
+        (json!({ "redirect": "b/\r\nc: d" }), "HTTP URL"),
+        (
+            json!({ "redirect_from": "b", "redirect_status": 200 }),
+            "must be 301",
+        ),
+        (
+            json!({ "response_headers": { "a": "b\r\nc: d" } }),
+            "one line",
+        ),
+        (
+            json!({ "response_headers": { "a: b": "c" } }),
+            "cannot be set",
+        ),
+        (
+            json!({ "response_headers": { "Content-Length": 1 } }),
+            "cannot be set",
+        ),
+        (
+            json!({ "sticky": { "cookie": "a; Domain=b" } }),
+            "sticky.cookie",
+        ),
+    ] {
+        let mut route = json!({ "host": "a", "port": 80 });
+        route
+            .as_object_mut()
+            .unwrap()
+            .extend(keys.as_object().unwrap().clone());
+        let error = RouteSettings::parse_all(&route).unwrap_err().to_string();
+        assert!(error.contains(expected), "{keys}: {error}");
+    }
+}
