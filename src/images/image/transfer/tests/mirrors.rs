@@ -301,13 +301,17 @@ async fn tag_listing_follows_pagination() {
             "/v2/test/app/tags/list?n=1000" => {
                 page(r#"["a","b"]"#).header("Link", "</v2/test/app/tags/list?last=b>; rel=\"next\"")
             }
-            "/v2/test/app/tags/list?n=1000&last=b" => page(r#"["c"]"#),
+            "/v2/test/app/tags/list?n=1000&last=b" => page(r#"["c"]"#).header(
+                "Link",
+                "</v2/test/app/tags/list?next_page=x%3D&n=1000>; rel=\"next\"",
+            ),
+            "/v2/test/app/tags/list?n=1000&next_page=x%3D" => page(r#"["d"]"#),
             "/v2/" => Reply::new(200, ""),
             _ => Reply::new(400, ""),
         }
     })
     .await;
-    assert_eq!(list_tags(&server).await.unwrap(), ["a", "b", "c"]);
+    assert_eq!(list_tags(&server).await.unwrap(), ["a", "b", "c", "d"]);
 }
 
 #[tokio::test]
