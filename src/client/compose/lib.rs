@@ -15,6 +15,7 @@ pub mod load;
 pub mod lower;
 pub mod model;
 pub mod one_off;
+pub mod outdated;
 pub mod output;
 pub mod plan;
 pub mod provider;

@@ -6,6 +6,7 @@
 
 mod deserialize;
 pub mod develop;
+pub mod outdated;
 pub mod protection;
 pub mod provider;
 pub mod resources;

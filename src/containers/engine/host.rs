@@ -17,7 +17,8 @@ use orc_host::event::{Event, EventFilter, Subject};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_host::image::registry::{
-    Artifact, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    Artifact, KnownImage, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    TagComparison,
 };
 use orc_host::image::{Credentials, Image, ImportSource, Progress, Removal};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
@@ -442,6 +443,15 @@ impl orc_host::Registries for Engine {
 
     async fn check_image(&self, reference: &str, credentials: Option<Credentials>) -> Result<()> {
         registries::check_manifest(&self.core, reference, credentials).await
+    }
+
+    async fn compare_tag(
+        &self,
+        reference: &str,
+        known: &KnownImage,
+        credentials: Option<Credentials>,
+    ) -> Result<TagComparison> {
+        registries::compare_tag(&self.core, reference, known, credentials).await
     }
 
     async fn push_artifact(

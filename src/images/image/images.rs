@@ -12,7 +12,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use orc_base::clock::SystemClock;
 use orc_base::fs::Durability;
 use orc_base::{Clock, Context, Error, Id, Kind, Result};
-use orc_host::image::registry::{Artifact, PulledArtifact, RemoteManifest};
+use orc_host::image::registry::{
+    Artifact, KnownImage, PulledArtifact, RemoteManifest, TagComparison,
+};
 use orc_host::image::{Credentials, Progress, Removal};
 use orc_host::storage::{CheckOptions, CheckReport};
 use orc_host::system::proxy::Proxies;
@@ -216,6 +218,16 @@ impl Images {
         credentials: Option<Credentials>,
     ) -> Result<()> {
         artifact::check_manifest(self.http(), reference, credentials).await
+    }
+
+    /// Compares a tag on its registry with an image.
+    pub async fn compare_tag(
+        &self,
+        reference: &Reference,
+        known: &KnownImage,
+        credentials: Option<Credentials>,
+    ) -> Result<TagComparison> {
+        artifact::compare_tag(self.http(), reference, known, credentials).await
     }
 
     /// Pushes an OCI artifact.

@@ -5,7 +5,7 @@ use orc_commands::exit::{Outcome, or_interrupted};
 
 use crate::compose::{
     alpha, bridge, build, config, copy, data, down, exec, forward, graph, history, lifecycle, lint,
-    list, logs, pause, plan, publish, pull, push, rollback, run, status, up, watch,
+    list, logs, outdated, pause, plan, publish, pull, push, rollback, run, status, up, watch,
 };
 use crate::project::ProjectFlags;
 use crate::session::Session;
@@ -33,6 +33,7 @@ enum ComposeCommand {
     /// Roll back to a previous revision
     Rollback(rollback::Rollback),
     Clone(crate::backup::clone::CloneProject),
+    Outdated(outdated::Outdated),
     /// Build the project's images
     Build(build::Build),
     /// List the project's containers
@@ -184,6 +185,7 @@ impl Compose {
             ComposeCommand::Ls(command) => command.run(session, &project).await,
             ComposeCommand::Images(command) => command.run(session, &project).await,
             ComposeCommand::Volumes(command) => command.run(session, &project).await,
+            ComposeCommand::Outdated(command) => command.run(session, &project).await,
             ComposeCommand::Data(command) => command.run(session, &project).await,
             ComposeCommand::Port(command) => command.run(session, &project).await,
             ComposeCommand::Forward(command) => command.run(session, &project).await,

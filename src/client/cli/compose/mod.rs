@@ -18,6 +18,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod lint;
 pub(crate) mod list;
 pub(crate) mod logs;
+mod outdated;
 pub(crate) mod pause;
 pub(crate) mod plan;
 pub(crate) mod publish;

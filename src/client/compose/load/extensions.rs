@@ -13,6 +13,7 @@ use orc_host::swarm::autoscale::{self, Autoscale};
 use serde::de::{self, DeserializeOwned, Visitor};
 
 use crate::load::diagnostics::Diagnostics;
+use crate::model::outdated::{OUTDATED, OutdatedSettings};
 use crate::model::protection::{self, BACKUP, BackupHooks, BackupSettings, STANDBY, STORAGE};
 use crate::model::schedule::ScheduleSettings;
 use crate::output::render::json;
@@ -25,8 +26,8 @@ const LINT: &str = "x-orc-lint";
 const ROUTE: &str = "x-orc-route";
 const SCHEDULE: &str = "x-orc-schedule";
 const SHARED: &str = "x-orc-shared";
-const KEYS: [&str; 9] = [
-    AUTOSCALE, BACKUP, IDENTITY, LINT, ROUTE, SCHEDULE, SHARED, STANDBY, STORAGE,
+const KEYS: [&str; 10] = [
+    AUTOSCALE, BACKUP, IDENTITY, LINT, OUTDATED, ROUTE, SCHEDULE, SHARED, STANDBY, STORAGE,
 ];
 
 /// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
@@ -41,6 +42,7 @@ pub(crate) fn unknown_key_warning(
                 parent.is_root() || parent.is_service() || parent.is_volume(),
                 "at the top level",
             ),
+            OUTDATED => (parent.is_root(), "at the top level"),
             STANDBY | STORAGE => (
                 parent.is_volume(),
                 "under an entry of the top-level `volumes`",
@@ -97,6 +99,7 @@ pub(crate) fn check(
     };
     checker.check_lint(tree, &FieldPath::ROOT);
     checker.check_value(tree, &FieldPath::ROOT, BACKUP, BackupSettings::parse)?;
+    checker.check_value(tree, &FieldPath::ROOT, OUTDATED, OutdatedSettings::parse)?;
     for (name, entry) in entries(tree.get("volumes")) {
         checker.check_volume(&entry.node, &FieldPath::ROOT.key("volumes").key(name))?;
     }

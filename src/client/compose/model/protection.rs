@@ -16,6 +16,8 @@ use serde_json::Value;
 use crate::model::schedule::ScheduleSettings;
 
 pub const BACKUP: &str = "x-orc-backup";
+/// Starts the name of the temporary project that verifies a backup.
+pub const VERIFY_PREFIX: &str = "orc-verify-";
 pub const STANDBY: &str = "x-orc-standby";
 pub const STORAGE: &str = "x-orc-storage";
 

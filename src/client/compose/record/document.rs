@@ -63,6 +63,10 @@ impl Document {
         Ok(())
     }
 
+    pub(super) fn into_json(self) -> Value {
+        self.sections.into()
+    }
+
     pub(super) fn get(&self, section: &str, key: &str) -> &Value {
         self.sections
             .get(section)

@@ -322,6 +322,11 @@ impl Revision {
             .changed_keys(&Document::of(earlier)?.in_directory(&self.working_dir)))
     }
 
+    /// The parsed `text`.
+    pub fn file(&self) -> Result<serde_json::Value> {
+        Ok(Document::of(self)?.into_json())
+    }
+
     /// Whether a service has this `container_name`.
     pub fn names_container(&self, service: &str, name: &str) -> bool {
         Document::of(self).is_ok_and(|file| file.get("services", service)["container_name"] == name)

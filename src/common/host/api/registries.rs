@@ -5,7 +5,8 @@ use orc_base::{Error, Result};
 
 use crate::image::Credentials;
 use crate::image::registry::{
-    Artifact, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    Artifact, KnownImage, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    TagComparison,
 };
 use crate::stream::Stream;
 
@@ -47,6 +48,19 @@ pub trait Registries: Send + Sync {
     /// Succeeds if the registry would serve the image. Unlike a lookup, this need not count as a pull.
     async fn check_image(&self, reference: &str, credentials: Option<Credentials>) -> Result<()> {
         self.resolve_image(reference, credentials).await.map(drop)
+    }
+
+    /// Compares a tag on its registry with an image, without pulling it.
+    async fn compare_tag(
+        &self,
+        reference: &str,
+        known: &KnownImage,
+        credentials: Option<Credentials>,
+    ) -> Result<TagComparison> {
+        let _ = (reference, known, credentials);
+        Err(Error::unsupported(
+            "this host does not support registry access",
+        ))
     }
 
     /// Pushes an OCI artifact and returns the digest of its manifest.

@@ -60,6 +60,27 @@ pub struct RemoteManifest {
     pub platforms: Vec<String>,
 }
 
+/// What is known about an image that is compared with a tag.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct KnownImage {
+    /// The digests of the manifests or indexes that it was pulled by, `sha256:…`.
+    pub digests: Vec<String>,
+    /// Without it, any change to an index counts, also one for another platform.
+    pub id: Option<String>,
+    /// Defaults to the daemon's.
+    pub platform: Option<String>,
+}
+
+/// What a tag points to on its registry.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct TagComparison {
+    pub digest: String,
+    /// A pull would yield another image than the known one.
+    pub moved: bool,
+}
+
 /// An OCI artifact: non-image documents stored in a registry under one name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]

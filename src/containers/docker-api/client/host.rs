@@ -16,7 +16,8 @@ use orc_host::event::{Event, EventFilter};
 use orc_host::exec::{Exec, ExecSpec};
 use orc_host::image::build::{BuildEvent, BuildRequest};
 use orc_host::image::registry::{
-    Artifact, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    Artifact, KnownImage, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    TagComparison,
 };
 use orc_host::image::{Credentials, Image, ImportSource, ImportTar, Progress, Removal};
 use orc_host::network::{EndpointSpec, Network, NetworkSpec};
@@ -572,6 +573,20 @@ impl orc_host::Registries for Client {
             .add_registry_auth(ApiRequest::get(uri), reference, credentials)
             .await?;
         request.execute(&self.connections).await
+    }
+
+    async fn compare_tag(
+        &self,
+        reference: &str,
+        known: &KnownImage,
+        credentials: Option<Credentials>,
+    ) -> Result<TagComparison> {
+        let request = self.connections.compare_tag(reference, known).await?;
+        let request = self
+            .settings
+            .add_registry_auth(request, reference, credentials)
+            .await?;
+        request.read(&self.connections).await
     }
 
     async fn push_artifact(

@@ -1,6 +1,6 @@
 //! The routes for what a host can do beyond Docker's API.
 
-use orc_host::image::registry::{Artifact, ServeEvent, ServeSpec};
+use orc_host::image::registry::{Artifact, KnownImage, ServeEvent, ServeSpec};
 use orc_host::storage::in_use::References;
 use orc_host::stream::{Bytes, Stream};
 use orc_host::system::doctor::{BlockedPort, Check};
@@ -32,6 +32,10 @@ endpoints! {
 
     GET "/orc/tags" (Admin, Empty)
     fn list_tags([text "repository"] repository: &str) -> ApiRequest as unsent by registries::tags;
+
+    POST "/orc/v1/tags/compare" (Admin, Json) audit(false)
+    fn compare_tag([text "reference"] reference: &str, [&json] known: &KnownImage)
+        -> ApiRequest as unsent by registries::compare_tag;
 
     GET "/orc/artifact" (Admin, Empty)
     fn pull_artifact([text "reference"] reference: &str, [text "type"] media_type: &str)

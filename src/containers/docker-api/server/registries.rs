@@ -33,6 +33,20 @@ pub(crate) async fn tags(call: Call) -> Result<Reply> {
     reply::ok(&wire::Tags { tags })
 }
 
+/// `POST /orc/v1/tags/compare?reference=…`
+pub(crate) async fn compare_tag(mut call: Call) -> Result<Reply> {
+    let reference = call.query.required("reference")?.to_owned();
+    let header = call.header("x-registry-auth").unwrap_or_default();
+    let credentials = image::auth_from_header(header)?;
+    let known = call.json().await?;
+    reply::ok(
+        &call
+            .host
+            .compare_tag(&reference, &known, credentials)
+            .await?,
+    )
+}
+
 /// `GET /distribution/{..}/json`: resolves a reference on its registry. The docker CLI calls this before it
 /// creates a service, and tolerates a failure.
 pub(crate) async fn look_up(call: Call) -> Result<Reply> {

@@ -6,7 +6,8 @@ use futures_util::{StreamExt, stream};
 use orc_base::Result;
 use orc_host::image::Credentials;
 use orc_host::image::registry::{
-    Artifact, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    Artifact, KnownImage, Login, PulledArtifact, RemoteManifest, ServeEvent, ServeSpec,
+    TagComparison,
 };
 use orc_host::stream::Stream;
 use orc_image::serve::options::ServeOptions;
@@ -64,6 +65,18 @@ pub(crate) async fn check_manifest(
     let reference = Reference::parse(reference)?;
     core.request_images()
         .check_manifest(&reference, credentials)
+        .await
+}
+
+pub(crate) async fn compare_tag(
+    core: &Core,
+    reference: &str,
+    known: &KnownImage,
+    credentials: Option<Credentials>,
+) -> Result<TagComparison> {
+    let reference = Reference::parse(reference)?;
+    core.request_images()
+        .compare_tag(&reference, known, credentials)
         .await
 }
 

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use orc_base::{Context, Error, Kind, Result};
 use orc_host::image::Credentials;
-use orc_host::image::registry::{Artifact, ArtifactLayer, PulledArtifact, RemoteManifest};
+use orc_host::image::registry::{
+    Artifact, ArtifactLayer, KnownImage, PulledArtifact, RemoteManifest, TagComparison,
+};
 use orc_notation::digest::Digest;
 use orc_notation::reference::Reference;
 
@@ -269,6 +271,53 @@ pub(crate) async fn check_manifest(
 ) -> Result<()> {
     let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
     session.check_manifest(reference).await
+}
+
+/// An unchanged tag costs one HEAD request, which Docker Hub does not count as a pull.
+pub(crate) async fn compare_tag(
+    http: &Arc<HttpClient>,
+    reference: &Reference,
+    known: &KnownImage,
+    credentials: Option<Credentials>,
+) -> Result<TagComparison> {
+    let session = Session::open(http, reference, Access::Pull, &[], credentials).await?;
+    let is_known = |digest: &Digest| {
+        known
+            .digests
+            .iter()
+            .chain(&known.id)
+            .any(|own| own == digest.as_str())
+    };
+    if let Some(digest) = session
+        .resolve_tag(reference.version())
+        .await
+        .filter(is_known)
+    {
+        return Ok(TagComparison {
+            digest: digest.to_string(),
+            moved: false,
+        });
+    }
+    let mut fetched = session.manifest(reference).await?;
+    let digest = fetched.digest.clone();
+    if let Document::Index(index) = &fetched.document
+        && known.id.is_some()
+        && !is_known(&digest)
+    {
+        let platform = match &known.platform {
+            Some(text) => text.parse()?,
+            None => Platform::host(),
+        };
+        fetched = session
+            .manifest_by_descriptor(index.select(&platform)?)
+            .await?;
+    }
+    let is_same = is_known(&fetched.digest)
+        || matches!(&fetched.document, Document::Manifest(manifest) if is_known(&manifest.config.digest));
+    Ok(TagComparison {
+        digest: digest.to_string(),
+        moved: !is_same,
+    })
 }
 
 /// The platform in an image config. Empty if the blob is not an image config.
