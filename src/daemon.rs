@@ -190,7 +190,7 @@ async fn serve(
     options: orc_engine::Options,
     manager: orc_membership::ManagerOptions,
     ingress: ingress::Settings,
-    alerts: Option<orc_alerts::Webhook>,
+    alerts: Vec<orc_alerts::Webhook>,
     metrics_address: Option<std::net::SocketAddr>,
     socket: &Socket,
 ) -> Result<()> {
@@ -255,8 +255,8 @@ async fn serve(
         engine.clone(),
         member.clone(),
         ingress.clone(),
-        backups.clone(),
-        sources.clone(),
+        (backups.clone(), sources.clone()),
+        storage.clone(),
         alerts,
         &tasks,
     )?;

@@ -20,7 +20,7 @@ const DAMAGED: &str = "damaged";
 
 /// Path patterns, in which a component may contain `*`, each with the consequence of moving a damaged file
 /// aside. `None` means that the file cannot be spared. The first match applies.
-const FILES: [(&str, Option<&str>); 17] = [
+const FILES: [(&str, Option<&str>); 18] = [
     ("compose/handover/*.json", None),
     (
         "compose/history/*.json",
@@ -56,6 +56,7 @@ const FILES: [(&str, Option<&str>); 17] = [
     ),
     ("images/cache.json", Some("builds start without a cache")),
     ("alerts.json", Some(RECREATED)),
+    ("alerts-*", Some(RECREATED)),
     ("cluster-images.json", Some(RECREATED)),
     ("format.json", Some(RECREATED)),
     ("pulled.json", Some(RECREATED)),

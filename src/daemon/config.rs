@@ -111,7 +111,7 @@ pub(crate) struct Config {
     pub(crate) cgroup_parent: Option<String>,
     pub(crate) manager: orc_membership::ManagerOptions,
     pub(crate) ingress: ingress::Settings,
-    pub(crate) alerts: Option<orc_alerts::Webhook>,
+    pub(crate) alerts: Vec<orc_alerts::Webhook>,
     /// The listen address for Prometheus metrics.
     pub(crate) metrics_address: Option<SocketAddr>,
     pub(crate) log_level: &'static str,
@@ -139,7 +139,7 @@ impl Config {
             cgroup_parent: None,
             manager: Default::default(),
             ingress: Default::default(),
-            alerts: None,
+            alerts: Vec::new(),
             metrics_address: None,
             log_level: "info",
             warnings: Vec::new(),
@@ -153,7 +153,7 @@ impl Config {
             let example = example.unwrap_or_default();
             Some(Error::invalid(format!("{key:?}: {error}{example}")))
         }))?;
-        if let Some(webhook) = &mut config.alerts {
+        for webhook in &mut config.alerts {
             webhook.proxy = proxy::select(&config.engine.registries.proxies, &webhook.url)?;
         }
         let proxies = config.engine.registries.proxies.clone();
@@ -170,7 +170,7 @@ impl Config {
     fn set(&mut self, key: &str, value: &Value) -> Result<()> {
         let engine = &mut self.engine;
         match key {
-            "alerts" => self.alerts = Some(orc_alerts::Webhook::parse(value)?),
+            "alerts" => self.alerts = orc_alerts::Webhook::parse_all(value)?,
             "bip" => {
                 engine.net.bridge_address =
                     network::bridge_address(&deserialize::<String>(value)?)?;

@@ -4,30 +4,31 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures_util::FutureExt as _;
-use orc_alerts::{Listeners, Notifier, Sources, Webhook};
+use orc_alerts::{Listeners, Projects, Receivers, Sources, Webhook};
 use orc_base::Result;
 use orc_base::clock::SystemClock;
 use orc_base::task::Tasks;
-use orc_docker_api::health::{Health, ProbeResult, ProbeTarget, Problem};
+use orc_docker_api::health::{Delivery, Health, ProbeResult, ProbeTarget, Problem};
 use orc_engine::Engine;
 use orc_host::backup::Backups;
 use orc_host::ingress::LocalIngress;
 use orc_membership::Member;
-use tokio::sync::watch;
+
+use crate::daemon::storage::DiskStorage;
 
 struct Daemon {
     engine: Arc<Engine>,
     sources: Sources,
-    webhook_failure: Option<watch::Receiver<Option<Problem>>>,
+    receivers: Receivers,
 }
 
 pub(super) fn start(
     engine: Arc<Engine>,
     member: Arc<Member>,
     ingress: Arc<dyn LocalIngress>,
-    backups: Arc<dyn Backups>,
-    git: Arc<orc_source::Service>,
-    webhook: Option<Webhook>,
+    (backups, git): (Arc<dyn Backups>, Arc<orc_source::Service>),
+    storage: Arc<DiskStorage>,
+    webhooks: Vec<Webhook>,
     tasks: &Tasks,
 ) -> Result<Arc<dyn Health>> {
     let sources = Sources {
@@ -40,17 +41,12 @@ pub(super) fn start(
         git,
         objects: Arc::new(move || member.clone().cluster_objects().boxed()),
     };
-    let mut webhook_failure = None;
-    if let Some(webhook) = webhook {
-        let path = engine.dirs().data().join("alerts.json");
-        let notifier = Notifier::open(sources.clone(), webhook, path, Arc::new(SystemClock))?;
-        webhook_failure = Some(notifier.failure());
-        tasks.spawn("alerts", notifier.run());
-    }
+    let projects = Projects::new(storage.history_directory(), storage);
+    let receivers = Receivers::start(&sources, projects, webhooks, engine.dirs().data(), tasks)?;
     Ok(Arc::new(Daemon {
         engine,
         sources,
-        webhook_failure,
+        receivers,
     }))
 }
 
@@ -58,12 +54,12 @@ pub(super) fn start(
 impl Health for Daemon {
     async fn attention(&self) -> Result<Vec<Problem>> {
         let mut problems = self.sources.problems().await?;
-        problems.extend(
-            self.webhook_failure
-                .as_ref()
-                .and_then(|failure| failure.borrow().clone()),
-        );
+        problems.extend(self.receivers.problems());
         Ok(problems)
+    }
+
+    async fn test_alerts(&self, receiver: &str) -> Result<Vec<Delivery>> {
+        self.receivers.test(&self.sources, receiver).await
     }
 
     async fn probe(&self, targets: &[ProbeTarget]) -> Result<Vec<ProbeResult>> {

@@ -95,6 +95,10 @@ impl DiskStorage {
         Ok(())
     }
 
+    pub(crate) fn history_directory(&self) -> PathBuf {
+        self.history.clone()
+    }
+
     fn history_file(&self, project: &Name) -> PathBuf {
         self.history.join(format!("{project}.json"))
     }

@@ -252,11 +252,38 @@ transcripts! {
     schedule: host, cluster;
     canary: host, cluster;
     urls: host, cluster;
+    sites: host, cluster;
     forward: host, cluster;
     platforms: cluster;
     recovery: host;
     stored_labels: cluster;
     agents_kubelet: cluster;
+}
+
+mod delivery {
+    #[test]
+    #[ignore = "slow: run `make guides`"]
+    fn outdated_on_a_host() {
+        super::host("outdated");
+    }
+
+    #[test]
+    #[ignore = "slow: run `make guides`"]
+    fn outdated_on_a_cluster() {
+        super::cluster("outdated");
+    }
+
+    #[test]
+    #[ignore = "slow: run `make guides`"]
+    fn receivers_on_a_host() {
+        super::host("receivers");
+    }
+
+    #[test]
+    #[ignore = "slow: run `make guides`"]
+    fn receivers_on_a_cluster() {
+        super::cluster("receivers");
+    }
 }
 
 /// Faults that could lose data. `make backups` sets `LONG`, which adds failpoints, backups and an S3 server.

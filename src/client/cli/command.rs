@@ -158,6 +158,9 @@ enum Command {
     /// Show HTTP routes and their traffic
     #[command(subcommand)]
     Route(routes::Routes),
+    /// Test the receivers of alerts
+    #[command(subcommand)]
+    Alerts(crate::alerts::Alerts),
     /// Manage volumes
     #[command(subcommand)]
     Volume(volumes::Volumes),
@@ -409,6 +412,7 @@ impl Command {
             Self::Logout(command) => command.run(session).await,
             Self::Registry(command) => command.run(session).await,
             Self::Network(command) => command.run(session).await,
+            Self::Alerts(command) => command.run(session).await,
             Self::Route(command) => command.run(session).await,
             Self::Volume(command) => command.run(session).await,
             Self::Backup(command) => command.run(session).await,

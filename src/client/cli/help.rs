@@ -60,6 +60,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "usage",
             "info",
             "doctor",
+            "alerts",
             "version",
             "system",
             "context",

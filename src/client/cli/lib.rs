@@ -8,6 +8,7 @@
     reason = "doc comments are help text, where brackets mark optional parts"
 )]
 
+mod alerts;
 mod apply;
 mod backup;
 mod batch;

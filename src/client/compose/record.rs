@@ -40,6 +40,9 @@ pub struct Record {
     pub updated: Option<Time>,
     /// Where the project runs, or ran before `down`.
     pub location: Option<Location>,
+    /// The time of the last revision that ended before `location` changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved_after: Option<Time>,
     /// The member of a context group whose override file was deployed.
     pub member: Option<String>,
     /// The name that the node which wrote the record had in its cluster.

@@ -107,7 +107,7 @@ pub(crate) async fn hand_over(
         volumes::fetch(to, lenient).await?;
         // The data has arrived, so that is where the next `up` continues.
         let mut arrived = RecordedState::open(to, to.observe().await?).await?;
-        arrived.record.location = Some(source.other());
+        arrived.record.set_location(source.other());
         arrived.save(to).await;
         failpoint("handover", "moved");
         up::run_detached(to, up.clone(), to.observe().await?).await?;

@@ -16,7 +16,7 @@ use orc_kube::{
     WriteOptions, format_micro_time,
 };
 use orc_swarm::id;
-use orc_swarm::keys::NAME;
+use orc_swarm::keys::{HISTORY_TYPE, NAME};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -24,8 +24,6 @@ use crate::read::ignore_reasons;
 
 /// Not the project's own namespace, because `down` removes that.
 const NAMESPACE: &str = "kube-system";
-/// The type of the history Secret, which also versions its format.
-const HISTORY_TYPE: &str = "orc.dev/compose-history.v1";
 const HISTORY_KEY: &str = "history.json";
 const FIELD_MANAGER: &str = "orc";
 /// A lock that is not renewed for this long is assumed to belong to a failed manager.

@@ -14,6 +14,9 @@ pub use orc_kube::swarm_keys::{APPLIED, EXTRAS, PART_OF, PREVIOUS};
 
 use crate::depends_on::Dependency;
 
+/// The type of the Secret with a project's record, which also versions its format.
+pub const HISTORY_TYPE: &str = "orc.dev/compose-history.v1";
+
 /// The annotation with the route that an Ingress was generated from.
 pub const MADE_FROM: &str = "orc.dev/made-from";
 /// The Docker service name, as a label on the workload, its Services and its pods. See `names::service_label`.

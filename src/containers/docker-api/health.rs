@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Problem {
-    /// `node`, `service`, `container`, `pod`, `route`, `certificate`, `backup`, `source`, `volume`, `failover`, `duty` or `webhook`.
+    /// `node`, `service`, `container`, `pod`, `route`, `certificate`, `backup`, `source`, `volume`, `failover`, `image`, `duty` or `webhook`.
     pub kind: String,
     /// The project or namespace, if there is one.
     pub project: String,
@@ -45,6 +45,13 @@ impl Problem {
     }
 }
 
+/// The result of a test alert for one receiver.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Delivery {
+    pub receiver: String,
+    pub error: Option<String>,
+}
+
 /// Another node to probe.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct ProbeTarget {
@@ -72,6 +79,9 @@ pub struct ProbeResult {
 pub trait Health: Send + Sync {
     /// The problems of this host and, on a manager, of the cluster.
     async fn attention(&self) -> Result<Vec<Problem>>;
+
+    /// Sends a test event once to the named receiver, or to all if the name is empty.
+    async fn test_alerts(&self, receiver: &str) -> Result<Vec<Delivery>>;
 
     /// One result for each target.
     async fn probe(&self, targets: &[ProbeTarget]) -> Result<Vec<ProbeResult>>;

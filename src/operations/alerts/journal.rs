@@ -3,40 +3,27 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use orc_base::{Id, Time};
+use orc_base::Time;
 use orc_docker_api::health::Problem;
 use serde::{Deserialize, Serialize};
 
+use crate::event::{Event, MAX_OUTBOX, State, Subject};
 use crate::problem;
+use crate::releases::Releases;
 
-/// These two limits keep a journal small enough for a ConfigMap. Further problems and events are deferred
-/// until there is room.
+/// Keeps a journal small enough for a ConfigMap. Further problems are deferred until there is room.
 const MAX_REPORTED: usize = 400;
-const MAX_OUTBOX: usize = 100;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum State {
-    Firing,
-    Resolved,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Event {
-    /// Stable across delivery attempts.
-    pub(crate) id: String,
-    pub(crate) state: State,
-    pub(crate) time: Time,
-    pub(crate) problem: Problem,
-}
-
-/// The stored state of a host's or a cluster's alerts.
+/// The stored state of a host's or a cluster's alerts to one receiver.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Journal {
-    reported: BTreeMap<String, Problem>,
+    pub(crate) reported: BTreeMap<String, Problem>,
     /// Undelivered events, oldest first.
     pub(crate) outbox: VecDeque<Event>,
+    /// Apart from `outbox`, which earlier releases must be able to read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) releases: Option<Releases>,
 }
 
 /// When each problem was first seen, and since when it has been absent.
@@ -44,6 +31,25 @@ pub(crate) struct Journal {
 pub(crate) struct Observations(BTreeMap<String, (Instant, Option<Instant>)>);
 
 impl Journal {
+    /// The oldest undelivered event.
+    pub(crate) fn next(&self) -> Option<&Event> {
+        let release = self
+            .releases
+            .as_ref()
+            .and_then(|releases| releases.outbox.front());
+        release
+            .into_iter()
+            .chain(self.outbox.front())
+            .min_by_key(|event| event.time)
+    }
+
+    pub(crate) fn remove(&mut self, id: &str) {
+        self.outbox.retain(|event| event.id != id);
+        if let Some(releases) = &mut self.releases {
+            releases.outbox.retain(|event| event.id != id);
+        }
+    }
+
     /// A problem fires when it is seen again after `delay`, and resolves when it has been absent for that
     /// long. A crash loop is therefore one problem, even though its container runs intermittently.
     pub(crate) fn update(
@@ -69,12 +75,7 @@ impl Journal {
         for key in current.keys().chain(self.reported.keys()) {
             observations.0.entry(key.clone()).or_insert((now, None));
         }
-        let event = |state, problem| Event {
-            id: Id::random().short().to_owned(),
-            state,
-            time,
-            problem,
-        };
+        let event = |state, problem| Event::new(state, time, Subject::Problem(problem));
         observations.0.retain(|key, (first_seen, absent_since)| {
             let has_room = self.outbox.len() < MAX_OUTBOX;
             if let Some(problem) = current.remove(key) {
@@ -156,6 +157,23 @@ mod tests {
         let journal = &mut Journal::default();
         assert_eq!(events(journal, "xxxx????????"), [State::Firing; 2]);
         assert_eq!(events(journal, "...."), [State::Resolved; 2]);
+    }
+
+    #[test]
+    fn keeps_stored_release_events() {
+        let stored = include_str!("../../../tests/fixtures/optional-members/alert-releases.json");
+        let mut journal: Journal = serde_json::from_str(stored).unwrap();
+        assert_eq!(
+            serde_json::json!(journal),
+            stored.parse::<serde_json::Value>().unwrap()
+        );
+        let event = journal.next().unwrap().clone();
+        assert_eq!(
+            event.summary("n1"),
+            "Rolled back on n1: project shop: revision 3 (rollback to 1), commit 0123456789ab"
+        );
+        journal.remove(&event.id);
+        assert_eq!(journal.next(), None);
     }
 
     #[test]

@@ -34,10 +34,10 @@ pub(crate) fn unchecked(kind: &str, cluster: bool, error: &Error) -> Problem {
     }
 }
 
-/// An identity that is stable while a crashing service changes its status and instances. For a node or
+/// An identity that is stable while a crashing service changes its status and instances. For a node, an image or
 /// a route's certificates it includes the status, because they can have several problems.
 pub(crate) fn key(problem: &Problem) -> String {
-    let status = if matches!(problem.kind.as_str(), "node" | "certificate") {
+    let status = if matches!(problem.kind.as_str(), "node" | "certificate" | "image") {
         problem.status.as_str()
     } else {
         ""

@@ -1,15 +1,20 @@
-//! The webhook's settings, formats and requests. Its URL is a secret, so no error contains it.
+//! A receiver's settings, formats and requests. Its URL is a secret, so no error contains it.
 
 use std::time::Duration;
 
 use orc_base::{Context as _, Error, Result, Time, http_time, units};
-use reqwest::header::{HeaderMap, RETRY_AFTER};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER};
 use reqwest::{Client, Proxy, StatusCode, Url};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::journal::{Event, State};
+use crate::event::{Event, State};
+use crate::template::Template;
 
+/// Each one polls for problems by itself.
+const MAX_RECEIVERS: usize = 16;
+/// The receiver with the journals of releases that had only one.
+const DEFAULT_NAME: &str = "default";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A mistaken header must not silence the alerts for days.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -50,6 +55,13 @@ enum Format {
     Ntfy,
 }
 
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Topic {
+    Problems,
+    Releases,
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WebhookConfig {
@@ -57,9 +69,13 @@ struct WebhookConfig {
     format: Option<Format>,
     token: Option<String>,
     delay: Option<String>,
+    name: Option<String>,
+    events: Option<Vec<Topic>>,
+    template: Option<Value>,
 }
 
-/// The `alerts` section of the daemon configuration.
+/// A receiver in the `alerts` section of the daemon configuration.
+#[derive(Clone)]
 pub struct Webhook {
     pub url: Url,
     /// The HTTP proxy for that URL.
@@ -67,11 +83,37 @@ pub struct Webhook {
     format: Format,
     token: Option<String>,
     pub(crate) delay: Duration,
+    pub(crate) name: String,
+    events: Vec<Topic>,
+    template: Option<Template>,
 }
 
 impl Webhook {
-    /// Parses and validates the section.
-    pub fn parse(section: &Value) -> Result<Self> {
+    /// Parses and validates the section: one receiver, or a list.
+    pub fn parse_all(section: &Value) -> Result<Vec<Self>> {
+        let Some(items) = section.as_array() else {
+            return Ok(vec![Self::parse(section, 1)?]);
+        };
+        if items.len() > MAX_RECEIVERS {
+            return Err(Error::invalid(format!(
+                "at most {MAX_RECEIVERS} receivers are allowed"
+            )));
+        }
+        let mut all = Vec::<Self>::new();
+        for (position, item) in (1..).zip(items) {
+            let webhook = Self::parse(item, position).context(|| format!("receiver {position}"))?;
+            if all.iter().any(|other| other.name == webhook.name) {
+                return Err(Error::invalid(format!(
+                    "two receivers have the name {}",
+                    webhook.name
+                )));
+            }
+            all.push(webhook);
+        }
+        Ok(all)
+    }
+
+    fn parse(section: &Value, position: usize) -> Result<Self> {
         if !section.is_object() {
             return Err(Error::invalid("expected an object"));
         }
@@ -81,7 +123,33 @@ impl Webhook {
             .ok()
             .filter(|url| matches!(url.scheme(), "http" | "https"));
         let url = url.ok_or_else(|| Error::invalid("`url` must be an http:// or https:// URL"))?;
+        let name = config.name.unwrap_or_else(|| match position {
+            1 => DEFAULT_NAME.to_owned(),
+            _ => position.to_string(),
+        });
+        let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '-');
+        if !(1..64).contains(&name.len())
+            || !name.chars().all(is_allowed)
+            || name.trim_matches('-') != name
+        {
+            return Err(Error::invalid(
+                "`name` must be 1 to 63 lowercase letters and digits, with `-` between them",
+            ));
+        }
+        let events = config.events.unwrap_or_else(|| vec![Topic::Problems]);
+        if events.is_empty() {
+            return Err(Error::invalid(
+                "`events` must list `problems`, `releases` or both",
+            ));
+        }
         Ok(Self {
+            name,
+            events,
+            template: config
+                .template
+                .map(Template::parse)
+                .transpose()
+                .context(|| "template")?,
             format: config.format.unwrap_or(match url.host_str() {
                 Some("hooks.slack.com") => Format::Slack,
                 Some("ntfy.sh") => Format::Ntfy,
@@ -95,6 +163,18 @@ impl Webhook {
         })
     }
 
+    pub(crate) fn wants(&self, topic: Topic) -> bool {
+        self.events.contains(&topic)
+    }
+
+    /// The name of its journals, and of its delivery problem.
+    pub(crate) fn journal_name(&self) -> String {
+        match self.name.as_str() {
+            DEFAULT_NAME => "alerts".to_owned(),
+            name => format!("alerts-{name}"),
+        }
+    }
+
     pub(crate) async fn send(
         &self,
         event: &Event,
@@ -105,25 +185,34 @@ impl Webhook {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
-        let text = summary(event, sender);
-        let request = match self.format {
-            Format::Json => {
-                let mut body = json!(event);
-                body["sender"] = sender.into();
-                body["text"] = text.into();
-                request.json(&body)
+        let body = match (&self.template, self.format) {
+            (Some(template), _) => {
+                let (body, errors) = template.render(event, sender);
+                if let Some(error) = errors.first() {
+                    tracing::warn!(%error, receiver = self.name, "the alert template failed");
+                }
+                body
             }
-            Format::Slack => {
+            (None, Format::Json) => event.to_json(sender),
+            (None, _) => event.summary(sender).into(),
+        };
+        let request = match (body, self.format) {
+            (Value::String(text), Format::Json) => request
+                .header(CONTENT_TYPE, "text/plain; charset=utf-8")
+                .body(text),
+            (Value::String(text), Format::Slack) => {
                 let text = text
                     .replace('&', "&amp;")
                     .replace('<', "&lt;")
                     .replace('>', "&gt;");
                 request.json(&json!({ "text": text }))
             }
-            Format::Ntfy => {
+            (Value::String(text), Format::Ntfy) => {
                 let (priority, tag) = match event.state {
-                    State::Firing => ("high", "warning"),
-                    State::Resolved => ("default", "white_check_mark"),
+                    State::Firing | State::Failed => ("high", "warning"),
+                    State::Resolved | State::Succeeded | State::RolledBack => {
+                        ("default", "white_check_mark")
+                    }
                 };
                 request
                     .header("Title", "orc")
@@ -131,6 +220,7 @@ impl Webhook {
                     .header("Tags", tag)
                     .body(text)
             }
+            (body, _) => request.json(&body),
         };
         let response = request.send().await.map_err(root_cause)?;
         let status = response.status();
@@ -165,20 +255,6 @@ fn root_cause(error: reqwest::Error) -> Error {
     Error::unavailable(cause.to_string())
 }
 
-fn summary(event: &Event, sender: &str) -> String {
-    let problem = &event.problem;
-    let scope = if problem.cluster {
-        "in the cluster of"
-    } else {
-        "on"
-    };
-    let subject = format!("{scope} {sender}: {}", problem.subject());
-    match event.state {
-        State::Firing => format!("Needs attention {subject}: {}", problem.detail()),
-        State::Resolved => format!("Resolved {subject}: {}", problem.status),
-    }
-}
-
 #[test]
 fn retry_after_is_honoured_for_up_to_an_hour() {
     for (header, seconds) in [
@@ -196,5 +272,34 @@ fn retry_after_is_honoured_for_up_to_an_hour() {
             let failure = Undelivered::from_response(status, &headers, Time::EPOCH);
             assert_eq!(failure.retry_after.as_secs(), seconds, "{header}");
         }
+    }
+}
+
+#[test]
+fn invalid_receivers_are_refused_without_their_url() {
+    for (key, value, expected) in [
+        ("name", json!("default"), "two receivers"),
+        ("name", json!("../x"), "receiver 2: `name`"),
+        ("events", json!([]), "`events`"),
+        ("events", json!(["deploys"]), "`releases`"),
+        ("template", json!(1), "expected an object"),
+        ("template", json!("{{.text"), "template"),
+        ("template", json!({ "a": "{{.txet}}" }), "txet"),
+        ("template", json!("{ \"a\": {{.text}} }"), "inside a string"),
+        (
+            "template",
+            json!("{{range 999}}{{$.text}}{{$.text}}{{end}}"),
+            "exceeds",
+        ),
+    ] {
+        let url = "http://127.0.0.1/hunter2";
+        let error = Webhook::parse_all(&json!([{ "url": url }, { "url": url, key: value }]))
+            .err()
+            .unwrap()
+            .to_string();
+        assert!(
+            error.contains(expected) && !error.contains("hunter2"),
+            "{error}"
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use orc_base::{Error, Result};
 use orc_host::storage::in_use::KEPT_REVISIONS;
 
-use crate::record::{Record, Revision, Running};
+use crate::record::{Location, Outcome, Record, Revision, Running};
 
 /// The others have a limit of their own, so that failures never displace a good revision.
 const MAX_GOOD: usize = 20;
@@ -32,6 +32,16 @@ impl Record {
                 )
             })
         })
+    }
+
+    pub fn set_location(&mut self, location: Location) {
+        if self.location.replace(location) == Some(location.other()) {
+            let ended = self
+                .revisions
+                .iter()
+                .rfind(|revision| revision.outcome != Outcome::Unfinished);
+            self.moved_after = ended.map(|revision| revision.time);
+        }
     }
 
     /// The good revisions, newest first.

@@ -7,6 +7,7 @@ use orc_base::id::hex;
 use orc_base::{Context, Error, Id, Result, fs};
 use orc_compose::converge::hook;
 use orc_compose::model::Project;
+use orc_compose::model::protection::VERIFY_PREFIX;
 use orc_compose::model::protection::{BACKUP, BackupHooks};
 use orc_compose::plan::{Down, Goal, HookPhase};
 use orc_compose::record::Running;
@@ -48,7 +49,7 @@ impl Verify<'_> {
         // The name is the same each time, so that the next run removes what a killed one has left.
         let (mut copy, mut turn) = (Project::default(), Project::default());
         copy.name = format!(
-            "orc-verify-{:.12}",
+            "{VERIFY_PREFIX}{:.12}",
             hex(&Sha256::digest(&self.backup.subject))
         );
         turn.name = format!("{}-lock", copy.name);

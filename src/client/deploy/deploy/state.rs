@@ -63,7 +63,7 @@ impl RecordedState {
     async fn take_inventory(&mut self, context: &ProjectContext<'_>) -> Result<()> {
         inventory::update(context, &mut self.record, &self.running, &mut self.observed).await?;
         if !self.running.services.is_empty() {
-            self.record.location = Some(context.target.location());
+            self.record.set_location(context.target.location());
         }
         Ok(())
     }

@@ -11,13 +11,16 @@ use orc_host::telemetry::{
 
 use crate::client::Client;
 use crate::client::uri::RequestUri;
-use crate::health::{Health, ProbeResult, ProbeTarget, Problem};
+use crate::health::{Delivery, Health, ProbeResult, ProbeTarget, Problem};
 
 endpoints! {
     HEALTH = |call| call.health()?, { impl Health for Client; }
 
     GET "/orc/v1/attention" (Admin, Empty)
     fn attention() -> Vec<Problem> as json;
+
+    POST "/orc/v1/alerts/test" (Admin, Empty)
+    fn test_alerts([text "receiver"] receiver: &str) -> Vec<Delivery> as json;
 
     POST "/orc/v1/cluster/probe" (Admin, Json) audit(false)
     fn probe([member "targets"] targets: &[ProbeTarget]) -> Vec<ProbeResult> as json by health::probe;
