@@ -11,6 +11,15 @@ pub struct ClientFlags {
     /// Context to use; see `orc context` [ORC_CONTEXT]
     #[arg(short, long, value_name = "NAME")]
     pub context: Option<String>,
+    /// Environment to use, from the Compose file's x-orc-environments
+    #[arg(long, global = true, value_name = "NAME", display_order = 900)]
+    pub(crate) env_name: Option<String>,
+    /// The name of that environment's project.
+    #[arg(skip)]
+    pub(crate) environment_project: Option<String>,
+    /// `context` was set for that environment, not by the flag.
+    #[arg(skip)]
+    pub(crate) is_context_implied: bool,
     /// Deploy and view the project of this kubeconfig's namespace over the cluster port, without a daemon
     #[arg(
         long,

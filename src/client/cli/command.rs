@@ -308,7 +308,8 @@ fn dispatch(
     mut matches: ArgMatches,
     local: &'static dyn LocalDaemon,
 ) -> Outcome {
-    let endpoint = endpoint(args, &matches, local)?;
+    let mut endpoint = endpoint(args, &matches, local)?;
+    crate::environment::apply(&mut endpoint, &matches)?;
     if let Some(outcome) = local.run(&matches, &endpoint) {
         return outcome;
     }

@@ -23,6 +23,8 @@ mod context;
 mod context_group;
 mod dockerd;
 pub mod endpoint;
+mod env_files;
+mod environment;
 pub mod external;
 mod filter_flag;
 pub mod format_flags;

@@ -43,7 +43,10 @@ impl Trace {
         let (host, port, protocol) = parse_destination(&self.to)?;
         let from = Selector {
             name: self.from,
-            project: self.project_name.unwrap_or_default(),
+            project: self
+                .project_name
+                .or(session.endpoint.client.environment_project.clone())
+                .unwrap_or_default(),
             namespace: self.namespace.unwrap_or_default(),
         };
         let request = TraceRequest {

@@ -9,7 +9,7 @@ use orc_commands::input;
 use orc_compose::converge;
 use orc_compose::load::files::MAX_FILE_BYTES;
 use orc_compose::load::remote::RemoteFetcher;
-use orc_compose::load::{self, LoadOptions};
+use orc_compose::load::{self, LoadOptions, Loaded};
 use orc_compose::model::Project;
 use orc_deploy::connection::Connection as _;
 use orc_deploy::deploy::execute::ProjectContext;
@@ -103,6 +103,9 @@ pub(crate) struct ProjectFlags {
         help_heading = "Project"
     )]
     pub(crate) no_cluster: bool,
+    /// The global `--env-name`, unless it is set before `prepare`.
+    #[arg(skip)]
+    pub(crate) env_name: Option<String>,
     /// Whether the files are stack files. Set by the `stack` commands.
     #[arg(skip)]
     pub(crate) stack_syntax: bool,
@@ -136,24 +139,38 @@ pub(crate) struct ProjectFlags {
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ServiceFlags {
     /// Compose file, when NAME is a service
-    #[arg(long, value_name = "FILE", help_heading = "Project")]
+    #[arg(
+        id = "compose_file",
+        long = "file",
+        value_name = "FILE",
+        help_heading = "Project"
+    )]
     file: Vec<PathBuf>,
     /// Project name, when NAME is a service
     #[arg(short, long, value_name = "NAME", help_heading = "Project")]
     pub(crate) project_name: Option<String>,
 }
 
-impl From<ServiceFlags> for ProjectFlags {
-    fn from(flags: ServiceFlags) -> Self {
-        Self {
-            file: flags.file,
-            project_name: flags.project_name,
-            ..Self::default()
+impl ServiceFlags {
+    pub(crate) fn into_project_flags(self, session: &Session) -> ProjectFlags {
+        ProjectFlags {
+            file: self.file,
+            project_name: self.project_name,
+            ..ProjectFlags::for_daemon(&session.endpoint)
         }
     }
 }
 
 impl ProjectFlags {
+    /// For a command that does not call [`Self::prepare`].
+    pub(crate) fn for_daemon(daemon: &DaemonEndpoint) -> Self {
+        Self {
+            env_name: daemon.client.env_name.clone(),
+            daemon: daemon.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Builds the loader options from the flags, the environment and stdin.
     pub(crate) fn load_options(&self, services: &[String]) -> Result<LoadOptions> {
         Ok(LoadOptions {
@@ -163,12 +180,13 @@ impl ProjectFlags {
     }
 
     /// Like [`Self::load_options`], but does not consume stdin, which can be read only once.
-    fn base_load_options(&self, services: &[String]) -> Result<LoadOptions> {
+    pub(crate) fn base_load_options(&self, services: &[String]) -> Result<LoadOptions> {
         Ok(LoadOptions {
             files: self.file.clone(),
             member: self.member.clone(),
             project_directory: self.project_directory.clone(),
             project_name: self.project_name.clone().filter(|name| !name.is_empty()),
+            env_name: self.env_name.clone(),
             active_profiles: self.profile.clone(),
             env_files: self.env_file.clone(),
             environment: environment(),
@@ -191,6 +209,10 @@ impl ProjectFlags {
                 "`--cluster` conflicts with `--no-cluster`: remove one of them",
             ));
         }
+        self.env_name = self
+            .env_name
+            .take()
+            .or(session.endpoint.client.env_name.clone());
         self.apply_settings(Settings::load(&self.base_load_options(&[])?))?;
         if let Some(enabled) = self.settings.get_bool("COMPOSE_STATUS_STDOUT") {
             status::set_use_stdout(enabled);
@@ -325,16 +347,54 @@ impl ProjectFlags {
 
     /// Loads the project and prints the warnings about its files.
     pub(crate) fn load(&self, services: &[String]) -> Result<Project> {
-        let project = self.load_unchecked(services)?;
+        let project = self.accept(self.with_keys(self.load_options(services)?, load::load)?);
         consent::check_programs(&self.daemon, &project)?;
         Ok(project)
     }
 
-    fn load_unchecked(&self, services: &[String]) -> Result<Project> {
-        let mut loaded = load::load(&self.load_options(services)?)?;
+    /// Like [`Self::load`], for a command that can do without the values of encrypted files.
+    fn load_without_keys(&self, services: &[String]) -> Result<Project> {
+        let mut options = self.load_options(services)?;
+        options.allow_encrypted = true;
+        let mut loaded = load::load(&options)?;
+        if loaded.project.needs_sops_consent {
+            match self.stored_consent(loaded.project.clone()) {
+                Ok(sources) => {
+                    options.sops_consent = sources;
+                    loaded = load::load(&options)?;
+                }
+                // This fails if the name may be encrypted.
+                Err(_) => loaded.project.name = load::project_name(&options)?,
+            }
+        }
+        let project = self.accept(loaded);
+        consent::check_programs(&self.daemon, &project)?;
+        Ok(project)
+    }
+
+    fn accept(&self, mut loaded: Loaded) -> Project {
         out::warnings(&loaded.warnings);
         loaded.project.as_docker = self.as_docker();
-        Ok(loaded.project)
+        loaded.project
+    }
+
+    /// Returns [`LoadOptions::sops_consent`] if the user has confirmed the project before.
+    fn stored_consent(&self, mut project: Project) -> Result<Vec<String>> {
+        project.remote.programs.push("sops".to_owned());
+        consent::check_programs(&self.daemon, &project)?;
+        Ok(project.remote.sources)
+    }
+
+    /// Calls `read` again if a remote project needs the user's SOPS keys, and has been granted them.
+    pub(crate) fn with_keys<T>(
+        &self,
+        mut options: LoadOptions,
+        read: impl Fn(&LoadOptions) -> Result<T>,
+    ) -> Result<T> {
+        read(&options).or_else(|error| {
+            options.sops_consent = self.stored_consent(key_request(&options, error)?)?;
+            read(&options)
+        })
     }
 
     /// Loads the project for a command that creates resources. Remote content may need the user's consent,
@@ -348,7 +408,16 @@ impl ProjectFlags {
         if self.dry_run {
             return self.load(services);
         }
-        let project = self.load_unchecked(services)?;
+        let mut options = self.load_options(services)?;
+        let project = self.accept(match load::load(&options) {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                let request = key_request(&options, error)?;
+                consent::confirm(&session.endpoint, &request, yes).await?;
+                options.sops_consent = request.remote.sources;
+                load::load(&options)?
+            }
+        });
         consent::confirm(&session.endpoint, &project, yes).await?;
         Ok(project)
     }
@@ -356,7 +425,7 @@ impl ProjectFlags {
     /// Loads the project. If its files are missing but its name was given, returns a project with only that
     /// name.
     pub(crate) fn load_or_name(&self, services: &[String]) -> Result<Project> {
-        match self.load(services) {
+        match self.load_without_keys(services) {
             Err(error) if error.kind() == Kind::NotFound && self.is_selected_by_name() => {
                 Ok(self.named(load::project_name(&self.load_options(services)?)?))
             }
@@ -401,14 +470,18 @@ impl ProjectFlags {
     /// Loads the project for commands on existing containers. `-p` without `-f` selects all containers with
     /// that project name; a file that is found only adds hooks and providers, and need not be valid.
     pub(crate) fn load_existing(&self, services: &[String]) -> Result<Project> {
-        let by_name = self.project_name.is_some() && self.file.is_empty();
+        let by_name =
+            self.project_name.is_some() && self.file.is_empty() && self.env_name.is_none();
         if !by_name {
             let variable = variable(PROJECT_NAME);
             let variable = variable.as_deref().or(self.settings.get(PROJECT_NAME));
             let name = variable.map(|name| self.project_name.as_deref().unwrap_or(name));
             return self.or_named(self.load_or_name(services), name);
         }
-        let mut project = match self.load(services).or_else(|_| self.load(&[])) {
+        let mut project = match self
+            .load_without_keys(services)
+            .or_else(|_| self.load_without_keys(&[]))
+        {
             Ok(project) => project,
             Err(_) => match load::project_name(&self.load_options(&[])?) {
                 Ok(name) => self.named(name),
@@ -439,7 +512,7 @@ impl ProjectFlags {
     fn is_selected_by_name(&self) -> bool {
         let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let named = self.project_name.is_some() || set(PROJECT_NAME);
-        named && self.file.is_empty() && !set("COMPOSE_FILE")
+        named && self.file.is_empty() && self.env_name.is_none() && !set("COMPOSE_FILE")
     }
 
     fn stdin(&self) -> Result<Option<String>> {
@@ -454,6 +527,19 @@ impl ProjectFlags {
         let bytes = input::read("-", MAX_FILE_BYTES)?;
         orc_base::text::decode("standard input", &bytes).map(Some)
     }
+}
+
+/// If `error` is the lack of consent to decrypt remote files, returns the project as far as it is known without them.
+fn key_request(options: &LoadOptions, error: Error) -> Result<Project> {
+    if error.kind() != Kind::Denied {
+        return Err(error);
+    }
+    let project = load::load(&LoadOptions {
+        allow_encrypted: true,
+        ..options.clone()
+    })?
+    .project;
+    project.needs_sops_consent.then_some(project).ok_or(error)
 }
 
 #[cfg(test)]

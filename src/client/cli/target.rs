@@ -65,7 +65,7 @@ impl DaemonEndpoint {
     }
 
     /// The context that a flag or a variable selects.
-    fn explicit_context(&self) -> Option<String> {
+    pub(crate) fn explicit_context(&self) -> Option<String> {
         let flag = self.client.context.clone().filter(|name| !name.is_empty());
         let name = if self.client.as_docker {
             "DOCKER_CONTEXT"
@@ -76,7 +76,7 @@ impl DaemonEndpoint {
             .or_else(|| variable(name))
     }
 
-    fn explicit_host(&self) -> Option<String> {
+    pub(crate) fn explicit_host(&self) -> Option<String> {
         let from_flag = self.host.clone().filter(|host| !host.is_empty());
         from_flag.or_else(|| self.client.docker_variable("DOCKER_HOST"))
     }
@@ -144,6 +144,7 @@ impl DaemonEndpoint {
             }));
         }
         if self.client.context.is_some()
+            && !self.client.is_context_implied
             && self.host.is_some()
             && self.host.as_deref() != std::env::var("ORC_HOST").ok().as_deref()
         {

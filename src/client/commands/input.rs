@@ -16,7 +16,8 @@ pub fn environment() -> Result<Environment<'static>> {
     current_dir().map(environment_in)
 }
 
-fn environment_in(directory: PathBuf) -> Environment<'static> {
+/// Like [`environment`], for a given directory.
+pub fn environment_in(directory: PathBuf) -> Environment<'static> {
     Environment {
         directory,
         variable: &|name| std::env::var(name).ok(),

@@ -7,11 +7,13 @@ pub(crate) mod assemble;
 pub(crate) mod budget;
 pub(crate) mod canonical;
 pub(crate) mod context;
+pub(crate) mod decryption;
 pub(crate) mod diagnostics;
 pub(crate) mod discover;
 pub(crate) mod dotenv;
 pub(crate) mod effective;
 pub(crate) mod environment;
+pub mod environments;
 pub(crate) mod extends;
 pub(crate) mod extensions;
 pub mod files;
@@ -24,6 +26,7 @@ pub(crate) mod remote_access;
 pub(crate) mod remote_sources;
 pub mod seccomp;
 pub(crate) mod select;
+pub mod sops;
 pub(crate) mod support;
 pub(crate) mod typed;
 pub(crate) mod validate;
@@ -36,9 +39,9 @@ use std::sync::Arc;
 use orc_base::{Error, Result};
 
 use crate::load::assemble::{FileSet, assemble};
-use crate::load::discover::DiscoveryOptions;
+use crate::load::discover::{DiscoveryOptions, ProjectLocation};
 use crate::load::effective::effective;
-use crate::load::environment::ResolveContext;
+use crate::load::environments::{Definitions, Selected};
 use crate::load::files::{Files, LocalFiles};
 pub use crate::load::interpolate::UNSET_VARIABLE;
 use crate::load::normalize::normalize;
@@ -62,6 +65,16 @@ pub struct LoadOptions {
     pub project_directory: Option<PathBuf>,
     /// `-p`.
     pub project_name: Option<String>,
+    /// `--env-name`: an entry of `x-orc-environments` in the files that are found without it.
+    pub env_name: Option<String>,
+    /// For commands that need no values: a file that cannot be decrypted fails only when it is used. See
+    /// [`Project::undecrypted`].
+    pub allow_encrypted: bool,
+    /// An encrypted `.env` counts as empty, because the file was interpolated before.
+    pub skip_encrypted_variables: bool,
+    /// The [`RemoteInfo::sources`] that may use the user's SOPS keys. Without it, their encrypted files fail the load
+    /// with `Denied`; `allow_encrypted` then yields the requests to confirm.
+    pub sops_consent: Vec<String>,
     /// `--profile`; `COMPOSE_PROFILES` when empty.
     pub active_profiles: Vec<String>,
     /// `--env-file`. If empty, `COMPOSE_ENV_FILES` is used, or else `.env`.
@@ -117,6 +130,9 @@ pub fn load(options: &LoadOptions) -> Result<Loaded> {
 pub fn load_from(options: &LoadOptions, files: &dyn Files) -> Result<Loaded> {
     let mut reader = new_reader(options, files);
     let project = load_project(options, &mut reader);
+    if reader.decryption.lacks_consent && !options.allow_encrypted {
+        return Err(decryption::no_consent());
+    }
     let Reader {
         context, warnings, ..
     } = reader;
@@ -131,9 +147,24 @@ pub fn load_from(options: &LoadOptions, files: &dyn Files) -> Result<Loaded> {
 /// Runs all stages. Each stage collects its errors, and the next one runs only if there are none.
 fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Project> {
     let location = discover::find(&discovery_options(options), reader)?;
-    let documents = parse_files(reader, &location.files)?;
+    let mut documents = parse_files(reader, &location.files)?;
+    for (file, documents) in location.files.iter().zip(&mut documents) {
+        Definitions::default().take(file, documents)?;
+    }
+    // The name does not matter for asking.
+    if !reader.decryption.lacks_consent {
+        discover::check_name_is_known(
+            options.project_name.as_deref(),
+            &location,
+            &documents,
+            reader,
+        )?;
+    }
     let name = discover::project_name(options.project_name.as_deref(), &location, &documents)?;
-    let mut variables = location.variables;
+    if reader.decryption.failure.is_some() {
+        return Ok(without_services(name, location, reader));
+    }
+    let mut variables = location.variables.clone();
     variables.insert("COMPOSE_PROJECT_NAME".to_owned(), name.clone());
 
     let file_set = FileSet {
@@ -142,6 +173,9 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
         variables: &variables,
     };
     let mut tree = assemble(reader, &file_set, documents)?;
+    if reader.decryption.failure.is_some() {
+        return Ok(without_services(name, location, reader));
+    }
     if reader.context.diagnostics.count() > 0 {
         report_undefined_references(options, reader, tree, &name, &variables)?;
         reader.check_errors()?;
@@ -193,6 +227,8 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     reader.check_errors()?;
     findings.extend(support::findings(&tree, reader.files));
 
+    let mut exposed = reader.remote_sources.exposed_variables(&variables);
+    exposed.retain(|name| !location.remote_variables.contains(name));
     let remote = RemoteInfo {
         sources: reader.remote_sources.descriptions(),
         is_cached: location.directory != location.name_directory,
@@ -202,7 +238,7 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
             &name,
             &selection,
             reader.files,
-            &reader.remote_sources.exposed_variables(&variables),
+            &exposed,
         ),
     };
     let lenient = options.no_interpolate || options.no_normalize;
@@ -232,14 +268,60 @@ fn load_project(options: &LoadOptions, reader: &mut Reader<'_>) -> Result<Projec
     project.name = name;
     project.working_dir = location.directory;
     project.files = location.files;
+    project.selected = location.environment;
     project.findings = findings;
     project.remote = remote;
     project.environment = variables;
     project.interpolated = !options.no_interpolate;
     if !options.no_env_resolution {
         seccomp::read_profiles(&mut project, reader.files);
+        reader.decrypt_sources(&mut project, &selection)?;
     }
+    request_keys(&mut project, reader);
     Ok(project)
+}
+
+fn request_keys(project: &mut Project, reader: &Reader<'_>) {
+    project.needs_sops_consent = reader.decryption.lacks_consent;
+    if reader.decryption.has_remote_files {
+        project
+            .remote
+            .access_requests
+            .insert(0, decryption::KEY_REQUEST.to_owned());
+    }
+}
+
+/// What is certain about a project whose variables were not decrypted.
+fn without_services(name: String, location: ProjectLocation, reader: &mut Reader<'_>) -> Project {
+    reader.warnings.clear();
+    let mut project = Project {
+        name,
+        working_dir: location.directory,
+        selected: location.environment,
+        undecrypted: reader.decryption.failure.clone(),
+        ..Project::default()
+    };
+    project.remote.sources = reader.remote_sources.descriptions();
+    request_keys(&mut project, reader);
+    project
+}
+
+/// Resolves an entry of `x-orc-environments`. Decrypts nothing.
+pub fn environment(options: &LoadOptions, name: &str) -> Result<Selected> {
+    discover::environment(
+        &discovery_options(options),
+        name,
+        &mut new_reader(options, &LocalFiles),
+    )
+}
+
+/// Whether there is a Compose file that defines this environment.
+pub fn has_environment(options: &LoadOptions, name: &str) -> bool {
+    discover::definitions(
+        &discovery_options(options),
+        &mut new_reader(options, &LocalFiles),
+    )
+    .is_ok_and(|(definitions, ..)| definitions.contains(name))
 }
 
 /// Adds errors for undefined references when the files already have other errors, so that all are reported at
@@ -321,12 +403,14 @@ pub fn project_name(options: &LoadOptions) -> Result<String> {
 /// Like [`project_name`], but reads through `files`.
 pub fn project_name_from(options: &LoadOptions, files: &dyn Files) -> Result<String> {
     let mut reader = new_reader(options, files);
+    reader.decryption.is_optional = true;
     let location = discover::find_optional(&discovery_options(options), &mut reader)?;
     let explicit = options.project_name.as_deref();
-    if explicit.is_some() || location.variables.contains_key("COMPOSE_PROJECT_NAME") {
-        return discover::project_name(explicit, &location, &[]);
+    let mut documents = Vec::new();
+    if explicit.is_none() && !location.variables.contains_key("COMPOSE_PROJECT_NAME") {
+        documents = parse_files(&mut reader, &location.files)?;
     }
-    let documents = parse_files(&mut reader, &location.files)?;
+    discover::check_name_is_known(explicit, &location, &documents, &reader)?;
     discover::project_name(explicit, &location, &documents)
 }
 
@@ -352,6 +436,7 @@ pub fn outline(options: &LoadOptions) -> Result<(Project, bool)> {
         working_dir: location.directory,
         files: location.files,
         environment: location.variables,
+        selected: location.environment,
         ..Project::default()
     };
     Ok((project, is_certain))
@@ -364,6 +449,9 @@ fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> 
     reader.remotes = options.remotes.as_deref();
     reader.home = options.environment.get("HOME").map(String::as_str);
     reader.interpolate = !options.no_interpolate;
+    reader.decryption.is_optional = options.allow_encrypted;
+    reader.decryption.consent = &options.sops_consent;
+    reader.decryption.skips_variables = options.skip_encrypted_variables;
     reader.keep_unset = options.keep_unset;
     reader.stack_syntax = options.stack_syntax;
     reader.resolve_paths = !options.no_path_resolution;
@@ -373,6 +461,8 @@ fn new_reader<'a>(options: &'a LoadOptions, files: &'a dyn Files) -> Reader<'a> 
 fn discovery_options(options: &LoadOptions) -> DiscoveryOptions<'_> {
     DiscoveryOptions {
         files: &options.files,
+        env_name: options.env_name.as_deref(),
+        project_name: options.project_name.as_deref(),
         member: options.member.as_deref(),
         project_directory: options.project_directory.as_deref(),
         env_files: &options.env_files,
@@ -426,25 +516,16 @@ fn resolve_env_files(
     let Some(services) = services else {
         return Ok(findings);
     };
-    let context = ResolveContext {
-        files: reader.files,
-        working_dir: reader.working_dir,
-        variables,
-    };
-    let load_context = &mut reader.context;
     let section = FieldPath::ROOT.key("services");
     for (name, entry) in services.iter_mut() {
         let span = entry.node.span.clone();
         let field_path = section.key(name);
-        let result = environment::resolve(
-            &mut entry.node,
-            &field_path,
-            &context,
-            &mut load_context.budget,
-        );
+        let failures = reader.decryption.failed_files;
+        let result = environment::resolve(&mut entry.node, &field_path, variables, reader);
+        let is_excused = reader.decryption.is_optional && reader.decryption.failed_files > failures;
         match result {
-            Err(error) if selection.selected.contains(name) => {
-                load_context.diagnostics.add(&span, error)?;
+            Err(error) if selection.selected.contains(name) && !is_excused => {
+                reader.context.diagnostics.add(&span, error)?;
             }
             Err(error) => findings.push(Finding {
                 subject: Subject::Service(name.clone()),

@@ -6,6 +6,7 @@
 
 mod deserialize;
 pub mod develop;
+pub mod environment;
 pub mod outdated;
 pub mod protection;
 pub mod provider;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use orc_base::{Error, Result, spelling};
 
+use crate::model::environment::Environment;
 use crate::model::provider::{Model, ProviderOutputs};
 use crate::model::resources::{FileSource, Network, Volume};
 use crate::model::service::{Condition, Service};
@@ -57,6 +59,12 @@ pub struct Project {
     pub environment: BTreeMap<String, String>,
     /// The command was called as `docker compose`, so plans leave out orc's own shortcuts and refusals.
     pub as_docker: bool,
+    /// The environment of `--env-name`.
+    pub selected: Option<Environment>,
+    /// Why its variables were not decrypted. It then has neither files nor services.
+    pub undecrypted: Option<Error>,
+    /// Remote files were not decrypted, because `LoadOptions::sops_consent` does not cover them.
+    pub needs_sops_consent: bool,
     pub(crate) tree: Node,
     /// Whether the tree has been interpolated, so that any `$` in it is literal.
     pub(crate) interpolated: bool,

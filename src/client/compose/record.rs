@@ -45,6 +45,9 @@ pub struct Record {
     pub moved_after: Option<Time>,
     /// The member of a context group whose override file was deployed.
     pub member: Option<String>,
+    /// That of the last release with `--env-name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub environment: Option<crate::model::environment::Environment>,
     /// The name that the node which wrote the record had in its cluster.
     pub node: String,
     /// Oldest first.

@@ -6,15 +6,18 @@ use clap::Args;
 use orc_base::{Error, Result, os};
 use orc_commands::exit::{OK, Outcome, or_interrupted};
 use orc_commands::input;
+use orc_commands::remote::context::DEFAULT;
 use orc_compose::load::files::join;
 use orc_compose::load::{self, LoadOptions};
 use orc_compose::model::Project;
 use orc_deploy::backup::namespace::NamespaceRestore;
 use orc_deploy::backup::restore::Restore;
-use orc_deploy::backup::{clone, session};
+use orc_deploy::backup::{clone, environment, session};
 use orc_deploy::connection::Connection as _;
 use orc_deploy::data::inventory;
+use orc_deploy::protection::environment::confirm;
 use orc_deploy::protection::settings;
+use orc_deploy::target::location::Location;
 use orc_deploy::target::select;
 use orc_host::backup::{Origin, Scope};
 use orc_host::ingress::settings::PositiveDuration;
@@ -23,6 +26,8 @@ use orc_terminal::{escape, out};
 
 use crate::project::ProjectFlags;
 use crate::session::Session;
+
+const REPLACES: &str = "replaces its data with a clone";
 
 #[derive(Debug, Args)]
 struct CloneFlags {
@@ -54,7 +59,8 @@ impl CloneFlags {
             freeze_timeout: self.freeze_timeout.map_or(FREEZE_TIMEOUT, |time| time.0),
             host_paths: true,
         };
-        let receiver = Some(target.backups().await?).filter(|_| self.to_context.is_some());
+        let is_elsewhere = self.to_context.is_some() || source.address()? != target.address()?;
+        let receiver = Some(target.backups().await?).filter(|_| is_elsewhere);
         session::Session::open(source.backups().await?, origin, receiver).await
     }
 }
@@ -79,6 +85,8 @@ pub(super) fn prepare(
         keeps_replaced: false,
         start: true,
         verifies_within: None,
+        checkout: None,
+        own: None,
         options: flags.run_options(),
     };
     restore.check_directory().map(|()| restore)
@@ -114,8 +122,10 @@ pub(super) async fn check_separate(
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     orc compose clone staging\n  \
+    orc --env-name production compose clone dev\n  \
     orc --context prod compose clone --to-context default shop-copy\n\n\
-    The clone takes over no port or host name, and its schedules and backups are disabled.")]
+    An environment keeps its own code and settings. Any other clone has those of the original, but\n\
+    takes over no port or host name, and its schedules and backups are disabled.")]
 pub(crate) struct CloneProject {
     #[command(flatten)]
     flags: CloneFlags,
@@ -125,7 +135,10 @@ pub(crate) struct CloneProject {
     /// Replace an earlier clone and its data
     #[arg(long)]
     force: bool,
-    /// Project name of the clone
+    /// Do not ask before changing the data of a protected environment
+    #[arg(short, long)]
+    yes: bool,
+    /// Project name of the clone, or an environment that gets the data
     name: String,
 }
 
@@ -136,14 +149,17 @@ impl CloneProject {
             self.flags.target(session),
             input::current_dir()?,
         );
+        if flags.dry_run {
+            return Err(Error::unsupported("`clone` has no dry run").into());
+        }
+        if load::has_environment(&flags.base_load_options(&[])?, &self.name) {
+            return Box::pin(self.fill_environment(session, flags, &project)).await;
+        }
         let name = load::project_name(&LoadOptions {
             project_name: Some(self.name.clone()),
             working_dir: current.clone(),
             ..LoadOptions::default()
         })?;
-        if flags.dry_run {
-            return Err(Error::unsupported("`clone` has no dry run").into());
-        }
         if name == project.name && self.flags.to_context.is_none() {
             return Err(Error::invalid("the clone needs another name than the project").into());
         }
@@ -152,6 +168,14 @@ impl CloneProject {
             None => project.working_dir.parent().unwrap_or(&current).join(&name),
         };
         let mut restore = prepare(&target, &flags, &name, directory, self.force)?;
+        let mut copy = Project::default();
+        copy.name.clone_from(&name);
+        confirm(
+            &select::open_at(&target, restore.options, &copy, Location::Host).await?,
+            REPLACES,
+            self.yes,
+        )
+        .await?;
         let original = select::open(session, flags.run_options(), &project, None).await?;
         let scope = settings::deployed_scope(&original).await?;
         let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
@@ -165,6 +189,71 @@ impl CloneProject {
         }
         restore.run(&target, &snapshot).await?;
         out::line(&name);
+        Ok(OK)
+    }
+
+    /// The daemon of the environment that gets the data. One without a context is where any other command would find it.
+    fn environment_target(&self, session: &Session, flags: &ProjectFlags) -> Result<Session> {
+        let mut endpoint = session.endpoint.clone();
+        let context = load::environment(&flags.base_load_options(&[])?, &self.name)?.context;
+        if self.flags.to_context.is_some() || context.is_some() {
+            // Unless it selects the original, an address is that of the default context.
+            if endpoint.client.context.is_none() || context.as_deref() != Some(DEFAULT) {
+                endpoint.host = None;
+            }
+            endpoint.client.context = self.flags.to_context.clone().or(context.clone());
+        } else if endpoint.client.is_context_implied {
+            endpoint.client.context = None;
+        }
+        if let Some(context) = context {
+            crate::environment::select_context(&mut endpoint, &self.name, &context)?;
+        }
+        Ok(Session::new(endpoint))
+    }
+
+    /// Gives an environment the data of `project`, and deploys it from its own files.
+    async fn fill_environment(
+        self,
+        session: &Session,
+        mut flags: ProjectFlags,
+        project: &Project,
+    ) -> Outcome {
+        if self.directory.is_some() {
+            return Err(
+                Error::invalid("an environment has its own files: remove `--directory`").into(),
+            );
+        }
+        // These describe the original.
+        (flags.project_name, flags.env_file) = (None, Vec::new());
+        flags.file.truncate(1);
+        flags.env_name = Some(self.name.clone());
+        let target = self.environment_target(session, &flags)?;
+        flags.prepare(&target)?;
+        let own = flags.load_with_consent(&target, &[], self.yes).await?;
+        let original = select::open(session, flags.run_options(), project, None).await?;
+        let copy = flags.open_for_change(&target, &own).await?;
+        environment::check_separate(&original, &copy).await?;
+        confirm(&copy, REPLACES, self.yes).await?;
+        let scope = settings::deployed_scope(&original).await?;
+        let mut snapshot = self.flags.snapshot(session, &target, scope).await?;
+        environment::rewrite(&mut snapshot, &own)?;
+        let restore = Restore {
+            directory: own.working_dir.clone(),
+            files: own.files.clone(),
+            location: flags.location(),
+            force: self.force,
+            clone_id: None,
+            withheld: None,
+            journal: None,
+            keeps_replaced: true,
+            start: true,
+            verifies_within: None,
+            options: flags.run_options(),
+            checkout: None,
+            own: Some(own.clone().into()),
+        };
+        restore.run(&target, &snapshot).await?;
+        out::line(&own.name);
         Ok(OK)
     }
 }

@@ -113,6 +113,8 @@ struct List {
     format: FormatFlags,
 }
 
+const DELETES: &str = "deletes backups of it";
+
 const LIST_COLUMNS: &[Column] = &[
     ("ID", "ID"),
     ("SUBJECT", "Subject"),
@@ -149,7 +151,13 @@ impl Backup {
         );
         match self.command {
             Command::Create(flags) => {
-                let policy = flags.apply(selection.await?.policy(session).await?);
+                let selection = selection.await?;
+                let policy = flags.apply(selection.policy(session).await?);
+                if flags.keep.is_some() {
+                    selection
+                        .confirm(session, &policy.scope.subject(), DELETES)
+                        .await?;
+                }
                 return create(session, policy).await;
             }
             Command::Verify(verify) => verify.run(session, &selection.await?).await?,
@@ -164,6 +172,12 @@ impl Backup {
                 let mut all = backups.list(selection.repository()?).await?;
                 all.retain(|backup| selection.includes(backup));
                 let full = series::removable(session, &all, &ids).await?;
+                let removed = all.iter().filter(|backup| full.contains(&backup.id));
+                for subject in
+                    std::collections::BTreeSet::from_iter(removed.map(|backup| &backup.subject))
+                {
+                    selection.confirm(session, subject, DELETES).await?;
+                }
                 follow(
                     backups
                         .prune(selection.repository()?, Removal::Backups(full))
@@ -174,6 +188,11 @@ impl Backup {
             }
             Command::Prune { keep } => {
                 let selection = selection.await?;
+                if keep.is_some() {
+                    selection
+                        .confirm(session, &selection.required_subject()?, DELETES)
+                        .await?;
+                }
                 let removal = match (keep, selection.subject()) {
                     (Some(keep), _) => Removal::Expired {
                         subject: selection.required_subject()?,

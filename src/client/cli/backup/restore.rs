@@ -106,6 +106,12 @@ impl Restore {
                 others.join(", ")
             ));
         }
+        if self.new_name.is_none() {
+            let replaced = selection.subject().unwrap_or_else(|| subject.clone());
+            selection
+                .confirm(session, &replaced, "replaces its data with a backup")
+                .await?;
+        }
         let is_in_place = selection.includes(backup) && self.new_name.is_none();
         let journal = is_in_place
             .then(|| {
@@ -180,6 +186,13 @@ impl Restore {
             out::line(name.as_str());
             return Ok(());
         }
+        // Without its variables, the checkout would be taken for an empty directory.
+        Error::all(
+            selection
+                .project
+                .as_ref()
+                .and_then(|project| project.undecrypted.clone()),
+        )?;
         let is_project = matches!(opened.manifest.scope, Scope::Project(_));
         if !is_project && (self.no_start || !self.volume.is_empty()) {
             return Err(Error::invalid(
@@ -194,7 +207,8 @@ impl Restore {
             let is_copy = is_project
                 && selection.project_flags.project_name.is_some()
                 && self.volume.is_empty()
-                && !self.take_over;
+                && !self.take_over
+                && selection.project_flags.env_name.is_none();
             let project = selection.project.as_ref().filter(|_| is_copy).ok_or_else(|| {
                 Error::invalid(format!("backup {} is of {}: select that, or restore a whole copy of a project with `--project-name`", backup.short_id(), backup.subject))
             })?;
@@ -260,6 +274,8 @@ impl Restore {
                     keeps_replaced: !self.discard_replaced,
                     start: !self.no_start,
                     verifies_within: None,
+                    checkout: own.cloned().map(Box::new),
+                    own: None,
                     options: selection.project_flags.run_options(),
                 };
                 restore.run(session, &opened).await

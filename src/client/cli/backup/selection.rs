@@ -6,9 +6,11 @@ use clap::Args;
 use orc_base::{Error, Kind, Result, os};
 use orc_compose::model::Project;
 use orc_compose::model::protection::BackupSettings;
+use orc_compose::record;
 use orc_deploy::connection::Connection as _;
 use orc_deploy::deploy::options::environment;
-use orc_deploy::protection::settings;
+use orc_deploy::protection::{self, settings};
+use orc_deploy::target::select;
 use orc_host::backup::{Backup, Keep, Location, Policy, Repository, Scope};
 use orc_host::volume::snapshot::FREEZE_TIMEOUT;
 
@@ -41,6 +43,9 @@ pub(crate) struct SelectionFlags {
     /// Select the cluster's own state instead of a project
     #[arg(long, global = true)]
     cluster_state: bool,
+    /// Do not ask before changing the data of a protected environment
+    #[arg(short, long, global = true)]
+    yes: bool,
 }
 
 pub(super) struct Selection {
@@ -75,7 +80,13 @@ impl Selection {
         };
         project_flags.prepare(session)?;
         let project = match scope.is_none().then(|| project_flags.load_or_name(&[])) {
-            Some(Err(error)) if error.kind() == Kind::NotFound && !names_project => None,
+            Some(Err(error))
+                if error.kind() == Kind::NotFound
+                    && !names_project
+                    && project_flags.env_name.is_none() =>
+            {
+                None
+            }
             project => project.transpose()?,
         };
         let settings = project.as_ref().map(settings::read).transpose()?.flatten();
@@ -91,6 +102,35 @@ impl Selection {
             selection.stored = session.backups().await?.policy(&subject).await?;
         }
         Ok(selection)
+    }
+
+    /// Asks first if `subject` is a protected project, or its namespace.
+    pub(super) async fn confirm(
+        &self,
+        session: &Session,
+        subject: &str,
+        effect: &str,
+    ) -> Result<()> {
+        let prefixes = [
+            Scope::project_subject(""),
+            Scope::Namespace(String::new()).subject(),
+        ];
+        let Some(name) = prefixes
+            .iter()
+            .find_map(|prefix| subject.strip_prefix(prefix))
+        else {
+            return Ok(());
+        };
+        let mut project = self
+            .project
+            .clone()
+            .filter(|own| own.name == name)
+            .unwrap_or_default();
+        name.clone_into(&mut project.name);
+        let options = self.project_flags.run_options();
+        // This also finds the record of a project on the cluster.
+        let context = select::open_at(session, options, &project, record::Location::Host).await?;
+        protection::environment::confirm(&context, effect, self.flags.yes).await
     }
 
     pub(super) fn subject(&self) -> Option<String> {

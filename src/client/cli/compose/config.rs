@@ -111,7 +111,9 @@ impl Config {
             no_env_resolution: self.no_env_resolution || self.variables || only_names,
             ..flags.load_options(&self.services)?
         };
-        let mut loaded = load::load(&options)?;
+        let (mut loaded, options) = flags.with_keys(options, |options| {
+            Ok((load::load(options)?, options.clone()))
+        })?;
         out::warnings(&loaded.warnings);
         if self.resolve_image_digests || self.lock_image_digests {
             let host = session.host().await?;

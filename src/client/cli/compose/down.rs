@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use orc_commands::exit::Outcome;
 use orc_compose::plan::{Down as DownOptions, RemoveImages};
+use orc_deploy::protection::environment;
 use orc_deploy::target::commands;
 use orc_notation::flags::time;
 
@@ -36,6 +37,9 @@ pub(crate) struct Down {
     /// Also remove one-off containers, and those of services that are not defined in the Compose file
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     remove_orphans: Option<bool>,
+    /// Do not ask before changing the data of a protected environment
+    #[arg(short, long)]
+    yes: bool,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -50,7 +54,19 @@ impl Down {
         } else {
             flags.load_existing(&self.services)?
         };
+        if let Some(error) = &project.undecrypted
+            && self.volumes
+            && (flags.cluster || flags.project_name.is_none())
+        {
+            return Err(error
+                .clone()
+                .within("cannot tell which volumes the project has")
+                .into());
+        }
         let context = flags.open_for_change(session, &project).await?;
+        if self.volumes {
+            environment::confirm(&context, "deletes its volumes", self.yes).await?;
+        }
         let options = DownOptions {
             services: self.services,
             volumes: self.volumes,

@@ -4,6 +4,7 @@ use clap::Args;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::record::{Record, Revision};
 use orc_deploy::deploy::record;
+use orc_deploy::protection::environment;
 use orc_terminal::format::{Format, Row};
 use orc_terminal::{escape, out, views};
 
@@ -28,6 +29,9 @@ pub(crate) struct History {
     /// Delete all revisions
     #[arg(long, conflicts_with_all = ["format", "json", "quiet", "revision"])]
     clear: bool,
+    /// Do not ask before changing the data of a protected environment
+    #[arg(short, long)]
+    yes: bool,
     /// Revision whose Compose file to show
     #[arg(value_name = "REVISION")]
     revision: Option<u64>,
@@ -38,6 +42,7 @@ impl History {
         let project = flags.load_or_record(session).await?;
         let context = flags.open_target(session, &project).await?;
         if self.clear {
+            environment::confirm(&context, "deletes its history", self.yes).await?;
             record::clear(&context).await?;
             return Ok(OK);
         }

@@ -3,6 +3,7 @@
 use clap::Args;
 use orc_commands::exit::{OK, Outcome};
 use orc_compose::plan::{self, Goal};
+use orc_deploy::protection::environment;
 use orc_deploy::target::commands;
 use orc_notation::flags::time;
 use orc_terminal::{escape, out, prompt, status};
@@ -136,6 +137,9 @@ pub(crate) struct Rm {
     /// Also remove their anonymous volumes
     #[arg(short, long)]
     volumes: bool,
+    /// Do not ask before changing the data of a protected environment
+    #[arg(short, long)]
+    yes: bool,
     /// Limit to these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -146,6 +150,9 @@ impl Rm {
     pub(crate) async fn run(self, session: &Session, flags: ProjectFlags) -> Outcome {
         let project = flags.load_existing(&self.services)?;
         let context = flags.open_for_change(session, &project).await?;
+        if self.volumes {
+            environment::confirm(&context, "deletes its anonymous volumes", self.yes).await?;
+        }
         let goal = Goal::Remove(plan::Remove {
             services: self.services,
             stop: self.stop,

@@ -36,10 +36,13 @@ pub(crate) struct Lint {
 impl Lint {
     /// Does not connect to the daemon.
     pub(crate) fn run(&self, flags: &ProjectFlags) -> Outcome {
-        let findings = lint::lint(&LoadOptions {
-            defer_checks: false,
-            ..flags.load_options(&[])?
-        })?;
+        let findings = flags.with_keys(
+            LoadOptions {
+                defer_checks: false,
+                ..flags.load_options(&[])?
+            },
+            lint::lint,
+        )?;
         match self.format {
             Format::Json => out::bytes(lint::to_json(&findings).as_bytes()),
             Format::Text => {

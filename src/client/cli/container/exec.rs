@@ -2,15 +2,15 @@
 
 use clap::Args;
 use orc_base::{Error, Kind};
+use orc_commands::attach;
 use orc_commands::exit::Outcome;
 use orc_commands::settings;
-use orc_commands::{attach, input};
 use orc_deploy::containers::Target;
 use orc_host::exec::ExecSpec;
 use orc_terminal::terminal;
 
 use crate::container::targets;
-use crate::project::{ProjectFlags, ServiceFlags};
+use crate::project::ServiceFlags;
 use crate::session::Session;
 
 /// Run a command in a running container
@@ -62,7 +62,7 @@ impl Exec {
         };
         let keys = settings::detach_keys(self.detach_keys.as_deref())?;
         let host = session.host().await?;
-        let flags = ProjectFlags::from(self.project);
+        let flags = self.project.into_project_flags(session);
         let target = targets::find(session, &*host, name, || flags.load_or_name(&[])).await;
         let (id, is_service) = match target {
             Ok(target) => {
@@ -78,7 +78,7 @@ impl Exec {
         };
         let mut spec = ExecSpec {
             command: command.to_vec(),
-            env: input::variables(&self.env, &self.env_file)?,
+            env: crate::env_files::variables(&self.env, &self.env_file)?,
             working_dir: self.workdir,
             user: self.user,
             tty: self.tty,

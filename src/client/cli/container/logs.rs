@@ -15,7 +15,7 @@ use orc_terminal::prefix::{self, Prefixes};
 use crate::compose::logs as project_logs;
 use crate::container::log_flags::LogFlags;
 use crate::container::targets;
-use crate::project::{ProjectFlags, ServiceFlags};
+use crate::project::ServiceFlags;
 use crate::session::Session;
 
 /// Show or search the logs of containers
@@ -55,11 +55,16 @@ impl Logs {
         query.pattern = self.grep.unwrap_or_default();
         query.selector = Selector {
             name: self.name.unwrap_or_default(),
-            project: self.project.project_name.clone().unwrap_or_default(),
+            project: self
+                .project
+                .project_name
+                .clone()
+                .or(session.endpoint.client.environment_project.clone())
+                .unwrap_or_default(),
             namespace: self.namespace.unwrap_or_default(),
         };
         let (project, name) = (
-            ProjectFlags::from(self.project),
+            self.project.into_project_flags(session),
             query.selector.name.clone(),
         );
         let mut prefixes = Prefixes::new(project.ansi.stdout(), false, self.logs.timestamps);

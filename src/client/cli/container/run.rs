@@ -6,7 +6,7 @@ use orc_commands::cidfile::CidFile;
 use orc_commands::exit::{DAEMON_ERROR, OK, OrExit, Outcome};
 use orc_commands::settings;
 use orc_commands::stdio::{self, StdioOptions};
-use orc_commands::{attach, container, input, ufw};
+use orc_commands::{attach, container, ufw};
 use orc_host::container::ContainerSpec;
 use orc_notation::flags::verbatim::RunFlags;
 use orc_terminal::out;
@@ -119,7 +119,7 @@ impl Run {
 impl CreateFlags {
     /// `streams` are the values of `--attach`, or `None` with `--detach`.
     fn spec(&self, attached: bool, streams: Option<&[String]>) -> Result<ContainerSpec> {
-        let mut spec = spec::spec(self, attached, &input::environment()?)?;
+        let mut spec = spec::spec(self, attached, &crate::env_files::environment()?)?;
         let attaches = |name: &str, by_default: bool| {
             streams.is_some_and(|streams| {
                 (by_default && streams.is_empty())

@@ -5,16 +5,18 @@
 use std::cell::LazyCell;
 
 use clap::Args;
-use orc_base::{Kind, Result};
+use orc_base::{Error, Kind, Result};
 use orc_commands::cluster::task_container;
 use orc_commands::exit::Outcome;
 use orc_compose::model::Project;
+use orc_compose::state::labels;
 use orc_deploy::containers::{self, Target, named};
 use orc_host::Host;
+use orc_host::container::Container;
 use orc_host::swarm::STACK;
 
 use crate::batch::{for_each_found, report};
-use crate::project::{ProjectFlags, ServiceFlags};
+use crate::project::ServiceFlags;
 use crate::session::Session;
 
 /// Finds a container, or a service of the project that `load` returns.
@@ -29,7 +31,7 @@ pub(super) async fn find(
             host.inspect_container(name).await?,
         )))
     };
-    let found = if session.endpoint.client.as_docker {
+    let mut found = if session.endpoint.client.as_docker {
         inspect(name).await
     } else {
         containers::find(host, name, load).await
@@ -37,9 +39,27 @@ pub(super) async fn find(
     if matches!(&found, Err(error) if error.kind() == Kind::NotFound)
         && let Some(id) = named::find(session, name).await
     {
-        return inspect(&id).await;
+        found = inspect(&id).await;
+    }
+    if let Ok(Target::Container(container)) = &found {
+        check_environment(session, container)?;
     }
     found
+}
+
+/// With `--env-name`, a name must not lead to a container of another project.
+fn check_environment(session: &Session, container: &Container) -> Result<()> {
+    let owner = container
+        .labels
+        .get(labels::PROJECT)
+        .or(container.labels.get(STACK));
+    match (owner, &session.endpoint.client.environment_project) {
+        (Some(owner), Some(own)) if owner != own => Err(Error::conflict(format!(
+            "container {} belongs to project {owner}, but `--env-name` selects project {own}",
+            container.name
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// Finds the container of a replica or a service on any node of the cluster.
@@ -49,7 +69,11 @@ pub(super) async fn find_task(
     name: &str,
 ) -> Result<Option<String>> {
     let replicas_only = session.endpoint.client.as_docker;
-    task_container(&*session.membership().await?, project, name, replicas_only).await
+    let found = task_container(&*session.membership().await?, project, name, replicas_only).await?;
+    if let (Some(id), Some(_)) = (&found, &session.endpoint.client.environment_project) {
+        check_environment(session, &session.host().await?.inspect_container(id).await?)?;
+    }
+    Ok(found)
 }
 
 /// How a command works through several containers.
@@ -72,7 +96,7 @@ pub(crate) struct Targets {
 impl Targets {
     /// Keeps a container name as given, and expands a service to the names of its containers.
     pub(crate) async fn resolve(self, session: &Session, host: &dyn Host) -> Vec<Result<String>> {
-        let flags = ProjectFlags::from(self.project);
+        let flags = self.project.into_project_flags(session);
         let project = LazyCell::new(|| flags.load_or_name(&[]));
         let mut resolved = Vec::new();
         for name in self.names {

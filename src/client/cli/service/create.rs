@@ -81,7 +81,7 @@ fn refuse_login(image: &str) -> Result<()> {
 impl Create {
     /// Prints the service ID.
     pub(crate) async fn run(self, session: &Session) -> Outcome {
-        let mut spec = self.spec(&input::environment()?)?;
+        let mut spec = self.spec(&crate::env_files::environment()?)?;
         refuse_login(&spec.task.container.image)?;
         if session.endpoint.client.as_docker {
             check_service(&spec, None)?;

@@ -193,7 +193,7 @@ impl Config {
             no_interpolate: self.skip_interpolation,
             ..flags.load_options(&[])?
         };
-        let loaded = load(&options)?;
+        let loaded = flags.with_keys(options, load)?;
         out::warnings(&loaded.warnings);
         out::bytes(render(&loaded.project, Format::Yaml, &[], true)?.as_bytes());
         Ok(OK)

@@ -3,7 +3,7 @@
 use clap::Args;
 use orc_base::{Error, Kind, Result};
 use orc_commands::exit::{OK, Outcome};
-use orc_compose::load::load;
+use orc_compose::load::{LoadOptions, load};
 use orc_deploy::connection::Connection;
 use orc_deploy::containers::diagnosis::{Report, explain};
 use orc_deploy::containers::related::Related;
@@ -40,9 +40,14 @@ impl Why {
             && self.cluster.kubeconfig.is_none()
             && session.host().await.is_ok()
         {
-            let project = ProjectFlags::default()
+            let project = ProjectFlags::for_daemon(&session.endpoint)
                 .load_options(&[])
-                .and_then(|options| load(&options))
+                .and_then(|options| {
+                    load(&LoadOptions {
+                        allow_encrypted: true,
+                        ..options
+                    })
+                })
                 .ok();
             report = explain(
                 session,

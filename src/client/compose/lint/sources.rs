@@ -38,6 +38,10 @@ impl Files for RecordingFiles<'_> {
         Ok(text)
     }
 
+    fn read_regular(&self, path: &Path) -> Option<Vec<u8>> {
+        self.files.read_regular(path)
+    }
+
     fn stat(&self, path: &Path) -> PathKind {
         self.files.stat(path)
     }

@@ -136,7 +136,11 @@ fn check_env_files(
 /// Ignores syntax errors, because the loader has already parsed the file.
 fn parse_env_file(text: &str, grammar: Grammar, outer: &Variables) -> Variables {
     let source = Source::new("", text);
-    dotenv::parse(&source, grammar, outer, &mut Budget::default()).unwrap_or_default()
+    let mut variables =
+        dotenv::parse(&source, grammar, outer, &mut Budget::default()).unwrap_or_default();
+    // Every encrypted file has this metadata.
+    variables.retain(|name, _| !name.starts_with("sops_"));
+    variables
 }
 
 fn line_span(file: &str, line: u32) -> Span {

@@ -8,6 +8,7 @@ use orc_base::{Error, Kind, Result};
 
 use crate::load::diagnostics::Diagnostics;
 use crate::load::extends;
+use crate::load::extensions::ENVIRONMENTS;
 use crate::load::files::PathKind;
 use crate::load::merge::{finalize, merge};
 use crate::load::reader::{Reader, is_reset_or_invalid, not_found_as_invalid};
@@ -95,10 +96,11 @@ fn apply_includes(
         let depth = include_stack.len();
         match load_include(reader, item, file_set, include_stack, &field_path) {
             Ok(tree) => {
-                if let Some(node) = tree.get(BACKUP) {
+                for key in [BACKUP, ENVIRONMENTS] {
+                    let Some(node) = tree.get(key) else { continue };
                     reader.warnings.insert(FieldPath::ROOT.message(
                         &node.span,
-                        format!("`{BACKUP}` is ignored in an included file"),
+                        format!("`{key}` is ignored in an included file"),
                     ));
                 }
                 import_resources(&mut imported, tree, &mut reader.context.diagnostics)?;
@@ -225,7 +227,7 @@ fn included_variables(
     for file in files {
         let mut visible = from_files.clone();
         visible.extend(file_set.variables.clone());
-        let found = reader.read_env_file(&file, &visible)?;
+        let found = reader.read_env_file(&file, referenced_at, &visible)?;
         from_files.extend(found);
     }
     for (name, value) in from_files {

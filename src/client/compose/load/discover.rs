@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use orc_base::{Context, Error, Result};
+use orc_base::{Error, Kind, Result};
 
+use crate::load::environments::{Definitions, Selected};
 use crate::load::files::{self, COMPOSE_FILES, Files, PathKind};
 use crate::load::interpolate::Interpolation;
-use crate::load::reader::Reader;
+use crate::load::reader::{Reader, not_found_as_invalid};
 use crate::load::remote::Address;
+use crate::model::environment::Environment;
 use crate::yaml::node::{FieldPath, Node, Span};
 
 const OVERRIDE_FILES: [&str; 4] = [
@@ -21,6 +23,8 @@ const OVERRIDE_FILES: [&str; 4] = [
 /// The subset of the load options that discovery uses.
 pub(crate) struct DiscoveryOptions<'a> {
     pub(crate) files: &'a [PathBuf],
+    pub(crate) env_name: Option<&'a str>,
+    pub(crate) project_name: Option<&'a str>,
     pub(crate) member: Option<&'a str>,
     pub(crate) project_directory: Option<&'a Path>,
     pub(crate) env_files: &'a [PathBuf],
@@ -40,6 +44,11 @@ pub(crate) struct ProjectLocation {
     pub(crate) name_directory: PathBuf,
     /// The process environment merged on top of the `.env` files.
     pub(crate) variables: BTreeMap<String, String>,
+    /// The names of those that come from a remote source, and so expose nothing to it.
+    pub(crate) remote_variables: Vec<String>,
+    pub(crate) environment: Option<Environment>,
+    /// No env file can change the project's name.
+    has_fixed_name: bool,
 }
 
 /// Finds the Compose files and reads the variables. Fails if there is no file.
@@ -70,6 +79,63 @@ pub(crate) fn find(
     Ok(location)
 }
 
+/// The environments of the files that are found without `--env-name`, and the files among them that define none.
+pub(crate) fn definitions(
+    options: &DiscoveryOptions<'_>,
+    reader: &mut Reader<'_>,
+) -> Result<(Definitions, ProjectLocation, Vec<PathBuf>)> {
+    if options.files.iter().any(|file| file.as_os_str() == "-") {
+        return Err(Error::invalid(
+            "environments cannot be read from standard input: use a file",
+        ));
+    }
+    let plain = DiscoveryOptions {
+        env_name: None,
+        member: None,
+        ..*options
+    };
+    // The user of one environment need not have the key of `.env`.
+    reader.decryption.skips_variables = true;
+    let base = find(&plain, reader).map_err(not_found_as_invalid)?;
+    reader.decryption.skips_variables = false;
+    let (mut definitions, mut others) = (Definitions::default(), Vec::new());
+    for file in &base.files {
+        if !definitions.take(file, &mut reader.parse(file)?)? {
+            others.push(file.clone());
+        }
+    }
+    Ok((definitions, base, others))
+}
+
+/// Resolves an environment. Other files of `-f` are loaded after its own.
+pub(crate) fn environment(
+    options: &DiscoveryOptions<'_>,
+    name: &str,
+    reader: &mut Reader<'_>,
+) -> Result<Selected> {
+    let (definitions, base, mut others) = definitions(options, reader)?;
+    let mut selected = definitions.select(name, &base.variables, reader)?;
+    selected
+        .project_name
+        .as_deref()
+        .map(check_name)
+        .transpose()?;
+    let variable = options.environment.get("COMPOSE_PROJECT_NAME");
+    match options.project_name {
+        None => {
+            selected.check_project_name("COMPOSE_PROJECT_NAME", variable.map(String::as_str))?;
+        }
+        given => selected.check_project_name("the command", given)?,
+    }
+    if selected.files.is_empty() {
+        selected.files = base.files;
+    } else if !options.files.is_empty() {
+        others.retain(|file| !selected.files.contains(file));
+        selected.files.append(&mut others);
+    }
+    Ok(selected)
+}
+
 /// Like [`find`], but succeeds if there is no Compose file.
 pub(crate) fn find_optional(
     options: &DiscoveryOptions<'_>,
@@ -83,15 +149,35 @@ pub(crate) fn find_optional(
         .project_directory
         .clone_from(&given_directory);
     let mut variables = options.environment.clone();
-    let mut files = locate_files(options, reader, options.files.iter().map(PathBuf::as_path))?;
+    let selected = options
+        .env_name
+        .map(|name| environment(options, name, reader))
+        .transpose()?;
+    let mut files = match &selected {
+        Some(selected) => {
+            let name = selected.project_name.clone();
+            variables.extend(name.map(|name| ("COMPOSE_PROJECT_NAME".to_owned(), name)));
+            selected.files.clone()
+        }
+        None => locate_files(options, reader, options.files.iter().map(PathBuf::as_path))?,
+    };
 
     let first_directory = given_directory
         .clone()
         .or_else(|| local_directory_of(&files, reader))
         .unwrap_or_else(|| options.working_dir.to_path_buf());
-    let env_files = env_files(options);
+    let env_files = match selected.as_ref().and_then(|own| own.env_files.clone()) {
+        Some(own) => Some([own, without_spans(options.env_files)].concat()),
+        None => env_files(options).as_deref().map(without_spans),
+    };
+    let has_fixed_name = variables
+        .get("COMPOSE_PROJECT_NAME")
+        .is_some_and(|name| !name.is_empty());
+    let mut remote_variables = Vec::new();
     match &env_files {
-        Some(env_files) => read_env_files(reader, options, env_files, &mut variables)?,
+        Some(env_files) => {
+            remote_variables = read_env_files(reader, options, env_files, &mut variables)?;
+        }
         None => read_default_env_file(reader, &first_directory, &mut variables)?,
     }
     if files.is_empty() {
@@ -124,6 +210,9 @@ pub(crate) fn find_optional(
         directory,
         name_directory,
         variables,
+        has_fixed_name,
+        remote_variables,
+        environment: selected.map(|selected| selected.environment),
     })
 }
 
@@ -152,7 +241,13 @@ pub(crate) fn settings(
         .unwrap_or_else(|| options.working_dir.to_path_buf());
     let mut variables = options.environment.clone();
     match env_files(options) {
-        Some(env_files) => read_env_files(reader, options, &env_files, &mut variables)?,
+        _ if options.env_name.is_some() => variables = find_optional(options, reader)?.variables,
+        Some(env_files) => drop(read_env_files(
+            reader,
+            options,
+            &without_spans(&env_files),
+            &mut variables,
+        )?),
         None => read_default_env_file(reader, &directory, &mut variables)?,
     }
     variables
@@ -244,26 +339,44 @@ fn env_files(options: &DiscoveryOptions<'_>) -> Option<Vec<PathBuf>> {
     disabled.then(Vec::new)
 }
 
+fn without_spans(files: &[PathBuf]) -> Vec<(PathBuf, Span)> {
+    files
+        .iter()
+        .map(|file| (file.clone(), Span::default()))
+        .collect()
+}
+
+/// Returns the names of the variables that only remote files set. Those files see no local variable.
 fn read_env_files(
     reader: &mut Reader<'_>,
     options: &DiscoveryOptions<'_>,
-    env_files: &[PathBuf],
+    env_files: &[(PathBuf, Span)],
     variables: &mut BTreeMap<String, String>,
-) -> Result<()> {
-    let mut from_files = BTreeMap::new();
-    for file in env_files {
+) -> Result<Vec<String>> {
+    let (mut from_files, mut remote) = (BTreeMap::new(), BTreeMap::new());
+    for (file, span) in env_files {
         let path = files::join(options.working_dir, &file.to_string_lossy());
+        let is_remote = reader.remote_sources.origin(&path).is_some();
         let mut visible: BTreeMap<String, String> = from_files.clone();
         visible.extend(variables.clone());
         let found = reader
-            .read_env_file(&path, &visible)
-            .context(|| format!("couldn't find env file: {}", path.display()))?;
+            .read_env_file(&path, span, if is_remote { &remote } else { &visible })
+            .map_err(|error| match error.kind() {
+                Kind::NotFound => {
+                    error.within(format!("couldn't find env file: {}", path.display()))
+                }
+                _ => error,
+            })?;
+        if is_remote {
+            remote.extend(found.clone());
+        }
         from_files.extend(found);
     }
     for (name, value) in from_files {
         variables.entry(name).or_insert(value);
     }
-    Ok(())
+    remote.retain(|name, value| variables.get(name) == Some(value));
+    Ok(remote.into_keys().collect())
 }
 
 fn read_default_env_file(
@@ -275,10 +388,30 @@ fn read_default_env_file(
     if reader.files.stat(&file) != PathKind::File {
         return Ok(());
     }
-    for (name, value) in reader.read_env_file(&file, variables)? {
+    for (name, value) in reader.read_env_file(&file, &Span::default(), variables)? {
         variables.entry(name).or_insert(value);
     }
     Ok(())
+}
+
+/// Fails if variables that were not decrypted could select another project.
+pub(crate) fn check_name_is_known(
+    explicit: Option<&str>,
+    location: &ProjectLocation,
+    documents: &[Vec<Node>],
+    reader: &Reader<'_>,
+) -> Result<()> {
+    let state = &reader.decryption;
+    let mut names = documents
+        .iter()
+        .flatten()
+        .filter_map(|document| document.get("name")?.text());
+    let is_given = explicit.is_some() || location.has_fixed_name;
+    let is_hidden = state.may_hide("COMPOSE_PROJECT_NAME")
+        || !location.variables.contains_key("COMPOSE_PROJECT_NAME")
+            && (state.may_hide("COMPOSE_FILE") || names.any(|name| name.contains('$')));
+    let failure = state.failure.clone().filter(|_| is_hidden && !is_given);
+    Error::all(failure.map(|error| error.within("cannot tell the project's name without `-p`")))
 }
 
 /// Resolves the project name. In order of precedence: `-p`, `COMPOSE_PROJECT_NAME`, the last `name:` in the

@@ -5,12 +5,10 @@ use std::path::Path;
 
 use orc_base::Result;
 
-use crate::load::budget::Budget;
-use crate::load::dotenv::{self, Grammar};
-use crate::load::files::{Files, PathKind};
-use crate::load::reader::not_found_as_invalid;
+use crate::load::dotenv::Grammar;
+use crate::load::files::PathKind;
+use crate::load::reader::{Reader, not_found_as_invalid};
 use crate::yaml::node::{FieldPath, Map, Node, Value};
-use crate::yaml::source::Source;
 
 /// The name of a file type in error messages, and the hint shown if the file is missing.
 struct FileKind {
@@ -27,20 +25,12 @@ const LABEL_FILE: FileKind = FileKind {
     hint: "create it",
 };
 
-/// The project-wide inputs for reading a service's files.
-pub(crate) struct ResolveContext<'a> {
-    pub(crate) files: &'a dyn Files,
-    /// File names in errors are relative to this directory.
-    pub(crate) working_dir: &'a Path,
-    pub(crate) variables: &'a BTreeMap<String, String>,
-}
-
 /// Reads the files of one service.
 pub(crate) fn resolve(
     service: &mut Node,
     field_path: &FieldPath<'_>,
-    context: &ResolveContext<'_>,
-    budget: &mut Budget,
+    outer: &BTreeMap<String, String>,
+    reader: &mut Reader<'_>,
 ) -> Result<()> {
     let span = service.span.clone();
     let Some(map) = service.map_mut() else {
@@ -54,17 +44,13 @@ pub(crate) fn resolve(
         let mut variables: BTreeMap<_, _> = own
             .filter_map(|(name, entry)| Some((name.clone(), entry.node.scalar()?)))
             .collect();
-        variables.extend(context.variables.clone());
-        let context = ResolveContext {
-            variables: &variables,
-            ..*context
-        };
-        let found = read_all(&entry.node, &ENV_FILE, &field_path, &context, budget)?;
+        variables.extend(outer.clone());
+        let found = read_all(&entry.node, &ENV_FILE, &field_path, &variables, reader)?;
         insert_defaults(map, "environment", found, &span);
     }
     if let Some(entry) = map.remove("label_file") {
         let field_path = field_path.key("label_file");
-        let found = read_all(&entry.node, &LABEL_FILE, &field_path, context, budget)?;
+        let found = read_all(&entry.node, &LABEL_FILE, &field_path, outer, reader)?;
         insert_defaults(map, "labels", found, &span);
     }
     Ok(())
@@ -75,11 +61,15 @@ fn read_all(
     list: &Node,
     kind: &FileKind,
     field_path: &FieldPath<'_>,
-    context: &ResolveContext<'_>,
-    budget: &mut Budget,
+    outer: &BTreeMap<String, String>,
+    reader: &mut Reader<'_>,
 ) -> Result<BTreeMap<String, String>> {
     let mut variables = BTreeMap::new();
-    let mut visible = context.variables.clone();
+    let mut visible = outer.clone();
+    if !reader.remote_sources.is_empty() {
+        // Consent covers using the keys, not reading them.
+        visible.retain(|name, _| !name.starts_with("SOPS_"));
+    }
     for (index, item) in list.list().unwrap_or_default().iter().enumerate() {
         let field_path = field_path.index(index);
         let path = item.get("path").unwrap_or(item).text().unwrap_or_default();
@@ -91,7 +81,7 @@ fn read_all(
             false => Grammar::Compose,
         };
         let path = Path::new(path);
-        if context.files.stat(path) == PathKind::Missing {
+        if reader.files.stat(path) == PathKind::Missing {
             if required {
                 let (file, hint) = (path.display(), kind.hint);
                 let text = format!("{} {file} not found: {hint}", kind.name);
@@ -99,13 +89,16 @@ fn read_all(
             }
             continue;
         }
-        let found = context
+        let found = reader
             .files
             .read(path)
             .and_then(|text| {
-                let shown = path.strip_prefix(context.working_dir).unwrap_or(path);
-                let source = Source::new(shown.display().to_string(), text);
-                dotenv::parse(&source, grammar, &visible, budget)
+                reader.parse_variables(
+                    (path, &item.get("path").unwrap_or(item).span),
+                    &text,
+                    grammar,
+                    &visible,
+                )
             })
             .map_err(|error| {
                 field_path.wrap_error(&item.span, kind.name, &not_found_as_invalid(error))

@@ -21,13 +21,28 @@ use crate::yaml::node::{Entry, FieldPath, Map, Node, Span};
 
 const PREFIX: &str = "x-orc-";
 const AUTOSCALE: &str = "x-orc-autoscale";
+pub(crate) const ENVIRONMENTS: &str = "x-orc-environments";
 const IDENTITY: &str = "x-orc-identity";
 const LINT: &str = "x-orc-lint";
 const ROUTE: &str = "x-orc-route";
 const SCHEDULE: &str = "x-orc-schedule";
 const SHARED: &str = "x-orc-shared";
-const KEYS: [&str; 10] = [
-    AUTOSCALE, BACKUP, IDENTITY, LINT, OUTDATED, ROUTE, SCHEDULE, SHARED, STANDBY, STORAGE,
+/// On a secret or config. The user sets `false` to pass the file on as it is. The loader sets `true`, so that a
+/// rollback which cannot read the file does not mount the server's encrypted copy.
+pub(crate) const SOPS: &str = "x-orc-sops";
+const KEYS: [&str; 12] = [
+    AUTOSCALE,
+    BACKUP,
+    ENVIRONMENTS,
+    IDENTITY,
+    LINT,
+    OUTDATED,
+    ROUTE,
+    SCHEDULE,
+    SHARED,
+    SOPS,
+    STANDBY,
+    STORAGE,
 ];
 
 /// Returns a warning for a key that looks like an orc extension but has no effect under `parent`.
@@ -42,7 +57,14 @@ pub(crate) fn unknown_key_warning(
                 parent.is_root() || parent.is_service() || parent.is_volume(),
                 "at the top level",
             ),
-            OUTDATED => (parent.is_root(), "at the top level"),
+            ENVIRONMENTS | OUTDATED => (parent.is_root(), "at the top level"),
+            SOPS => (
+                matches!(
+                    parent.to_string().split_once('.'),
+                    Some(("secrets" | "configs", _))
+                ),
+                "under an entry of the top-level `secrets` or `configs`",
+            ),
             STANDBY | STORAGE => (
                 parent.is_volume(),
                 "under an entry of the top-level `volumes`",
@@ -78,7 +100,7 @@ fn check_shared_paths(value: &serde_json::Value) -> Result<()> {
     ))
 }
 
-fn suggestion(word: &str, known: &[&str]) -> String {
+pub(crate) fn suggestion(word: &str, known: &[&str]) -> String {
     match spelling::nearest(word, known.iter().copied()) {
         Some(near) => format!("did you mean `{near}`?"),
         None => format!("use one of {}", known.join(", ")),

@@ -30,6 +30,11 @@ pub trait Files: Send + Sync {
     /// Reads a text file of at most [`MAX_FILE_BYTES`].
     fn read(&self, path: &Path) -> Result<String>;
 
+    /// Reads up to one byte more than [`MAX_FILE_BYTES`] of a regular file. Never opens a pipe or a device.
+    fn read_regular(&self, path: &Path) -> Option<Vec<u8>> {
+        self.read(path).ok().map(String::into_bytes)
+    }
+
     /// Returns the type of the entry at `path`, following symlinks.
     fn stat(&self, path: &Path) -> PathKind;
 
@@ -44,6 +49,17 @@ pub trait Files: Send + Sync {
 pub struct LocalFiles;
 
 impl Files for LocalFiles {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this module wraps all filesystem access"
+    )]
+    fn read_regular(&self, path: &Path) -> Option<Vec<u8>> {
+        let file = path.is_file().then(|| std::fs::File::open(path))?.ok()?;
+        let mut bytes = Vec::new();
+        file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).ok()?;
+        Some(bytes)
+    }
+
     #[expect(
         clippy::disallowed_methods,
         reason = "this module wraps all filesystem access"

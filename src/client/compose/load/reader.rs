@@ -7,8 +7,7 @@ use std::sync::Arc;
 use orc_base::{Error, Kind, Result};
 
 use crate::load::canonical::Canonicalizer;
-use crate::load::context::LoadContext;
-use crate::load::dotenv::{self, Grammar};
+use crate::load::context::{Decryption, LoadContext};
 use crate::load::files::{self, Files, resolve_symlinks};
 use crate::load::interpolate::Interpolation;
 use crate::load::remote::{Address, RemoteFetcher};
@@ -46,6 +45,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) warnings: BTreeSet<String>,
     /// The size budget and the collected errors.
     pub(crate) context: LoadContext,
+    pub(crate) decryption: Decryption<'a>,
     files_read: usize,
 }
 
@@ -67,6 +67,7 @@ impl<'a> Reader<'a> {
             relative_binds: BTreeSet::new(),
             warnings: BTreeSet::new(),
             context: LoadContext::default(),
+            decryption: Decryption::default(),
             files_read: 0,
         }
     }
@@ -124,7 +125,7 @@ impl<'a> Reader<'a> {
         Ok(path)
     }
 
-    fn read_text(&self, path: &Path) -> Result<String> {
+    pub(crate) fn read_text(&self, path: &Path) -> Result<String> {
         self.remote_sources.check_contained(path, self.files)?;
         self.files.read(path)
     }
@@ -201,16 +202,6 @@ impl<'a> Reader<'a> {
             ));
         }
         Ok(document)
-    }
-
-    /// Parses a file in `.env` syntax.
-    pub(crate) fn read_env_file(
-        &mut self,
-        path: &Path,
-        outer: &BTreeMap<String, String>,
-    ) -> Result<BTreeMap<String, String>> {
-        let source = Source::new(self.display(path), self.read_text(path)?);
-        dotenv::parse(&source, Grammar::Compose, outer, &mut self.context.budget)
     }
 }
 

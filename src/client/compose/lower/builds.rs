@@ -158,6 +158,10 @@ fn secrets(project: &Project, build: &Build) -> Result<Secrets> {
         let source = project.secrets.get(&reference.source).ok_or_else(|| {
             Error::not_found(format!("build secret {} is not declared", reference.source))
         })?;
+        if let Some(value) = source.plaintext()? {
+            inline_secrets.push(Secret { id, value });
+            continue;
+        }
         let value = match (&source.file, &source.content, &source.environment) {
             (Some(file), ..) => {
                 files.push((id, file.clone()));

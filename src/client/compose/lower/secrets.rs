@@ -11,6 +11,7 @@ use orc_host::container::{
     Content, FileSource as Source, InjectedFile, MAX_GIVEN_CONTENT, MAX_GIVEN_FILE, Mount,
     Submounts,
 };
+use orc_notation::digest::Digest;
 
 use crate::model::Project;
 use crate::model::resources::FileSource;
@@ -100,13 +101,18 @@ pub(crate) fn secret_mounts<'a>(
 pub(crate) fn digests(project: &Project, service: &Service) -> Vec<String> {
     resolve_files(project, service)
         .filter_map(Result::ok)
-        .map(
-            |resolved| match (&resolved.source.file, resolved.content(project)) {
-                (Some(path), _) => path.display().to_string(),
-                (None, Some(content)) => digest::sha256_hex(content),
-                (None, None) => String::new(),
-            },
-        )
+        .map(|resolved| {
+            match (
+                &resolved.source.decrypted,
+                &resolved.source.file,
+                resolved.content(project),
+            ) {
+                (Some(Ok(content)), ..) => Digest::of(&content.0).to_string(),
+                (_, Some(path), _) => path.display().to_string(),
+                (_, None, Some(content)) => digest::sha256_hex(content),
+                (_, None, None) => String::new(),
+            }
+        })
         .collect()
 }
 
@@ -151,7 +157,10 @@ impl<'a> ResolvedFile<'a> {
         let reference = self.reference;
         let has_no_overrides =
             reference.uid.is_none() && reference.gid.is_none() && reference.mode.is_none();
-        self.source.file.as_ref().filter(|_| has_no_overrides)
+        self.source
+            .file
+            .as_ref()
+            .filter(|_| has_no_overrides && self.source.decrypted.is_none())
     }
 
     fn content(&self, project: &'a Project) -> Option<&'a str> {
@@ -169,7 +178,11 @@ impl<'a> ResolvedFile<'a> {
         if self.bind_source().is_some() {
             return Ok(None);
         }
-        let source = match (&self.source.file_content, &self.source.file) {
+        let plaintext = self.source.plaintext()?.map(Content);
+        let source = match (
+            plaintext.as_ref().or(self.source.file_content.as_ref()),
+            &self.source.file,
+        ) {
             (Some(content), _) => Source::Content(content.clone()),
             (None, Some(path)) => Source::Path(path.clone()),
             (None, None) => Source::Content(Content(self.bytes(project)?)),

@@ -92,6 +92,9 @@ pub struct FileSource {
     /// The content of `file`, for a daemon that cannot read that path.
     #[serde(skip)]
     pub file_content: Option<orc_host::container::Content>,
+    /// If `file` is in SOPS format: its plaintext, or why that is not available. The file itself is never delivered.
+    #[serde(skip)]
+    pub decrypted: Option<Result<orc_host::container::Content, String>>,
     /// The name of a project variable that holds the content.
     pub environment: Option<String>,
     /// Inline content.
@@ -104,4 +107,14 @@ pub struct FileSource {
     pub labels: BTreeMap<String, String>,
     /// `golang` if a cluster renders it for each task.
     pub template_driver: Option<String>,
+}
+
+impl FileSource {
+    /// `None` unless the file is encrypted.
+    pub fn plaintext(&self) -> orc_base::Result<Option<Vec<u8>>> {
+        let content = self.decrypted.clone().transpose();
+        Ok(content
+            .map_err(orc_base::Error::invalid)?
+            .map(|content| content.0))
+    }
 }

@@ -52,6 +52,8 @@ pub fn publication_from(
         no_normalize: true,
         no_path_resolution: true,
         no_env_resolution: true,
+        // A bare name would otherwise get its value from `.env`, which may be encrypted.
+        keep_unset: true,
         ..options.clone()
     };
     let mut project = load_from(&as_written, filesystem)?.project;

@@ -73,6 +73,8 @@ impl Revision {
             working_dir: self.working_dir.clone(),
             defer_checks: true,
             keep_unset: true,
+            allow_encrypted: true,
+            skip_encrypted_variables: true,
             // A service may have run without its dependencies.
             no_consistency: true,
             ..LoadOptions::default()
@@ -215,6 +217,7 @@ fn restore_configs(
         };
         let mut source = FileSource {
             file_content: Some(Content(text.clone().into_bytes())),
+            decrypted: None,
             ..source.clone()
         };
         if restored

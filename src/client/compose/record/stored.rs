@@ -82,6 +82,20 @@ mod tests {
     }
 
     #[test]
+    fn the_protection_of_an_environment_is_stored() {
+        let stored: Value =
+            include_str!("../../../../tests/fixtures/optional-members/project-environment.json")
+                .parse()
+                .unwrap();
+        let record = Record::from_json(stored.clone()).unwrap();
+        assert!(record.environment.as_ref().unwrap().protected);
+        assert_eq!(
+            record.to_json().unwrap()["environment"],
+            stored["environment"]
+        );
+    }
+
+    #[test]
     fn a_stored_record_is_written_back_unchanged() {
         assert_eq!(
             Record::from_json(fixture()).unwrap().to_json().unwrap(),

@@ -63,6 +63,9 @@ pub fn read_sources(project: &Project) -> Result<Contents> {
 }
 
 pub(crate) fn content(project: &Project, source: &FileSource) -> Result<Vec<u8>> {
+    if let Some(content) = source.plaintext()? {
+        return Ok(content);
+    }
     if let Some(content) = &source.file_content {
         return Ok(content.0.clone());
     }

@@ -28,7 +28,7 @@ The *Merge* column shows how a value in a later file is combined with the value 
 tagged `!reset` or `!override`.
 
 Every mapping accepts extension keys that start with `x-`. orc preserves them but does not act on them, except for
-`x-orc-lint` (see [Lint rules](#lint-rules)), [`x-orc-route`](../guides/routes.md), [`x-orc-identity`](../guides/identity.md), [`x-orc-backup`](../guides/backups.md), [`x-orc-outdated`](../guides/releases.md#outdated-images), [`x-orc-shared`](../guides/releases.md#absolute-paths-on-a-cluster), [`x-orc-standby`](../guides/standby.md), [`x-orc-storage`](../guides/csi.md#compose-volumes), [`x-orc-schedule`](../guides/compose.md#scheduled-services) and [`x-orc-autoscale`](../guides/kubernetes.md#cronjobs-and-autoscaling). Another `x-orc-*` key gets a warning. Variables are interpolated in all values, but not in keys.
+`x-orc-lint` (see [Lint rules](#lint-rules)), [`x-orc-route`](../guides/routes.md), [`x-orc-environments`](../guides/compose.md#environments), [`x-orc-sops`](../guides/compose.md#encrypted-files), [`x-orc-identity`](../guides/identity.md), [`x-orc-backup`](../guides/backups.md), [`x-orc-outdated`](../guides/releases.md#outdated-images), [`x-orc-shared`](../guides/releases.md#absolute-paths-on-a-cluster), [`x-orc-standby`](../guides/standby.md), [`x-orc-storage`](../guides/csi.md#compose-volumes), [`x-orc-schedule`](../guides/compose.md#scheduled-services) and [`x-orc-autoscale`](../guides/kubernetes.md#cronjobs-and-autoscaling). Another `x-orc-*` key gets a warning. Variables are interpolated in all values, but not in keys.
 ";
 
 /// The sections of the page, as top-level key and title.

@@ -165,3 +165,11 @@ fn pins_images_and_renders_image_only_override() {
         "services:\n  a:\n    image: x@sha256:00\n    volumes:\n      - source: v@sha256:00\n        target: /v\n        type: image\n      - source: b\n        target: /b\n        type: image\n  b: {}\n"
     );
 }
+
+#[test]
+fn a_bare_variable_is_published_without_its_value() {
+    let text = "services: {web: {image: web, environment: [TOKEN]}}";
+    let files = [("compose.yaml", text), (".env", "TOKEN=hidden")];
+    let document = publish(&files, true, &[]).unwrap().document;
+    assert!(document.contains("TOKEN") && !document.contains("hidden"));
+}

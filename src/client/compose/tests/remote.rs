@@ -59,7 +59,7 @@ impl Files for SymlinkFs {
 }
 
 const ARTIFACT: &str = "oci://registry.example/x/y:1";
-const REPOSITORY: &str = "https://example.com/x.git#main";
+pub(super) const REPOSITORY: &str = "https://example.com/x.git#main";
 
 fn memory(files: &[(&str, &str)]) -> MemoryFiles {
     let files = files.iter().map(|(path, text)| {
@@ -76,7 +76,7 @@ fn fake_remotes() -> Arc<FakeRemotes> {
     })
 }
 
-fn load_with_remotes(files: &[(&str, &str)], options: &LoadOptions) -> Result<Loaded> {
+pub(super) fn load_with_remotes(files: &[(&str, &str)], options: &LoadOptions) -> Result<Loaded> {
     let options = LoadOptions {
         remotes: Some(fake_remotes()),
         ..options.clone()

@@ -38,16 +38,21 @@ fn inside(relative: &str) -> String {
     }
 }
 
+/// The name that a volume or service of the project `original` has in its `clone`.
+pub(super) fn rename(name: &str, original: &str, clone: &str) -> String {
+    match name.strip_prefix(&format!("{original}_")) {
+        Some(rest) => format!("{clone}_{rest}"),
+        None => format!("{clone}_copy-{name}"),
+    }
+}
+
 /// Returns the ways in which the clone differs, and the path of the backup password, which it must not get.
 pub fn rewrite(manifest: &mut Manifest, name: &str) -> Result<(Vec<String>, Option<String>)> {
     let Scope::Project(definition) = &mut manifest.scope else {
         return Err(Error::invalid("not a project"));
     };
     let original = std::mem::replace(&mut definition.name, name.to_owned());
-    let rename = |old: &str| match old.strip_prefix(&format!("{original}_")) {
-        Some(rest) => format!("{name}_{rest}"),
-        None => format!("{name}_copy-{old}"),
-    };
+    let rename = |old: &str| rename(old, &original, name);
     let mut notes = isolation::host_paths(definition, &mut manifest.items);
     let compose = &mut definition.compose;
     let password = compose[BACKUP]["password_file"].as_str().map(str::to_owned);

@@ -48,7 +48,7 @@ impl ProjectDirectory<'_> {
             })
     }
 
-    fn create_parent(&self, path: &Path) -> Result<()> {
+    pub(super) fn create_parent(&self, path: &Path) -> Result<()> {
         let private = self.path(PRIVATE_DIR);
         if path.starts_with(&private) {
             fs::create_dir_all(&private, 0o700)?;

@@ -4,6 +4,7 @@ mod claims;
 pub mod clone;
 mod directory;
 pub mod editor;
+pub mod environment;
 mod guards;
 mod images;
 mod isolation;

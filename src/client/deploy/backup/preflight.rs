@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use orc_base::{Error, Kind, Result};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use orc_base::{Context, Error, Kind, Result};
+use orc_compose::load::sops::Encrypted;
+use orc_compose::record::definition::PRIVATE_DIR;
 use orc_compose::state::labels;
-use orc_host::backup::{Item, Manifest};
+use orc_host::backup::{Item, Manifest, ProjectDefinition};
 use orc_host::container::ContainerFilter;
 use orc_host::swarm::{STACK, SourceKind};
 use orc_host::volume::project_files::PathKind;
@@ -15,6 +18,8 @@ use orc_terminal::out;
 use crate::data::paths;
 use crate::deploy::execute::ProjectContext;
 use crate::target::location::Location;
+
+pub(super) const NOT_STARTABLE: &str = "nothing was changed, because the project could not start (`--no-start` restores only its data)";
 
 pub(super) async fn check(context: &ProjectContext<'_>, manifest: &Manifest) -> Result<()> {
     let (project, host, mut errors) = (context.project, &context.host, Vec::new());
@@ -226,4 +231,47 @@ fn check_variables(context: &ProjectContext<'_>) -> Vec<Error> {
         .filter(|name| !project.environment.contains_key(*name))
         .map(|name| Error::not_found(format!("a secret needs the variable {name}")))
         .collect()
+}
+
+/// A backup has SOPS files as they were, so a project that `starts` needs the keys of those that it uses.
+pub(super) fn check_encrypted(definition: &ProjectDefinition, starts: bool) -> Result<()> {
+    let compose = &definition.compose;
+    let services = Vec::from_iter(
+        definition
+            .images
+            .keys()
+            .map(|name| compose["services"][name].to_string()),
+    )
+    .concat();
+    let sources = ["secrets", "configs"]
+        .into_iter()
+        .filter_map(|section| compose[section].as_object());
+    for (key, source) in sources
+        .flatten()
+        .filter(|(_, source)| source["x-orc-sops"] != false)
+    {
+        let Some((path, file)) = source["file"]
+            .as_str()
+            .and_then(|path| definition.files.get_key_value(path))
+        else {
+            continue;
+        };
+        let content = BASE64_STANDARD.decode(&file.base64).unwrap_or_default();
+        match (
+            Encrypted::recognize(path.as_ref(), &content),
+            &definition.author,
+        ) {
+            // It could be a copy of any file that this user's keys open.
+            (Some(_), Some(author)) if path.starts_with(PRIVATE_DIR) => {
+                return Err(Error::denied(format!(
+                    "{author} deployed the encrypted file {key} with a kubeconfig, which gives no use of your SOPS keys: restore its volumes with `--volume` and `--as`"
+                )));
+            }
+            (Some(file), _) if starts && services.contains(&format!(":\"{key}\"")) => {
+                file.decrypt().context(|| NOT_STARTABLE)?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }

@@ -16,7 +16,7 @@ use orc_base::{Context, Error, Kind, Name, Result, fs, os};
 use orc_compose::load::{LoadOptions, load};
 use orc_compose::model::Project;
 use orc_compose::output::render;
-use orc_compose::plan::{Down, Goal, Start, Stop, Up};
+use orc_compose::plan::{BuildPolicy, Down, Goal, Start, Stop, Up};
 use orc_compose::record::definition::PRIVATE_DIR;
 use orc_host::backup::{self, Item, ItemKind, ProjectDefinition, Scope};
 use orc_host::journal::Entry;
@@ -27,6 +27,7 @@ use orc_terminal::{escape, out};
 use crate::backup::claims::{Claim, MountedClaims};
 use crate::backup::directory::{ProjectDirectory, selecting_files};
 use crate::backup::placement::{Placement, Planner, Request, is_deployed};
+use crate::backup::preflight::NOT_STARTABLE;
 use crate::backup::series::{self, Phase, RestoreJournal};
 use crate::backup::session::{Finished, Session};
 use crate::backup::{editor, guards, images, objects, preflight};
@@ -44,7 +45,6 @@ use crate::target::select;
 
 const INCOMPLETE: &str =
     "the project is stopped, and its data is incomplete until you repeat the command with --force";
-const NOT_STARTABLE: &str = "nothing was changed, because the project could not start (`--no-start` restores only its data)";
 /// How often, a second apart, to try replacing data that a stopping task still uses.
 const INSTALL_ATTEMPTS: usize = 60;
 
@@ -69,6 +69,10 @@ pub struct Restore {
     /// For a verification: how long its services may take to become healthy. Its directory is temporary, and gets no data.
     pub verifies_within: Option<Duration>,
     pub options: RunOptions,
+    /// The project of `files`. The restored release gets its environment and its variables, such as S3 credentials.
+    pub checkout: Option<Box<Project>>,
+    /// For a clone into an environment: the project that is deployed with the data, as by `up --build`.
+    pub own: Option<Box<Project>>,
 }
 
 impl Restore {
@@ -346,6 +350,7 @@ impl Restore {
         let Scope::Project(definition) = &session.manifest.scope else {
             return Err(Error::invalid("not a backup of a project"));
         };
+        preflight::check_encrypted(definition, self.start)?;
         fs::create_dir_all(&self.directory, 0o755)?;
         let (directory, project) = (ProjectDirectory(&self.directory), self.load(definition)?);
         let location = self.choose_location(connection, definition).await?;
@@ -376,7 +381,7 @@ impl Restore {
             .iter()
             .filter_map(|placement| placement.destination.source.volume_name());
         journal::check_replace(&context, &Vec::from_iter(volumes)).await?;
-        if self.verifies_within.is_none() && partly.is_none() {
+        if self.verifies_within.is_none() && partly.is_none() && self.own.is_none() {
             let is_needed = location == Location::Cluster && definition.author.is_some();
             guards::apply(
                 &context,
@@ -509,6 +514,19 @@ impl Restore {
             wait_timeout: self.verifies_within,
             ..Up::default()
         };
+        if self.own.is_some() {
+            let options = Up {
+                build: BuildPolicy::Always,
+                ..options
+            };
+            let started = Box::pin(up::run_detached(
+                &context,
+                options,
+                context.observe().await?,
+            ))
+            .await;
+            return started.context(|| "the data is in place, but `orc up` failed");
+        }
         let started = match definition.author {
             Some(_) => Box::pin(editor::start(&context, definition, options)).await,
             None => up::converge(&context, options, context.observe().await?, "restore").await,
@@ -532,6 +550,9 @@ impl Restore {
     }
 
     fn load(&self, definition: &ProjectDefinition) -> Result<Project> {
+        if let Some(own) = &self.own {
+            return Ok(Project::clone(own));
+        }
         let options = LoadOptions {
             files: vec!["-".into()],
             stdin: Some(render::literal_document(definition.compose.clone())?),
@@ -542,11 +563,18 @@ impl Restore {
             environment: environment(),
             working_dir: self.directory.clone(),
             defer_checks: true,
+            // The files may not have been written yet.
+            allow_encrypted: true,
+            skip_encrypted_variables: true,
             ..LoadOptions::default()
         };
         let mut project = load(&options)
             .context(|| "load the project's definition")?
             .project;
+        if let Some(checkout) = &self.checkout {
+            project.selected.clone_from(&checkout.selected);
+            project.environment.clone_from(&checkout.environment);
+        }
         project.files = if self.files.is_empty() {
             vec![self.directory.join("compose.yaml")]
         } else {

@@ -87,6 +87,8 @@ pub struct Session {
     pub manifest: Manifest,
     source: Arc<dyn Backups>,
     opened: Finished,
+    /// The daemon's index of each item, if some were dropped.
+    indexes: Vec<usize>,
     /// Another daemon that receives the data, through this client.
     receiver: Option<Arc<dyn Backups>>,
 }
@@ -102,8 +104,23 @@ impl Session {
             manifest: source.manifest(&opened.id).await?,
             source,
             opened,
+            indexes: Vec::new(),
             receiver,
         })
+    }
+
+    /// May be called once.
+    pub(super) fn retain_items(&mut self, mut keep: impl FnMut(&mut Item) -> bool) {
+        let all = std::mem::take(&mut self.manifest.items)
+            .into_iter()
+            .enumerate();
+        (self.indexes, self.manifest.items) = all
+            .filter_map(|(index, mut item)| keep(&mut item).then_some((index, item)))
+            .unzip();
+    }
+
+    fn index(&self, item: usize) -> usize {
+        self.indexes.get(item).copied().unwrap_or(item)
     }
 
     /// Finds a volume by its key, name or claim, or a bind source by its path.
@@ -146,7 +163,7 @@ impl Session {
             "Copying {}",
             self.manifest.items[item].title()
         )));
-        self.source.read(&self.opened.id, item).await
+        self.source.read(&self.opened.id, self.index(item)).await
     }
 
     /// Copies an item into a replica on `node`.
@@ -157,7 +174,9 @@ impl Session {
                 Some(receiver) => receiver.stage_archive(self.read(item).await?, node).await?,
                 None => {
                     out::note(&escape::line(&format!("Copying {title}")));
-                    self.source.stage(&self.opened.id, item, node).await?
+                    self.source
+                        .stage(&self.opened.id, self.index(item), node)
+                        .await?
                 }
             })
             .await

@@ -132,6 +132,8 @@ impl Verify<'_> {
         }
         *failure = "did not restore to a healthy project";
         let restore = Restore {
+            checkout: None,
+            own: None,
             directory,
             files: Vec::new(),
             location: Some(Location::Host),

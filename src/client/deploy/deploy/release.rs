@@ -115,6 +115,11 @@ impl RecordedState {
             .connection
             .member_name()
             .or(self.record.member.take());
+        self.record.environment = context
+            .project
+            .selected
+            .clone()
+            .or(self.record.environment.take());
         let before = self.running.clone();
         // A revision that failed on its certificate can succeed without starting anything. One that lacks a hook cannot.
         let services = || context.project.services.values();

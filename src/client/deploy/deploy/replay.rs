@@ -17,9 +17,9 @@ use orc_terminal::out;
 use crate::data::outdated::OVERRIDE_HINT;
 use crate::data::{inventory, paths};
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::environment;
 use crate::deploy::state::RecordedState;
 use crate::files::{manifest, names};
+use crate::protection::environment;
 use crate::stack::services::deployed;
 
 /// Returns the project of a revision, and the revision with the paths of that project.
@@ -48,8 +48,7 @@ pub(crate) async fn load(
         ));
     }
     let revision = revision.in_directory(&directory(context, state, revision).await)?;
-    let mut variables = environment();
-    variables.extend(own.environment.clone());
+    let variables = environment::variables(own, &state.record);
     let mut project = revision.project(&own.name, &variables, &state.observed)?;
     if location == Location::Cluster {
         use_deployed_sources(&mut project, &deployed(context).await?.services);
@@ -228,7 +227,7 @@ fn is_on_client(project: &Project, source: &FileSource) -> bool {
     source.external
         || source.content.is_some()
         || source.file_content.is_some()
-        || source.file.as_ref().is_some_and(|file| file.exists())
+        || source.file.as_ref().is_some_and(|file| file.exists()) && source.plaintext().is_ok()
         || source
             .environment
             .as_ref()
@@ -237,6 +236,18 @@ fn is_on_client(project: &Project, source: &FileSource) -> bool {
 
 /// Replaces each secret and config that the client lacks by the version that the cluster's services use.
 fn use_deployed_sources(project: &mut Project, deployed: &[Service]) {
+    for (key, source) in &mut project.secrets {
+        let config = format!(
+            "{}_{}",
+            project.name,
+            crate::files::secrets::empty_secret_key(key)
+        );
+        if source.plaintext().is_err()
+            && mounted_version(deployed, SourceKind::Config, &config).is_some()
+        {
+            source.decrypted = Some(Ok(Default::default()));
+        }
+    }
     for (kind, sources) in [
         (SourceKind::Secret, project.secrets.clone()),
         (SourceKind::Config, project.configs.clone()),

@@ -58,10 +58,11 @@ fn file_references(service: &mut Service, is_secret: bool) -> &mut Vec<FileRefer
     }
 }
 
-/// The secrets and configs whose files exist or are recorded, as `(is_secret, key, path)`.
+/// The secrets and configs whose files exist or are recorded, and are not encrypted, as `(is_secret, key, path)`.
 fn source_files(project: &Project) -> Vec<(bool, String, PathBuf)> {
     let secrets = project.secrets.iter().map(|entry| (true, entry));
     let all = secrets.chain(project.configs.iter().map(|entry| (false, entry)));
+    let all = all.filter(|(_, (_, source))| source.decrypted.is_none());
     all.filter_map(|(is_secret, (key, source))| {
         let path = source.file.clone().filter(|path| {
             !source.external && path.exists()
@@ -74,7 +75,7 @@ fn source_files(project: &Project) -> Vec<(bool, String, PathBuf)> {
 
 /// Whether the project has any secret or config with an existing file.
 pub(super) fn has_files(project: &Project) -> bool {
-    !source_files(project).is_empty()
+    !source_files(project).is_empty() || project.secrets.values().any(is_empty_file)
 }
 
 /// The keys of the secrets at or below `path`, by relative path. They are excluded from images.
@@ -279,14 +280,27 @@ pub(super) async fn send_small_files(
     Ok(())
 }
 
+/// The key of the config that stands in for an empty secret.
+pub(crate) fn empty_secret_key(key: &str) -> String {
+    format!("empty-secret-{key}")
+}
+
+fn is_empty_file(source: &FileSource) -> bool {
+    !source.external
+        && match (&source.decrypted, &source.file) {
+            (Some(Ok(content)), _) => content.0.is_empty(),
+            (None, Some(path)) => path.metadata().is_ok_and(|metadata| metadata.len() == 0),
+            _ => false,
+        }
+}
+
 /// A cluster has no empty secrets, so they become configs.
 pub(super) fn replace_empty_secrets(project: &mut Project) {
-    for (is_secret, key, path) in source_files(project) {
-        if !is_secret || !path.metadata().is_ok_and(|metadata| metadata.len() == 0) {
-            continue;
-        }
-        let config = format!("empty-secret-{key}");
-        let source = project.secrets.remove(&key).unwrap_or_default();
+    for (key, source) in project
+        .secrets
+        .extract_if(.., |_, source| is_empty_file(source))
+    {
+        let config = empty_secret_key(&key);
         project.configs.insert(
             config.clone(),
             FileSource {

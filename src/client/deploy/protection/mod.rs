@@ -2,6 +2,7 @@
 
 mod anonymous;
 pub(crate) mod definition;
+pub mod environment;
 pub mod loss;
 pub mod settings;
 pub(crate) mod standby;

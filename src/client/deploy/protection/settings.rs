@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use orc_base::{Context, Error, Result, fs, os, text};
+use orc_compose::load::sops;
 use orc_compose::model::Project;
 use orc_compose::model::protection::{BACKUP, BackupSettings, STANDBY, is_backed_up};
 use orc_compose::output::render::{self, Format};
@@ -19,10 +20,9 @@ use serde_json::Value;
 
 use crate::backup::series;
 use crate::deploy::execute::ProjectContext;
-use crate::deploy::options::environment;
 use crate::deploy::record;
-use crate::protection::definition;
 use crate::protection::standby::Standbys;
+use crate::protection::{definition, environment};
 use crate::scoped::check::require_socket;
 use crate::target::location::Location;
 
@@ -32,6 +32,7 @@ const MAX_PASSWORD_BYTES: u64 = 64 << 10;
 pub fn read_password(path: &Path) -> Result<String> {
     let bytes =
         fs::read_limited(path, MAX_PASSWORD_BYTES).context(|| "read the backup password")?;
+    let bytes = sops::plaintext(path, bytes)?;
     let password = text::decode(&path.display().to_string(), &bytes)?
         .trim()
         .to_owned();
@@ -140,10 +141,11 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
     if let Some(policy) = stored_policy(context).await? {
         return Ok(policy.scope);
     }
+    let record = record::read(context).await?;
+    let variables = environment::variables(context.project, &record);
     let (project, last) = (
         context.project,
-        record::read(context)
-            .await?
+        record
             .revisions
             .into_iter()
             .rfind(Revision::is_deployable_file),
@@ -159,9 +161,7 @@ pub async fn deployed_scope(context: &ProjectContext<'_>) -> Result<Scope> {
 
     // Another user's revision could name any of this user's files as a secret.
     match last.filter(|last| last.author.is_none() && last.working_dir.is_dir()) {
-        Some(last) => {
-            scope(&context.with_project(&last.definition(&project.name, &environment())?))
-        }
+        Some(last) => scope(&context.with_project(&last.definition(&project.name, &variables)?)),
         None if has_files => scope(context),
         None => Err(Error::not_found(format!(
             "the files of project {} were not found: run the command in its directory",

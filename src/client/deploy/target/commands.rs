@@ -15,7 +15,7 @@ use crate::deploy::lock::ProjectLock;
 use crate::deploy::state::RecordedState;
 use crate::deploy::{record, up};
 use crate::handover::replicas;
-use crate::protection::{settings, standby};
+use crate::protection::{environment, settings, standby};
 use crate::scoped::check::require_socket;
 use crate::source::control;
 use crate::target::attached::AttachOptions;
@@ -37,6 +37,7 @@ pub async fn up(
     if let Some(attachment) = &attachment {
         target.check(&attachment.options)?;
     }
+    environment::confirm_release(context, &up_options, yes).await?;
     let (project, lock, moved) =
         lock_and_prepare(context, requested, &mut up_options, attachment.is_some()).await?;
     if moved && attachment.is_none() {
@@ -129,6 +130,7 @@ pub async fn converge(
     yes: bool,
     verb: &str,
 ) -> Outcome {
+    environment::confirm_release(context, &up_options, yes).await?;
     let _lock = context.lock().await?;
     handover::certificates::follow(context).await?;
     let project = providers::resolve_variables(context, &up_options, verb).await?;
@@ -196,6 +198,7 @@ pub async fn watch(
     rebuilds: RebuildOptions,
 ) -> Outcome {
     require_socket(context.connection, "`watch`")?;
+    environment::confirm_release(context, &up_options, false).await?;
     let (project, lock, _) =
         lock_and_prepare(context, requested.filter(|_| !no_up), &mut up_options, true).await?;
     let context = context.with_project(&project);
@@ -235,6 +238,7 @@ pub async fn run(
         no_deps: options.no_deps,
         ..Up::default()
     };
+    environment::confirm_release(context, &needed, false).await?;
     let project = providers::resolve_variables(context, &needed, "run").await?;
     implementation(context.target.location())
         .run(

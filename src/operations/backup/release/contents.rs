@@ -145,6 +145,14 @@ impl Contents for Stored<'_> {
                 .get(&wanted.relative)
                 .filter(|_| !self.is_for_editor),
         ) {
+            // The cluster serves the plaintext, which a restore must not write to the checkout.
+            (_, Some(own))
+                if wanted
+                    .source
+                    .is_some_and(|(.., source)| source.decrypted.is_some()) =>
+            {
+                Some(own.clone())
+            }
             (Some(served), Some(own)) => Some(ProjectFile {
                 base64: served.base64,
                 ..*own
