@@ -26,6 +26,10 @@ pub(crate) struct Sequence<'s, S> {
     pub(crate) has_cluster: bool,
     /// The top-level `x-orc-backup`.
     pub(crate) backup_settings: Option<String>,
+    /// The `protected` of the file's environment, once it has one.
+    protects: Option<bool>,
+    /// Whether a release has certainly stored that protection.
+    is_protected: bool,
     commands: u32,
     pub(crate) log: String,
 }
@@ -41,6 +45,7 @@ pub fn run<S: System>(system: &mut S, seed: u64, steps: u32) {
     }
     while sequence.commands < steps {
         sequence.step();
+        sequence.environment_step();
     }
     sequence.check(&Command::Down);
 }
@@ -57,6 +62,8 @@ impl<'s, S: System> Sequence<'s, S> {
             has_internal_network: false,
             has_cluster: true,
             backup_settings: None,
+            protects: None,
+            is_protected: false,
             commands: 0,
             log: format!("FIRST_SEED={seed} SEEDS=1\n"),
         }
@@ -183,6 +190,25 @@ impl<'s, S: System> Sequence<'s, S> {
                 self.release_all();
                 self.check(&Command::LoseNode);
             }
+        }
+    }
+
+    /// Moves the project into an environment, changes its protection, or tries to get around that.
+    fn environment_step(&mut self) {
+        match self.counter % 8 {
+            0 => (self.protects, self.is_protected) = (Some(false), false),
+            1..=3 => self.protects = Some(true),
+            _ => {}
+        }
+        if self.is_protected {
+            let (has_succeeded, output) =
+                self.system
+                    .execute(&self.directory, &self.file(), &Command::UnconfirmedDown);
+            assert!(
+                !has_succeeded && output.contains("protected environment live"),
+                "{}{output}\nthe protection was lost",
+                self.log
+            );
         }
     }
 
@@ -315,6 +341,11 @@ impl<'s, S: System> Sequence<'s, S> {
 
     pub(crate) fn file(&self) -> String {
         let (mut text, mut volumes) = ("name: shop\nservices:\n".to_owned(), BTreeSet::new());
+        if let Some(protected) = self.protects {
+            text = format!(
+                "x-orc-environments: {{live: {{project_name: shop, protected: {protected}}}}}\nname: dev\nservices:\n"
+            );
+        }
         for (name, service) in &self.model.file {
             let is_database = service.data == Some(Data::Database);
             let image = if service.fault == Fault::NoImage {
@@ -378,6 +409,9 @@ impl<'s, S: System> Sequence<'s, S> {
         let (file, before, row) = (self.file(), self.model.clone(), self.number());
         let (has_succeeded, output) = self.system.execute(&self.directory, &file, command);
         self.commands += 1;
+        if has_succeeded && matches!(command, Command::Up { .. } | Command::HandOver { .. }) {
+            self.is_protected = self.protects == Some(true);
+        }
         self.log += &format!("\n{file}$ cd {}; {command:?}\n{output}\n", self.directory);
         let log = &self.log;
         assert_eq!(

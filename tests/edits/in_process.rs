@@ -19,6 +19,7 @@ use orc_compose::state::deployed::Deployed;
 use orc_deploy::connection::Connection;
 use orc_deploy::deploy::options::RunOptions;
 use orc_deploy::deploy::{rollback, up};
+use orc_deploy::protection::environment;
 use orc_deploy::target::{commands, select};
 use orc_docker_api::storage::Storage;
 use orc_edits::{Command, Seen, System};
@@ -104,9 +105,11 @@ impl Daemon {
             Command::Rollback {
                 has_checkout: false
             } | Command::Prune
+                | Command::UnconfirmedDown
         ) {
             project = load(&LoadOptions {
                 working_dir: directory.into(),
+                env_name: orc_edits::environment(file).map(str::to_owned),
                 ..LoadOptions::default()
             })?
             .project;
@@ -200,6 +203,12 @@ impl Daemon {
                     .map(drop)
                     .map_err(|failure| failure.error.expect("nothing interrupts it"))
             }
+            // The command itself would prompt on the terminal of the test.
+            Command::UnconfirmedDown => Error::all(
+                environment::protecting(context)
+                    .await?
+                    .map(|name| Error::denied(format!("protected environment {name}"))),
+            ),
             Command::Prune => {
                 let mut references = References::default();
                 references.add_history(&self.disk.record.lock().expect("lock"));

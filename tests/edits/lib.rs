@@ -49,9 +49,16 @@ pub enum Command {
     /// Changes nothing, and prints the warnings of `up`.
     Plan,
     Down,
+    /// `down -v` of a protected environment, with only the project's name and without a confirmation.
+    UnconfirmedDown,
     Prune,
     /// Kills a worker, and starts it again.
     LoseNode,
+}
+
+/// The `--env-name` for a command that reads `file`.
+pub fn environment(file: &str) -> Option<&'static str> {
+    file.contains("x-orc-environments").then_some("live")
 }
 
 /// A running service.

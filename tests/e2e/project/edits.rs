@@ -100,7 +100,20 @@ impl System for Node<'_> {
     }
 
     fn execute(&mut self, directory: &str, file: &str, command: &Command) -> (bool, String) {
-        let up = format!("{COMPOSE} up --wait");
+        let compose = match orc_edits::environment(file) {
+            Some(name)
+                if !matches!(
+                    command,
+                    Command::Rollback {
+                        has_checkout: false
+                    }
+                ) =>
+            {
+                format!("orc compose --env-name {name} --progress quiet")
+            }
+            _ => COMPOSE.to_owned(),
+        };
+        let up = format!("{compose} up --wait");
         let until =
             |test: &str| format!("for _ in $(seq 200); do {test} && break; sleep 0.3; done");
         let line = match command {
@@ -123,7 +136,7 @@ impl System for Node<'_> {
             ),
             Command::KilledUp { service, version } => {
                 let runs = format!(
-                    "[ \"$({COMPOSE} exec -T {service} sh -c 'echo $V' 2>&1)\" = {version} ]"
+                    "[ \"$({compose} exec -T {service} sh -c 'echo $V' 2>&1)\" = {version} ]"
                 );
                 format!(
                     "{up} {service} & {}; kill -9 $! || true; wait $!",
@@ -135,14 +148,15 @@ impl System for Node<'_> {
                 if *to_cluster { "" } else { "no-" }
             ),
             Command::Rollback { has_checkout } => format!(
-                "cd {}; {COMPOSE} rollback --wait",
+                "cd {}; {compose} rollback --wait",
                 if *has_checkout { "." } else { "/" }
             ),
             Command::Run { service, row } => format!(
-                "{COMPOSE} run --rm -T {service} sh -c '[ ! -d /data ] || echo {row} >>/data/rows'"
+                "{compose} run --rm -T {service} sh -c '[ ! -d /data ] || echo {row} >>/data/rows'"
             ),
-            Command::Plan => format!("{COMPOSE} plan"),
-            Command::Down => format!("{COMPOSE} down --remove-orphans"),
+            Command::Plan => format!("{compose} plan"),
+            Command::Down => format!("{compose} down --remove-orphans"),
+            Command::UnconfirmedDown => format!("cd /; {COMPOSE} down -v"),
             Command::Prune => {
                 for worker in self.workers {
                     self.host
@@ -152,8 +166,8 @@ impl System for Node<'_> {
             }
             Command::LoseNode => {
                 self.host.script("orc lab kill n2; orc lab start n2");
-                let responds = until(&format!("{COMPOSE} exec -T $s true"));
-                format!("for s in $({COMPOSE} config --services); do {responds}; done; {up}")
+                let responds = until(&format!("{compose} exec -T $s true"));
+                format!("for s in $({compose} config --services); do {responds}; done; {up}")
             }
         };
         self.sh(&format!(
