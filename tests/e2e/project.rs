@@ -147,6 +147,30 @@ fn real_applications_patroni() {
 }
 
 #[test]
+#[ignore = "slow: run `make guides`"]
+fn delivery_environments_on_a_cluster() {
+    cluster("environments");
+}
+
+#[test]
+#[ignore = "needs sops: run `make guides`"]
+fn delivery_sops_on_a_host() {
+    host("sops");
+}
+
+#[test]
+#[ignore = "needs sops: run `make guides`"]
+fn delivery_sops_on_a_cluster() {
+    cluster("sops");
+}
+
+#[test]
+#[ignore = "needs sops: run `make guides`"]
+fn delivery_environment_contexts_on_a_host() {
+    host("environment_contexts");
+}
+
+#[test]
 fn images_spread_between_nodes() {
     run_transcript(Cluster::new("spread", 1, 5).host(), "cluster", "spread");
 }
@@ -207,6 +231,7 @@ macro_rules! transcripts {
 
 transcripts! {
     backup: host, cluster;
+    environments: host;
     standby: cluster;
     protection_settings: host;
     stored_backups: host;
