@@ -248,7 +248,11 @@ async fn serve(
     });
     let sources = Arc::new(orc_source::Service::new(daemon.clone()));
     let deployments = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(sources.clone().run()));
-    let backups = orc_backup::Service::new(daemon);
+    let keys = sources.clone();
+    let backups = orc_backup::Service::new(
+        daemon,
+        Arc::new(move |project| Box::pin(keys.clone().sops_variable(project))),
+    );
     tasks.spawn("backup schedules", backups.clone().run_schedules());
     let backups = Arc::new(backups);
     let health = health::start(

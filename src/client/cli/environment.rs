@@ -42,16 +42,24 @@ fn load_options(endpoint: &DaemonEndpoint, matches: &ArgMatches) -> Result<LoadO
 }
 
 pub(crate) fn apply(endpoint: &mut DaemonEndpoint, matches: &ArgMatches) -> Result<()> {
-    // The environment of a new source is in its repository.
-    let is_remote = matches!(matches.subcommand(), Some(("source", inner)) if inner.subcommand_name() == Some("add"));
-    let Some(name) = endpoint.client.env_name.clone().filter(|_| !is_remote) else {
+    let Some(name) = endpoint.client.env_name.clone() else {
         return Ok(());
     };
     let options = load_options(endpoint, matches)?;
+    // Outside a checkout, the environment of a new source is only in its repository.
+    let adds_source = matches!(matches.subcommand(), Some(("source", inner)) if inner.subcommand_name() == Some("add"));
+    if adds_source && !load::has_environment(&options, &name) {
+        return Ok(());
+    }
     let selected = load::environment(&options, &name)?;
     for stack in ["stack", "stacks"]
         .iter()
         .flat_map(|id| values::<String>(matches, id))
+        .chain(
+            values::<orc_base::Name>(matches, "project")
+                .iter()
+                .map(ToString::to_string),
+        )
     {
         selected.check_project_name("the command", Some(&stack))?;
     }

@@ -49,6 +49,8 @@ pub(crate) enum Operation {
     /// Not an action: it has its own route, which a read-only dashboard serves too.
     #[serde(skip)]
     Revisions,
+    #[serde(skip)]
+    Outdated,
     /// Not an action either: when a scheduled service runs next.
     #[serde(skip)]
     NextRun {
@@ -94,6 +96,9 @@ impl Queue {
                 match operation {
                     Operation::Revisions => {
                         return revisions(record::read(&work).await?, &named.name);
+                    }
+                    Operation::Outdated => {
+                        return Ok(json!(orc_deploy::images::outdated::list(&work, &[]).await?));
                     }
                     Operation::NextRun { service } => {
                         let containers = work.target.containers(&work, &[]).await?;

@@ -80,6 +80,12 @@ async fn api(backend: Arc<Backend>, mut request: Request<Incoming>) -> Result<Re
                 .perform(parameter("project"), projects::Operation::Revisions)
                 .await?,
         )),
+        ("GET", "/api/outdated") => {
+            let rows = backend
+                .projects
+                .perform(parameter("project"), projects::Operation::Outdated);
+            Ok(reply::json(&rows.await?))
+        }
         ("GET", "/api/source") => {
             let all = match backend.daemon.sources().list().await {
                 Err(error) if error.kind() == Kind::Unsupported => Vec::new(),

@@ -4,7 +4,7 @@
 //! reads the changed files from there into the repository (`restic`). Workers therefore never see its credentials.
 //!
 //! ```ignore
-//! let service = Service::new(daemon);
+//! let service = Service::new(daemon, sops_key);
 //! tokio::spawn(service.clone().run_schedules());
 //! ```
 

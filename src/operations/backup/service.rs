@@ -38,11 +38,19 @@ use crate::{hooks, secrets};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Returns the variable that gives a project's scheduled verification its SOPS key.
+type KeyLookup = Arc<
+    dyn Fn(String) -> futures_util::future::BoxFuture<'static, Option<(&'static str, String)>>
+        + Send
+        + Sync,
+>;
+
 #[derive(Clone)]
 pub struct Service {
     pub(crate) daemon: Arc<Daemon>,
     pub(crate) policies: Arc<Policies>,
     pub(crate) deployments: Arc<Deployments>,
+    pub(crate) sops_key: KeyLookup,
     pub(crate) changed: Arc<Notify>,
     hooks_finished: Arc<OnceCell<()>>,
     sessions: Arc<Mutex<BTreeMap<String, Weak<Session>>>>,
@@ -65,11 +73,12 @@ impl Session {
 }
 
 impl Service {
-    pub fn new(daemon: Arc<Daemon>) -> Self {
+    pub fn new(daemon: Arc<Daemon>, sops_key: KeyLookup) -> Self {
         Self {
             policies: Arc::new(Policies(Records::new(daemon.clone()))),
             deployments: Arc::new(Deployments(Records::new(daemon.clone()))),
             daemon,
+            sops_key,
             changed: Arc::default(),
             hooks_finished: Arc::default(),
             sessions: Arc::default(),

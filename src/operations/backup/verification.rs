@@ -57,6 +57,7 @@ impl Service {
                     &project.name,
                 ])
                 .current_dir("/")
+                .envs((self.sops_key)(project.name.clone()).await)
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())

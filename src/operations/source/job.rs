@@ -8,7 +8,9 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use orc_base::fs::{self, Durability};
 use orc_base::task::blocking;
 use orc_base::{Context, Error, Result, os};
-use orc_docker_api::sources::{CHECKOUT_DIR, Job, REPORT_FILE, Report, USER};
+use orc_compose::grants;
+use orc_compose::load::sops;
+use orc_docker_api::sources::{CHECKOUT_DIR, Job, REPORT_FILE, Report, Secrets, Source, USER};
 use orc_notation::git::Repository;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe;
@@ -23,7 +25,7 @@ const MAX_REPORT_BYTES: u64 = 4 << 20;
 /// In the job's directory, while it runs.
 const SSH_KEY: &str = "ssh-key";
 const KNOWN_HOSTS: &str = "known-hosts";
-/// A daemon that a client has started has that user's variables.
+/// A daemon that runs in a shell has that user's variables.
 const CLIENT_VARIABLES: [&str; 5] = [
     "COMPOSE_",
     "ORC_CONTEXT",
@@ -99,6 +101,15 @@ async fn spawn(socket: &Path, job: &Job, mut output: impl FnMut(&str)) -> Result
     })
 }
 
+pub(crate) fn sops_variable(source: &Source, secrets: &Secrets) -> Option<(&'static str, String)> {
+    let key = secrets.sops_key.clone();
+    if source.settings.grants.contains(grants::SOPS) {
+        Some(("SOPS_AGE_KEY", key?))
+    } else {
+        Some((sops::ONLY_KEY, key.unwrap_or_default()))
+    }
+}
+
 /// Without credentials of its own, a source uses the Git and SSH settings of the daemon's user.
 fn command(socket: &Path, job: &Job) -> Result<Command> {
     let (mut command, secrets) = (Command::new("/proc/self/exe"), &job.secrets);
@@ -111,6 +122,7 @@ fn command(socket: &Path, job: &Job) -> Result<Command> {
             "job",
         ])
         .current_dir("/")
+        .envs(sops_variable(&job.source, secrets))
         .env("USER", USER);
     for (name, _) in os::env_vars() {
         if CLIENT_VARIABLES

@@ -58,6 +58,12 @@ impl Service {
         }
     }
 
+    /// The variable with which a command can decrypt the files of a project's source.
+    pub async fn sops_variable(self: Arc<Self>, project: String) -> Option<(&'static str, String)> {
+        let record = self.store.sources.get(&project).await.ok()??;
+        job::sops_variable(&record.source, &record.secrets)
+    }
+
     fn describe(&self, record: Record) -> Source {
         let mut source = record.source;
         source.settings.repository = redact::logins(source.settings.repository);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::Args;
-use orc_base::{Error, Result, id, os, text};
+use orc_base::{Context, Error, Result, id, os, text};
 use orc_commands::input;
 use orc_compose::grants;
 use orc_deploy::source::checkout::allow_flags;
@@ -125,7 +125,7 @@ impl Add {
         })
     }
 
-    pub(super) async fn run(self, sources: &dyn Sources) -> Result<()> {
+    pub(super) async fn run(self, sources: &dyn Sources, env_name: Option<String>) -> Result<()> {
         let seconds = |time: PositiveDuration| u32::try_from(time.0.as_secs()).unwrap_or(u32::MAX);
         let mut definition = Definition {
             secrets: self.secrets()?,
@@ -134,7 +134,7 @@ impl Add {
                 repository: self.repository,
                 files: self.file,
                 env_files: self.env_file,
-                env_name: None,
+                env_name,
                 profiles: self.profile,
                 prefers_cluster: self.cluster,
                 grants: self.allow.into_iter().collect(),
@@ -143,7 +143,10 @@ impl Add {
                 webhook: self.webhook,
             },
         };
-        let found = sources.probe(definition.clone()).await?;
+        let found = sources
+            .probe(definition.clone())
+            .await
+            .context(|| "on the server")?;
         confirm(&found, self.yes).await?;
         if let (None, Some(keys)) = (&self.known_hosts, &found.known_hosts) {
             keys.lines()

@@ -87,7 +87,10 @@ impl Sources {
         let sources = session.sources();
         match self {
             Self::Job => job::run(session).await?,
-            Self::Add(add) => add.run(&*sources.await?).await?,
+            Self::Add(add) => {
+                add.run(&*sources.await?, session.endpoint.client.env_name.clone())
+                    .await?;
+            }
             Self::Ls { quiet: true, .. } => sources
                 .await?
                 .list()

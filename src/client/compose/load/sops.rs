@@ -15,6 +15,9 @@ use crate::load::files::{self, MAX_FILE_BYTES};
 const MARK: &str = "ENC[AES256_GCM,data:";
 const MAX_CACHED_FILES: usize = 256;
 
+/// The daemon sets this variable for the files of a Git source: they get this age key, which may be empty, and no other.
+pub const ONLY_KEY: &str = "ORC_SOURCE_SOPS_KEY";
+
 /// A file with encrypted values.
 pub struct Encrypted<'a> {
     path: &'a Path,
@@ -132,6 +135,18 @@ impl<'a> Encrypted<'a> {
 )]
 fn run(text: &str, input: &str, output: &str) -> std::io::Result<Output> {
     let mut command = Command::new("sops");
+    if let Some(key) = only_key() {
+        // A key service would accept the host's identity, so none may be reachable.
+        let unusable = ["HTTP_PROXY", "HTTPS_PROXY"].map(|name| (name, "http://127.0.0.1:0"));
+        command
+            .env_clear()
+            .env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command
+            .envs(unusable)
+            .env("HOME", "/nonexistent")
+            .env("GNUPGHOME", "/nonexistent")
+            .env("SOPS_AGE_KEY", key);
+    }
     let types = ["--input-type", input, "--output-type", output];
     if cfg!(windows) {
         command.arg("decrypt").args(types);
@@ -153,12 +168,20 @@ fn run(text: &str, input: &str, output: &str) -> std::io::Result<Output> {
     })
 }
 
+fn only_key() -> Option<String> {
+    orc_base::os::env_vars().find_map(|(name, value)| (name == ONLY_KEY).then_some(value))
+}
+
 fn failure(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr);
     let words = Vec::from_iter(text.split_whitespace().filter(|word| *word != "|")).join(" ");
     match output.status.code() {
         // Its own message has an unsalted hash of the values.
         Some(51) => "MAC mismatch: the file was changed without sops".to_owned(),
+        Some(128) if only_key().is_some() => {
+            "the source has no key for it: add the source with `--sops-key` or `--allow sops`"
+                .to_owned()
+        }
         Some(128) => format!("sops has no key for it, such as SOPS_AGE_KEY_FILE: {words}"),
         _ => format!("sops failed ({}): {words}", output.status),
     }

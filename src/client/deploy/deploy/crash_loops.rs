@@ -1,17 +1,25 @@
 //! Warns about crash loops that `up --wait` leaves as they are. They do not fail it: Docker Compose succeeds
-//! too, and a container that has just recovered still counts as looping.
+//! too, and a container that has just recovered still counts as looping. Only the release of a Git source, which nobody
+//! watches, has to [`settle`].
 
-use orc_base::{Result, Time};
+use std::time::Duration;
+
+use orc_base::{Error, Result, Time};
 use orc_compose::converge::diagnosis::Diagnosis;
 use orc_compose::plan::Up;
 use orc_compose::state::task_containers;
-use orc_host::container::State;
+use orc_host::container::{Container, State};
 use orc_terminal::out;
 
 use crate::containers::names;
 use crate::deploy::execute::ProjectContext;
 use crate::stack::services::deployed;
 use crate::target::location::Location;
+
+/// A container without a health check counts as ready at once, so it must also run for this long.
+const SETTLE_TIME: Duration = Duration::from_secs(5);
+/// It may crash until its database is up.
+const SETTLE_ATTEMPTS: usize = 6;
 
 /// Skips the containers created since `began`, which may only have waited for their dependencies.
 pub(super) async fn warn(context: &ProjectContext<'_>, up: &Up, began: Time) -> Result<()> {
@@ -34,6 +42,50 @@ pub(super) async fn warn(context: &ProjectContext<'_>, up: &Up, began: Time) -> 
                 "{} {}: see `orc why {service}`",
                 container.name, diagnosis.status
             ));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a container that was created since `began` keeps crashing.
+pub(super) async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<()> {
+    let sample = async || {
+        let mut all = context.target.containers(context, &[]).await?;
+        // A cluster has its times in seconds.
+        all.retain(|one| {
+            one.created.secs() >= began.secs()
+                && !one.details.is_scheduled
+                && !names::is_one_off(one)
+        });
+        Ok::<_, Error>(all)
+    };
+    let mut earlier = sample().await?;
+    if earlier.iter().all(|one| one.health.is_some()) {
+        return Ok(());
+    }
+    for left in (0..SETTLE_ATTEMPTS).rev() {
+        tokio::time::sleep(SETTLE_TIME).await;
+        let now = sample().await?;
+        let has_crashed = |one: &&Container| match &one.state {
+            State::Restarting { .. } => true,
+            State::Exited { exit } => {
+                exit.oom_killed || !orc_compose::record::NORMAL_EXITS.contains(&exit.code)
+            }
+            state => earlier
+                .iter()
+                .any(|old| old.name == one.name && old.state != *state),
+        };
+        match now.iter().find(has_crashed) {
+            None => break,
+            Some(one) if left == 0 || matches!(one.state, State::Exited { .. }) => {
+                let diagnosis =
+                    Diagnosis::examine(&*context.host, one, context.connection.now()).await;
+                return Err(Error::conflict(format!(
+                    "{} does not keep running\n{diagnosis}",
+                    one.name
+                )));
+            }
+            Some(_) => earlier = now,
         }
     }
     Ok(())

@@ -124,7 +124,7 @@ pub struct ProjectContext<'a> {
     pub target: &'a dyn Target,
     pub(crate) expiry: LockExpiry,
     /// See [`Self::hold_lock`].
-    pub(crate) holds_lock: bool,
+    pub(crate) is_source_run: bool,
     pub(crate) inherited_logins: credentials::Inherited,
 }
 
@@ -167,7 +167,7 @@ impl ProjectContext<'_> {
     /// Takes the lock for a whole run of the project's source, whose commands then leave both alone.
     pub async fn hold_lock(&mut self) -> Result<ProjectLock> {
         let lock = self.lock().await?;
-        self.holds_lock = true;
+        self.is_source_run = true;
         Ok(lock)
     }
 
@@ -175,7 +175,8 @@ impl ProjectContext<'_> {
     pub(crate) async fn lock_unchecked(&self) -> Result<ProjectLock> {
         let mut lock = ProjectLock::default();
         let project = &self.project.name;
-        let (false, Ok(name)) = (self.options.dry_run || self.holds_lock, project.parse()) else {
+        let (false, Ok(name)) = (self.options.dry_run || self.is_source_run, project.parse())
+        else {
             return Ok(lock);
         };
         if self.connection.is_scoped() {

@@ -146,7 +146,11 @@ impl RecordedState {
             self.record.begin(&intent, &deployed, &staying)?;
             self.record.mark_incomplete(plan.has_interim_specs);
             self.save(context).await;
-            let outcome = context.execute_for_outcome(plan, verb).await;
+            let mut outcome = context.execute_for_outcome(plan, verb).await;
+            if context.is_source_run && verb != "rollback" && outcome.result.is_ok() {
+                outcome.result =
+                    Box::pin(crate::deploy::crash_loops::settle(context, intent.time)).await;
+            }
             if let Err(failure) = outcome.result {
                 self.record.mark_incomplete(outcome.misses_hooks);
                 return Err(Box::pin(self.fail(

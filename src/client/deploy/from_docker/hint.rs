@@ -19,16 +19,27 @@ use crate::target::location::Location;
 /// How long a dockerd that hangs may delay `up`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The data that Docker has for the volumes which `up` would create.
+pub(crate) async fn find(
+    context: &ProjectContext<'_>,
+    up: &Up,
+    observed: &Observed,
+) -> Option<String> {
+    if up.allow_empty_volumes {
+        return None;
+    }
+    let found = tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed))
+        .await
+        .ok()?
+        .ok()?;
+    (!found.is_empty()).then(|| Vec::from_iter(found).join(", "))
+}
+
 pub(crate) async fn warn(context: &ProjectContext<'_>, up: &Up, observed: &Observed) {
-    if !up.allow_empty_volumes
-        && let Ok(Ok(found)) =
-            tokio::time::timeout(TIMEOUT, left_in_docker(context, up, observed)).await
-        && !found.is_empty()
-    {
+    if let Some(found) = find(context, up, observed).await {
         out::warning(&format!(
-            "project {} starts with empty volumes, although Docker has data for it ({}): to take that over, delete orc's data with `orc down --volumes`, and run `orc up --from-docker`",
-            context.project.name,
-            Vec::from_iter(found).join(", ")
+            "project {} starts with empty volumes, although Docker has data for it ({found}): to take that over, delete orc's data with `orc down --volumes`, and run `orc up --from-docker`",
+            context.project.name
         ));
     }
 }

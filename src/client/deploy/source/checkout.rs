@@ -37,6 +37,12 @@ impl Files for Checkout<'_> {
         LocalFiles.read(path)
     }
 
+    /// What it refuses is among the [missing grants](Self::missing_grants).
+    fn read_regular(&self, path: &Path) -> Option<Vec<u8>> {
+        self.check_file(path).ok()?;
+        LocalFiles.read_regular(path)
+    }
+
     fn stat(&self, path: &Path) -> PathKind {
         LocalFiles.stat(path)
     }
@@ -148,6 +154,7 @@ impl<'a> Checkout<'a> {
         let options = LoadOptions {
             files: named,
             project_name: Some(source.project.clone()).filter(|name| !name.is_empty()),
+            env_name: source.settings.env_name.clone(),
             active_profiles: source.settings.profiles.clone(),
             env_files: source
                 .settings
@@ -204,7 +211,7 @@ impl<'a> Checkout<'a> {
         let mut text = render::render(project, Format::Yaml, &[], true)?
             .replace(&os::to_slash(&self.root), "");
         // Secrets and S3 credentials come from variables.
-        text += &format!("{:?}", project.environment);
+        text += &format!("{:?}{:?}", project.environment, project.selected);
         let mut paths = project.relative_binds.clone();
         paths.extend(settings::read(project)?.map(|backup| backup.password_file));
         paths.extend(

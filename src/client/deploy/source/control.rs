@@ -84,7 +84,7 @@ pub async fn run(
 pub(crate) async fn find(
     context: &ProjectContext<'_>,
 ) -> Result<Option<(Arc<dyn Sources>, Source)>> {
-    if context.options.dry_run || context.holds_lock || context.connection.is_scoped() {
+    if context.options.dry_run || context.is_source_run || context.connection.is_scoped() {
         return Ok(None);
     }
     let found = async {

@@ -15,7 +15,7 @@ use crate::deploy::record;
 use crate::remote::cache::Cache;
 use crate::remote::git;
 use crate::source::checkout::Checkout;
-use crate::source::release::Release;
+use crate::source::release::{Release, check_environment};
 use crate::target::location::{self, Deployment, Location};
 use crate::target::select;
 
@@ -96,6 +96,7 @@ async fn probe(
         .warnings
         .retain(|warning| warning.contains(UNSET_VARIABLE));
     let context = select::open(connection, options, &loaded.project, None).await?;
+    check_environment(&loaded.project, &record::read_or_empty(&context).await?)?;
     Ok(Report {
         project: loaded.project.name.clone(),
         missing_grants: checkout.missing_grants(&context).await?,

@@ -1,15 +1,11 @@
 //! Releases a commit, and returns to the last good release if that fails. The caller holds the project's lock throughout.
 
-use std::time::Duration;
-
 use orc_base::units::format_duration;
-use orc_base::{Error, Result, Time};
-use orc_compose::converge::diagnosis::Diagnosis;
+use orc_base::{Error, Result};
 use orc_compose::model::Project;
 use orc_compose::plan::{BuildPolicy, Up};
-use orc_compose::record::{Outcome, Revision, Running};
+use orc_compose::record::{Outcome, Record, Revision, Running};
 use orc_docker_api::sources::{Action, Deployed, Report, Request, Run, Status, is_in_checkout};
-use orc_host::container::{Container, State};
 use orc_terminal::{escape, out};
 
 use crate::data::{guard, inventory};
@@ -17,14 +13,10 @@ use crate::deploy::execute::ProjectContext;
 use crate::deploy::release::amend;
 use crate::deploy::state::RecordedState;
 use crate::deploy::{record, rollback, up};
+use crate::from_docker::hint;
 use crate::source::checkout::{Checkout, allow_flags};
 use crate::target::location::Location;
 use crate::target::{commands, select};
-
-/// A container without a health check counts as ready at once, so it must also run for this long.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
-/// It may crash until its database is up.
-const SETTLE_ATTEMPTS: usize = 6;
 
 pub struct Release<'a, F> {
     /// Its project has only a name.
@@ -44,6 +36,21 @@ enum Phase {
 
 fn log_error(error: &Error) {
     out::note(&format!("error: {}", escape::text(&error.to_string())));
+}
+
+/// Nobody can confirm a release with other settings.
+pub(super) fn check_environment(project: &Project, record: &Record) -> Result<()> {
+    let own = project.selected.as_ref().map(|own| &own.name);
+    let other = record
+        .environment
+        .as_ref()
+        .filter(|last| last.protected && record.location.is_some() && own != Some(&last.name));
+    Error::all(other.map(|last| {
+        Error::denied(format!(
+            "project {} is a protected environment: add its source with `--env-name {}`",
+            project.name, last.name
+        ))
+    }))
 }
 
 fn runs_exactly(revision: &Revision, running: &Running) -> bool {
@@ -158,6 +165,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                 allow_flags(&missing)
             ));
         }
+        check_environment(&project, &before.record)?;
         let digest = self.checkout.digest(&project)?;
         let moves = request.cluster && context.target.location() == Location::Host;
         let report = |status, revision, verb: &str| Report {
@@ -181,6 +189,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             allow_empty_volumes: request.allow_empty_volumes,
             ..Up::default()
         };
+        if let Some(found) = Box::pin(hint::find(&context, &options, &before.observed)).await {
+            return blocked(format!(
+                "would start without the data that Docker has ({found}): run `orc up --from-docker` first, or `orc source sync {name} --allow-empty-volumes`"
+            ));
+        }
         *phase = Phase::Build;
         if moves {
             context.target = select::open_at(
@@ -219,7 +232,6 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             }
         }
         *phase = Phase::Deploy;
-        let began = context.connection.now();
         let outcome = Box::pin(commands::up(
             &context,
             moves.then_some(Location::Cluster),
@@ -233,7 +245,6 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
                 .error
                 .unwrap_or_else(|| out::exit(failure.code.into()))
         })?;
-        settle(&context, began).await?;
         Ok(report(
             Status::Succeeded,
             latest(&context).await?,
@@ -328,11 +339,9 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             allow_empty_volumes: request.allow_empty_volumes,
             ..Up::default()
         };
-        let began = context.connection.now();
         *phase = Phase::Deploy;
         if request.action == Action::Redeploy {
             Box::pin(rollback::redeploy(context, options)).await?;
-            settle(context, began).await?;
         } else {
             Box::pin(rollback::roll_back(context, Some(revision.number), options)).await?;
         }
@@ -374,48 +383,4 @@ async fn latest(context: &ProjectContext<'_>) -> Result<u64> {
         .good()
         .next()
         .map_or(0, |good| good.number))
-}
-
-/// Fails if a container that was created since `began` keeps crashing.
-async fn settle(context: &ProjectContext<'_>, began: Time) -> Result<()> {
-    let sample = async || {
-        let mut all = context.target.containers(context, &[]).await?;
-        // A cluster has its times in seconds.
-        all.retain(|one| {
-            one.created.secs() >= began.secs()
-                && !one.details.is_scheduled
-                && !crate::containers::names::is_one_off(one)
-        });
-        Ok::<_, Error>(all)
-    };
-    let mut earlier = sample().await?;
-    if earlier.iter().all(|one| one.health.is_some()) {
-        return Ok(());
-    }
-    for left in (0..SETTLE_ATTEMPTS).rev() {
-        tokio::time::sleep(SETTLE_TIME).await;
-        let now = sample().await?;
-        let has_crashed = |one: &&Container| match &one.state {
-            State::Restarting { .. } => true,
-            State::Exited { exit } => {
-                exit.oom_killed || !orc_compose::record::NORMAL_EXITS.contains(&exit.code)
-            }
-            state => earlier
-                .iter()
-                .any(|old| old.name == one.name && old.state != *state),
-        };
-        match now.iter().find(has_crashed) {
-            None => break,
-            Some(one) if left == 0 || matches!(one.state, State::Exited { .. }) => {
-                let diagnosis =
-                    Diagnosis::examine(&*context.host, one, context.connection.now()).await;
-                return Err(Error::conflict(format!(
-                    "{} does not keep running\n{diagnosis}",
-                    one.name
-                )));
-            }
-            Some(_) => earlier = now,
-        }
-    }
-    Ok(())
 }

@@ -44,7 +44,7 @@ pub async fn open_at<'a>(
         host: connection.host().await?,
         target: implementation(location),
         expiry: LockExpiry::default(),
-        holds_lock: false,
+        is_source_run: false,
         inherited_logins: Default::default(),
     })
 }

@@ -17,7 +17,10 @@ after(() => (ui.stop(), browser.close()));
 afterEach(() => assert.deepEqual(page.faults.splice(0), []));
 
 const inside = (command) => sh(`cd /; orc compose -p shop exec -T web ${command}`);
-const push = (key) => sh(`echo '${key}' >key; git -c user.name=a -c user.email=a@example.com commit -qam key; git push -q origin HEAD:main`);
+const push = (key) =>
+  sh(
+    `echo '${key}' >key; git -c user.name=a -c user.email=a@example.com commit -qam key; git push -q origin HEAD:main`,
+  );
 
 /** Clicks an action's button, and returns its result. */
 async function click(verb, subject, { confirms = true } = {}) {
