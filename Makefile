@@ -58,7 +58,7 @@ needs-%:
 
 $(addprefix needs-,test e2e slow firewalld guides upgrade backups apps soak compat clients vm): NEEDS += root clippy
 $(addprefix needs-,demo images corpus kube-answers vm-arm64 bench): NEEDS += root
-$(addprefix needs-,workflows backups compat kube-answers bench): NEEDS += micromamba
+$(addprefix needs-,workflows guides backups compat kube-answers bench): NEEDS += micromamba
 needs-test needs-format: NEEDS += rustfmt
 needs-test-long: NEEDS += commit:HEAD
 # With these, `quick` has no reason to call apt.
@@ -312,8 +312,13 @@ sshd:
 	@tools/make/require.sh service:/usr/sbin/sshd
 	$(call install,/usr/sbin/sshd:openssh-server)
 
-guides: needs-guides deps-test sshd images ## Runs the commands of the three-server guide, with a real sshd and an ACME server
-	$(E2E) --include-ignored e2e::manual
+target/sops:
+	$(call conda,go-sops)
+
+guides: needs-guides deps-test sshd app-images target/sops ## Runs the three-server guide and the way from Docker to `git push`, with a real dockerd, sshd, sops and ACME server
+	$(call install,age pip3:python3-pip)
+	tests/compat/reference.sh target/compat/root
+	PATH="$(CURDIR)/target/sops/bin:$$PATH" $(E2E) --include-ignored e2e::manual delivery
 
 upgrade: needs-upgrade deps-test sshd images $(RELEASE_BINARIES) ## Tests upgrades from each earlier release under load; RELEASES=COMMIT selects one
 	for release in $(RELEASES); do \

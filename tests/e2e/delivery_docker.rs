@@ -6,7 +6,7 @@ use orc_transcript::replay;
 
 use crate::support::lab::Lab;
 
-fn run(lab: &Lab, names: &[&str], builder: Option<&Lab>) {
+pub(super) fn run(lab: &Lab, names: &[&str], builder: Option<&Lab>) {
     // The daemon has to start outside the transcript's mount namespace.
     lab.orc_line("ps").ok();
     let directory = Path::new(crate::REPOSITORY).join("tests/e2e/delivery");

@@ -24,3 +24,16 @@ fn bad_commits_and_webhooks_on_a_host() {
 fn bad_commits_and_webhooks_on_a_cluster() {
     cluster("source_faults");
 }
+
+#[test]
+#[ignore = "needs sops: run `make guides`"]
+fn the_dashboard_controls_a_source() {
+    host("source_dashboard");
+}
+
+#[test]
+#[ignore = "needs dockerd, sshd and sops: run `make guides`"]
+fn from_docker_to_git_push_on_three_nodes() {
+    let lab = crate::support::lab::Lab::new("git-push");
+    super::delivery_docker::run(&lab, &["dockerd", "git_push"], None);
+}

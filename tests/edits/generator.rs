@@ -81,7 +81,7 @@ impl<'s, S: System> Sequence<'s, S> {
         self.counter
     }
 
-    fn pick(&mut self) -> String {
+    pub(crate) fn pick(&mut self) -> String {
         let index = self.below(self.model.file.len());
         self.model
             .file
@@ -194,7 +194,7 @@ impl<'s, S: System> Sequence<'s, S> {
     }
 
     /// Moves the project into an environment, changes its protection, or tries to get around that.
-    fn environment_step(&mut self) {
+    pub(crate) fn environment_step(&mut self) {
         match self.counter % 8 {
             0 => (self.protects, self.is_protected) = (Some(false), false),
             1..=3 => self.protects = Some(true),
@@ -250,7 +250,7 @@ impl<'s, S: System> Sequence<'s, S> {
         );
     }
 
-    fn change_version(&mut self, name: Option<String>) -> String {
+    pub(crate) fn change_version(&mut self, name: Option<String>) -> String {
         let name = name.unwrap_or_else(|| self.pick());
         self.service(&name).version = self.number();
         name

@@ -20,7 +20,10 @@ use orc_deploy::connection::Connection;
 use orc_deploy::deploy::options::RunOptions;
 use orc_deploy::deploy::{rollback, up};
 use orc_deploy::protection::environment;
+use orc_deploy::source::checkout::Checkout;
+use orc_deploy::source::release::Release;
 use orc_deploy::target::{commands, select};
+use orc_docker_api::sources::{self, Job, Run};
 use orc_docker_api::storage::Storage;
 use orc_edits::{Command, Seen, System};
 use orc_host::Host;
@@ -41,6 +44,7 @@ struct Daemon {
     host: Arc<dyn Host>,
     disk: Arc<Disk>,
     cluster: FakeCluster,
+    deployed: Mutex<Option<sources::Deployed>>,
 }
 
 #[async_trait(?Send)]
@@ -92,10 +96,21 @@ impl Daemon {
             host,
             disk,
             cluster,
+            deployed: Mutex::default(),
         })
     }
 
     async fn run(&self, directory: &Path, file: &str, command: &Command) -> Result<()> {
+        let options = RunOptions {
+            progress: Mode::Quiet,
+            ansi: Default::default(),
+            dry_run: matches!(command, Command::Plan),
+            parallel: 8,
+            events: Default::default(),
+        };
+        if matches!(command, Command::Push) {
+            return Box::pin(self.push(options, directory, file)).await;
+        }
         std::fs::create_dir_all(directory)?;
         std::fs::write(directory.join("compose.yaml"), file)?;
         let mut project = Project::default();
@@ -114,13 +129,6 @@ impl Daemon {
             })?
             .project;
         }
-        let options = RunOptions {
-            progress: Mode::Quiet,
-            ansi: Default::default(),
-            dry_run: matches!(command, Command::Plan),
-            parallel: 8,
-            events: Default::default(),
-        };
         let requested = match command {
             Command::HandOver { to_cluster: true } => Some(Location::Cluster),
             Command::HandOver { .. } => Some(Location::Host),
@@ -232,10 +240,64 @@ impl Daemon {
                 }
                 Ok(())
             }
+            Command::Push => unreachable!("it needs no checkout"),
             Command::Run { .. } | Command::LoseNode => {
                 unreachable!("only in a lab")
             }
         }
+    }
+
+    /// A commit is named by its only file.
+    async fn push(&self, options: RunOptions, directory: &Path, file: &str) -> Result<()> {
+        let mut run = Run {
+            commit: Some(file.into()),
+            attempts: 1,
+            ..Run::default()
+        };
+        run.request.action = sources::Action::Push;
+        let settings = sources::Settings {
+            repository: "git://example.com/shop.git".into(),
+            env_name: orc_edits::environment(file).map(str::to_owned),
+            grants: orc_edits::grants(&std::fs::read_to_string(directory.join("compose.yaml"))?)
+                .collect(),
+            timeout_seconds: 3600,
+            ..Default::default()
+        };
+        let deployed = self.deployed.lock().expect("lock").clone();
+        let job = Job {
+            step: sources::Step::Run(run.clone()),
+            source: sources::Source {
+                project: "shop".into(),
+                settings,
+                deployed,
+                ..Default::default()
+            },
+            secrets: Default::default(),
+            directory: self.root.path().join("source"),
+        };
+        std::fs::create_dir(&job.directory)?;
+        let (checkout, mut named) = (&Checkout::new(&job)?, Project::default());
+        named.name = "shop".into();
+        let mut context = select::open(self, options, &named, None).await?;
+        let _lock = context.hold_lock().await?;
+        let switch = async |commit: &str| {
+            checkout.clear()?;
+            Ok(std::fs::write(checkout.tree.join("compose.yaml"), commit)?)
+        };
+        let report = Release {
+            context: &context,
+            checkout,
+            switch,
+        }
+        .run(&run)
+        .await?;
+        std::fs::remove_dir_all(&job.directory)?;
+        *self.deployed.lock().expect("lock") = Some(
+            report
+                .deployed
+                .ok_or_else(|| Error::conflict(report.message))?,
+        );
+        Ok(())
     }
 
     /// The service, the spec and the published port of all that runs on either target.
@@ -366,4 +428,11 @@ fn edits_match_the_model() {
 #[test]
 fn more_edits_match_the_model() {
     check_every_other_seed(1);
+}
+
+#[test]
+fn pushed_edits_match_the_model() {
+    for seed in orc_edits::seeds(100) {
+        orc_edits::run_with_pushes(&mut Daemon::new().expect("set up the daemon"), seed, 3);
+    }
 }

@@ -5,11 +5,13 @@
 pub mod data;
 mod generator;
 mod model;
+mod pushes;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use generator::run;
+pub use pushes::run_with_pushes;
 
 /// Defines the shell functions `rows` and `append ROW` in the container of any service.
 pub const ROWS: &str = "if [ -n \"$PGDATA\" ]; then \
@@ -41,6 +43,8 @@ pub enum Command {
     Rollback {
         has_checkout: bool,
     },
+    /// Commits the file to the project's Git source, and waits for the run that a poll starts.
+    Push,
     /// Appends a row in a one-off container.
     Run {
         service: String,
@@ -59,6 +63,12 @@ pub enum Command {
 /// The `--env-name` for a command that reads `file`.
 pub fn environment(file: &str) -> Option<&'static str> {
     file.contains("x-orc-environments").then_some("live")
+}
+
+/// What the user grants a source: the absolute paths of the file that they last deployed themselves.
+pub fn grants(file: &str) -> impl Iterator<Item = String> {
+    let mounts = file.split('\'').filter(|text| text.starts_with('/'));
+    mounts.filter_map(|mount| Some(format!("bind={}", mount.split_once(':')?.0)))
 }
 
 /// A running service.

@@ -93,6 +93,16 @@ impl Model {
                 self.is_on_cluster = *to_cluster;
                 return self.up(None, true, None);
             }
+            // All or nothing. It may neither leave data behind, nor mount a path that the user has not granted.
+            Command::Push => {
+                let is_allowed = |(name, new): (&String, &Service)| {
+                    let old = self.running.get(name).and_then(|old| old.data);
+                    let is_granted = !matches!(new.data, Some(Data::Absolute(_)))
+                        || self.running.values().any(|old| old.data == new.data);
+                    new.fault == Fault::None && is_granted && (old.is_none() || old == new.data)
+                };
+                return self.file.iter().all(is_allowed) && self.up(None, true, None);
+            }
             Command::Rollback { .. } => {
                 let Some(target) = self.good.iter().rev().nth(usize::from(!self.has_failed)) else {
                     return false;

@@ -1,5 +1,6 @@
 """Walks the route tables, as docs/reference/endpoints.md lists them, against the project `shop` of the test's daemon."""
 
+import hmac
 import json
 import os
 import socket
@@ -36,7 +37,7 @@ def read_routes():
 
 ROUTES = list(read_routes())
 SOCKET = [route for route in ROUTES if route.table.startswith("Socket")]
-assert len({route.table for route in ROUTES}) == 5
+assert len({route.table for route in ROUTES}) == 6
 
 
 @cache
@@ -77,11 +78,11 @@ def entitled(route):
     return connect("node" if route.permission == "nodes only" else "editor")
 
 
-def expect(codes, stream, route, body=None):
+def expect(codes, stream, route, body=None, headers=""):
     """Returns the text of an error. Without `body`, one is announced and never sent, so reading it fails the test."""
     length = len(body) if body is not None else int(route.body != "none")
     media_type = "application/vnd.orc.build" if route.path == "/orc/build" else "application/json"
-    head = f"{route.method} {route.path}?version=1&reference=- HTTP/1.1\r\nHost: orc\r\n"
+    head = f"{route.method} {route.path}?version=1&reference=- HTTP/1.1\r\nHost: orc\r\n{headers}"
     with stream, HTTPResponse(stream, method=route.method) as response:
         stream.sendall(f"{head}Content-Type: {media_type}\r\nContent-Length: {length}\r\n\r\n".encode())
         if body:
@@ -94,7 +95,7 @@ def expect(codes, stream, route, body=None):
 
 def cluster_port():
     for route in ROUTES:
-        if route.table == "Socket: Docker":
+        if route.table in ("Socket: Docker", "Webhook port"):
             continue
         expect({401, 403}, connect("anonymous"), route)
         expect({401, 403}, connect("revoked"), route)
@@ -103,6 +104,30 @@ def cluster_port():
             expect({403}, connect("node"), route)
         may_read = route not in SOCKET and route.method in ("GET", "HEAD")
         expect({200, 400, 404} if may_read else {403}, connect("reader"), route)
+
+
+def webhook_port():
+    """It serves only its own row, and no other listener serves that. The secret of the source `shop` is `secret`."""
+
+    def port():
+        return socket.create_connection(("127.0.0.1", 9324), TIMEOUT)
+
+    def signed(body, key=b"secret"):
+        return f"X-Hub-Signature-256: sha256={hmac.digest(key, body, 'sha256').hex()}\r\n"
+
+    for route in ROUTES:
+        if route.table != "Webhook port":
+            expect({404}, port(), route, b"", signed(b""))
+            continue
+        expect({401}, port(), route)
+        expect({401}, port(), route, b"{}", signed(b"{}", b""))
+        expect({401}, port(), route, b"{}", signed(b"[]"))
+        expect({401, 403}, connect("anonymous"), route, b"{}", signed(b"{}"))
+        expect({404}, session("editor"), route, b"{}", signed(b"{}"))
+        for size, status in ((25 << 20, 202), ((25 << 20) + 1, 413)):
+            body = b"[" * size
+            with memory_cap(route):
+                expect({status}, port(), route, body, signed(body))
 
 
 def sessions():

@@ -44,6 +44,30 @@ impl<'l> Node<'l> {
         output
     }
 
+    /// The first commit after a command of the user replaces the source, with the grants of the user's file.
+    fn push(&self, directory: &str, file: &str) -> (bool, String) {
+        let own = self.ok(&format!("cat {directory}/compose.yaml"));
+        let grants = orc_edits::grants(&own).map(|grant| format!(" --allow {grant}"));
+        let flags = String::from_iter(
+            grants.chain(orc_edits::environment(file).map(|name| format!(" --env-name {name}"))),
+        );
+        self.sh(&format!(
+            r#"cd /orc/git/shop; cat >compose.yaml <<'EOF'
+{file}EOF
+            is_new() {{ ! cmp -s {directory}/compose.yaml ../granted; }}
+            ! is_new || orc source pause shop || true
+            git add .; git -c user.name=a -c user.email=a@example.com commit -qm edit --allow-empty
+            if is_new; then
+                cp {directory}/compose.yaml ../granted
+                exec orc source add --replace --interval 1s{flags} git://127.0.0.1/shop
+            fi
+            holds() {{ orc source inspect shop | jq -e "$1" >/dev/null; }}
+            for _ in $(seq 600); do holds ".head == \"$(git rev-parse HEAD)\"" && break; sleep 0.3; done
+            orc source logs shop
+            holds '.head == .deployed.commit'"#
+        ))
+    }
+
     /// See [`System::observe`].
     fn observe_project(&self, project: &str, row: u32) -> BTreeMap<String, Seen> {
         let mut all: BTreeMap<String, Seen> = BTreeMap::new();
@@ -154,6 +178,7 @@ impl System for Node<'_> {
             Command::Run { service, row } => format!(
                 "{compose} run --rm -T {service} sh -c '[ ! -d /data ] || echo {row} >>/data/rows'"
             ),
+            Command::Push => return self.push(directory, file),
             Command::Plan => format!("{compose} plan"),
             Command::Down => format!("{compose} down --remove-orphans"),
             Command::UnconfirmedDown => format!("cd /; {COMPOSE} down -v"),
@@ -184,5 +209,16 @@ impl System for Node<'_> {
 fn edits_match_the_model() {
     for seed in orc_edits::seeds(1) {
         orc_edits::run(&mut Node::manager(&Cluster::new("edits", 1, 2)), seed, 20);
+    }
+}
+
+#[test]
+#[ignore = "slow: run `make guides`"]
+fn delivery_by_pushes_matches_the_model() {
+    for seed in orc_edits::seeds(1) {
+        let cluster = Cluster::new("pushes", 1, 2);
+        let mut node = Node::manager(&cluster);
+        node.ok("git init -q /orc/git/shop; git daemon --detach --export-all --listen=127.0.0.1 --base-path=/orc/git");
+        orc_edits::run_with_pushes(&mut node, seed, 3);
     }
 }
