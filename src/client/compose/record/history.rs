@@ -114,6 +114,21 @@ impl Record {
             .collect()
     }
 
+    /// Records that the last good state is wanted again, as `up` does after a failure. Returns its number.
+    pub fn repeat_good(&mut self, time: orc_base::Time, commit: &str) -> Option<u64> {
+        let good = self.good().next()?.clone();
+        if self.revisions.last()?.number != good.number {
+            self.push(Revision {
+                time,
+                by: "up".into(),
+                commit: Some(commit.into()),
+                repeats: true,
+                ..good
+            });
+        }
+        Some(self.revisions.last()?.number)
+    }
+
     pub(super) fn push(&mut self, mut revision: Revision) {
         revision.number = self
             .revisions

@@ -60,7 +60,7 @@ const HARMLESS: &str = "attach blkio_config cap_drop command container_name cpu_
 #[test]
 fn attributes_need_their_grants() {
     let data: Inventory = serde_json::from_value(serde_json::json!({"mounts": [
-        {"service": "a", "target": "/d", "source": {"path": "/srv/old/data"}, "project_path": "./data", "nodes": [""]}
+        {"service": "a", "target": "/d", "path": "/srv/old/data", "project_path": "./data", "nodes": [""]}
     ]}))
     .unwrap();
     let around = Surroundings {

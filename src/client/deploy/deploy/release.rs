@@ -121,9 +121,9 @@ impl RecordedState {
             .clone()
             .or(self.record.environment.take());
         let before = self.running.clone();
-        // A revision that failed on its certificate can succeed without starting anything. One that lacks a hook cannot.
+        // A revision that failed on its certificate or did not settle can succeed without starting anything. One that lacks a hook cannot.
         let services = || context.project.services.values();
-        if services().any(|service| service.route.is_some())
+        if (context.is_source_run || services().any(|service| service.route.is_some()))
             && services().all(|service| service.post_start.is_empty())
             && let Some(latest) = self.record.revisions.last_mut()
         {
@@ -144,12 +144,21 @@ impl RecordedState {
                 staying.services.remove(name);
             }
             self.record.begin(&intent, &deployed, &staying)?;
-            self.record.mark_incomplete(plan.has_interim_specs);
+            let settles = context.is_source_run && verb != "rollback";
+            self.record
+                .mark_incomplete(plan.has_interim_specs || settles);
             self.save(context).await;
             let mut outcome = context.execute_for_outcome(plan, verb).await;
-            if context.is_source_run && verb != "rollback" && outcome.result.is_ok() {
-                outcome.result =
-                    Box::pin(crate::deploy::crash_loops::settle(context, intent.time)).await;
+            if settles && outcome.result.is_ok() {
+                // An interrupted attempt may have created the containers.
+                let attempts = self
+                    .record
+                    .revisions
+                    .iter()
+                    .rev()
+                    .take_while(|revision| !revision.outcome.is_good());
+                let began = attempts.last().unwrap_or(&intent).time;
+                outcome.result = Box::pin(crate::deploy::crash_loops::settle(context, began)).await;
             }
             if let Err(failure) = outcome.result {
                 self.record.mark_incomplete(outcome.misses_hooks);

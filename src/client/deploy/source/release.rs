@@ -72,7 +72,7 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         let (context, request) = (self.context, &run.request);
         let mut before = RecordedState::open(context, context.observe().await?).await?;
         before.save(context).await;
-        let (began, mut phase) = (context.connection.now(), Phase::Load);
+        let mut phase = Phase::Load;
         let attempt = async {
             match &run.commit {
                 Some(commit) => self.deploy(commit, request, &before, &mut phase).await,
@@ -92,15 +92,11 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             Err(error) => error,
         };
         log_error(&error);
-        // Its containers may look ready, which would make it `recovered`.
+        // It may have failed after its containers were ready, as on its backup settings.
         let last = before.record.revisions.last().map(|last| last.number);
-        let is_own = |latest: &Revision| Some(latest.number) > last && latest.time >= began;
-        let fail = |latest: &mut Revision| {
-            latest.incomplete = true;
-            if latest.outcome.is_good() {
-                latest.outcome = Outcome::Failed;
-            }
-        };
+        let is_own = |latest: &Revision| Some(latest.number) > last && latest.outcome.is_good();
+        let fail =
+            |latest: &mut Revision| (latest.outcome, latest.incomplete) = (Outcome::Failed, true);
         amend(context, is_own, fail).await;
         let failure = match phase {
             Phase::Load => "is invalid",
@@ -176,10 +172,13 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
             }),
             ..Report::new(status, format!("{verb} revision {revision}"))
         };
-        if let Some(revision) = self
-            .unchanged(&project, &digest, request, before)
-            .filter(|_| !moves)
-        {
+        if !moves && self.is_unchanged(&project, &digest, request, before) == Some(true) {
+            let mut state = before.clone();
+            let revision = state
+                .record
+                .repeat_good(context.connection.now(), commit)
+                .unwrap_or_default();
+            state.save(&context).await;
             return Ok(report(Status::Unchanged, revision, "changes nothing in"));
         }
         let mut options = Up {
@@ -252,14 +251,14 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         ))
     }
 
-    /// The revision that already runs these inputs. Without its cache, a build would give another image.
-    fn unchanged(
+    /// Whether these inputs already run. Without its cache, a build would give another image.
+    fn is_unchanged(
         &self,
         project: &Project,
         digest: &str,
         request: &Request,
         state: &RecordedState,
-    ) -> Option<u64> {
+    ) -> Option<bool> {
         let deployed = self
             .checkout
             .job
@@ -286,9 +285,10 @@ impl<F: AsyncFn(&str) -> Result<()>> Release<'_, F> {
         let pulls = policies
             .any(|policy| !["missing", "if_not_present", "never", "build"].contains(&policy));
         let is_same = is_in_checkout(&good.working_dir)
+            && (project.selected.is_none() || project.selected == state.record.environment)
             && good.changes(Some(own)).is_empty()
             && runs_exactly(good, &state.running);
-        (is_same && (request.action == Action::Push || is_intact && !pulls)).then_some(good.number)
+        Some(is_same && (request.action == Action::Push || is_intact && !pulls))
     }
 
     /// A revision has no secrets, so they come from its commit, or else from the deployed one.
