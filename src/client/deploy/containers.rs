@@ -55,16 +55,24 @@ pub async fn find(
             return Ok(Target::Service(containers));
         }
     }
+    // A service such as `db` may run on another node, and an ID may begin with its name.
+    if let Ok(project) = &project
+        && project.service(name).is_some()
+        && !container
+            .as_ref()
+            .is_err_and(|error| error.kind() == Kind::Unavailable)
+    {
+        return Err(Error::not_found(format!(
+            "service `{name}` of project {} has no container: start it with `orc up`",
+            project.name
+        )));
+    }
     let not_found = match container {
         Ok(container) => return Ok(Target::Container(Box::new(container))),
         Err(error) if error.kind() == Kind::NotFound => error,
         Err(error) => return Err(error),
     };
     Err(match project {
-        Ok(project) if project.service(name).is_some() => Error::not_found(format!(
-            "service `{name}` of project {} has no container: start it with `orc up`",
-            project.name
-        )),
         Ok(project) => project
             .no_such_service(name)
             .within(format!("container `{name}` not found")),
